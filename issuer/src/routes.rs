@@ -65,14 +65,6 @@ pub struct App {
     pub body_deadline: Duration,
 }
 
-impl std::fmt::Debug for App {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("App")
-            .field("current", &self.current)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The paths for people's clients and for identity providers. With a gateway, everything else goes on to the API server.
 pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let paths = Router::new()
