@@ -11,12 +11,12 @@ use crate::key_source::KeySources;
 use crate::signer::Signer;
 
 /// The configuration in force, as the objects that handle requests.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Active {
     /// The cluster and its users.
     pub cluster: Arc<Cluster>,
     /// Signs certificates.
-    pub signer: Arc<dyn Signer>,
+    pub signer: Arc<Signer>,
     /// What browsers need.
     pub web: Arc<Web>,
     /// The keys of the identity providers, in the order of `cluster.users`.

@@ -26,6 +26,7 @@ use crate::api_server;
 use crate::clock::Clock;
 use crate::config::{Config, Configuration};
 use crate::https::{self, cause, with_causes};
+use crate::signer::Signer;
 use crate::store::{self, ConnectError, Store};
 
 /// What a check found, and what to do.
@@ -74,7 +75,7 @@ pub async fn online(configuration: &Configuration, config: &Config, clock: Clock
     let providers =
         users.map(|(position, users)| provider::check(format!("authentication.jwt[{position}]"), users));
     let (signer, providers, browsers, issuer, api_server, store) = tokio::join!(
-        signer(configuration, clock()),
+        signer(&config.signer),
         join_all(providers),
         join_all(browsers),
         issuer(cluster),
@@ -96,10 +97,10 @@ pub async fn online(configuration: &Configuration, config: &Config, clock: Clock
 }
 
 /// Has a key service sign once.
-async fn signer(configuration: &Configuration, now: i64) -> Option<Finding> {
-    let remote = configuration.signer.remote(configuration.directory(), now).ok()?;
-    Some(match remote.signature(b"gatepass: a trial").await {
-        Ok(_) => Good(format!("signer: {} signs", remote.service.name())),
+async fn signer(signer: &Signer) -> Option<Finding> {
+    let service = signer.service_name()?;
+    Some(match signer.signature(b"gatepass: a trial").await {
+        Ok(_) => Good(format!("signer: {service} signs")),
         Err(refusal) => Failed(format!("signer: {refusal}")),
     })
 }

@@ -8,7 +8,8 @@ mod sudo;
 mod users;
 mod web;
 
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
 
 pub use build::{Config, Validity, Webhooks};
 pub use file::Configuration;
@@ -22,6 +23,20 @@ pub struct ConfigError {
     pub file: PathBuf,
     /// The key, what is wrong with its value, and what is allowed.
     pub problem: String,
+}
+
+impl ConfigError {
+    pub(crate) fn new(file: &Path, problem: impl Into<String>) -> Self {
+        let (file, problem) = (file.to_owned(), problem.into());
+        Self { file, problem }
+    }
+}
+
+/// A key of the configuration, and what is wrong there.
+type Problem = String;
+
+fn at<E: Display>(key: impl Display) -> impl FnOnce(E) -> Problem {
+    move |error| format!("{key}: {error}")
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Makes certificate authorities, and signs serving and client certificates for TLS. `signer` signs those of people.
 
+use gatepass_core::exchange::Validity;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SigningKey,
@@ -9,6 +10,7 @@ use rustls_pki_types::pem::PemObject as _;
 use time::OffsetDateTime;
 use url::Url;
 use x509_cert::der::pem::{LineEnding, encode_string};
+use x509_cert::time::Time;
 use zeroize::Zeroizing;
 
 /// Why there is no serving certificate.
@@ -36,6 +38,16 @@ pub(crate) fn certificates(file: &[u8]) -> Option<String> {
         encode_string("CERTIFICATE", LineEnding::LF, &certificate).ok()
     });
     found.collect::<Option<String>>().filter(|pem| !pem.is_empty())
+}
+
+/// When a certificate is valid.
+pub(crate) fn validity(certificate: &x509_cert::Certificate) -> Validity {
+    let seconds = |time: Time| time.to_unix_duration().as_secs().try_into().unwrap_or(i64::MAX);
+    let validity = certificate.tbs_certificate().validity();
+    Validity {
+        not_before: seconds(validity.not_before),
+        not_after: seconds(validity.not_after),
+    }
 }
 
 /// A certificate and its key, PEM.
@@ -68,12 +80,8 @@ pub(crate) fn authority(
     usages: &[ExtendedKeyUsagePurpose],
     now: i64,
 ) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
-    authority_with(
-        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
-        name,
-        usages,
-        now,
-    )
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    authority_with(key, name, usages, now)
 }
 
 /// The same for a key that exists.

@@ -1,42 +1,117 @@
 //! Signs approved certificates.
 //!
-//! The CA's key is in a file ([`KeyFile`]), or where nobody can copy it ([`Remote`]). Each such place is a [`KeyService`] in a file of its
-//! own, which is also its section of the configuration.
+//! The CA's key is in a file, or where nobody can copy it. Each such place is a [`KeyService`] in a file of its own, which is also its
+//! section of the configuration.
 
 mod agent;
 mod authority;
 mod aws;
 mod certificate;
-mod file;
 mod remote;
 mod vault;
 
 use std::fmt;
+use std::sync::Arc;
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use futures_util::future::BoxFuture;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
+use data_encoding::BASE64URL_NOPAD;
 use gatepass_core::exchange::Approved;
 use gatepass_core::refusal::Refusal;
-use x509_cert::der::pem::{LineEnding, encode_string};
+use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::pem::PemObject as _;
 
 use crate::audit::Receipt;
 
 pub use agent::Agent;
 pub use authority::{Authority, LoadError};
 pub use aws::Aws;
-pub use certificate::Draft;
-pub use file::KeyFile;
-pub(crate) use remote::{KeyService, Remote, is_for, new_authority};
+use remote::verified_signature;
+pub(crate) use remote::{KeyService, is_for, new_authority};
 pub use vault::Vault;
 
 /// A CA that signs people's certificates.
-pub trait Signer: fmt::Debug + Send + Sync {
+pub struct Signer {
+    authority: Authority,
+    key: Key,
+}
+
+/// Where the CA's P-256 key is.
+enum Key {
+    File(EcdsaKeyPair),
+    Service(Arc<dyn KeyService>),
+}
+
+impl Signer {
+    /// Reads the authority's certificate and its key, both in PEM.
+    pub fn from_pem(certificate: &str, key: &str, now: i64) -> Result<Self, LoadError> {
+        let authority = Authority::from_pem(certificate, now)?;
+        let key = key_pair(key)?;
+        // SubjectPublicKeyInfo ends with the public key's bytes.
+        if !authority.public_key().ends_with(key.public_key().as_ref()) {
+            return Err(LoadError::Pair);
+        }
+        let key = Key::File(key);
+        Ok(Self { authority, key })
+    }
+
+    /// A CA whose key is in an agent or a key service.
+    pub(crate) fn remote(authority: Authority, service: Arc<dyn KeyService>) -> Self {
+        let key = Key::Service(service);
+        Self { authority, key }
+    }
+
     /// The CA's own certificate. No signed certificate lives longer.
-    fn authority(&self) -> &Authority;
+    pub fn authority(&self) -> &Authority {
+        &self.authority
+    }
+
+    /// What people call the service with the key; `None` for a key in a file.
+    pub(crate) fn service_name(&self) -> Option<&'static str> {
+        match &self.key {
+            Key::File(_) => None,
+            Key::Service(service) => Some(service.name()),
+        }
+    }
 
     /// Signs a certificate.
-    fn sign<'a>(&'a self, approved: &'a Approved) -> BoxFuture<'a, Result<Leaf, Refusal>>;
+    pub async fn sign(&self, approved: &Approved) -> Result<Leaf, Refusal> {
+        let draft = self.authority.draft(approved)?;
+        let signature = self.signature(&draft.to_be_signed).await?;
+        Ok(draft.finish(&signature)?)
+    }
+
+    /// The signature by ECDSA with SHA-256, in DER.
+    pub(crate) async fn signature(&self, message: &[u8]) -> Result<Vec<u8>, Refusal> {
+        match &self.key {
+            Key::File(key) => match key.sign(&SystemRandom::new(), message) {
+                Ok(signature) => Ok(signature.as_ref().to_vec()),
+                Err(_) => Err(SignError("signing with the key failed".into()).into()),
+            },
+            Key::Service(service) => {
+                verified_signature(&**service, self.authority.public_key(), message).await
+            }
+        }
+    }
+}
+
+/// Shows nothing of the key.
+impl fmt::Debug for Signer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Signer")
+            .field("authority", &self.authority.name)
+            .finish_non_exhaustive()
+    }
+}
+
+fn key_pair(pem: &str) -> Result<EcdsaKeyPair, LoadError> {
+    let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
+    match PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| LoadError::Key)? {
+        PrivateKeyDer::Pkcs8(der) => EcdsaKeyPair::from_pkcs8(algorithm, der.secret_pkcs8_der()),
+        PrivateKeyDer::Sec1(der) => EcdsaKeyPair::from_private_key_der(algorithm, der.secret_sec1_der()),
+        _ => return Err(LoadError::Key),
+    }
+    .map_err(|_| LoadError::Key)
 }
 
 /// Signing failed. The request was good.
@@ -62,19 +137,6 @@ pub struct Leaf {
 }
 
 impl Leaf {
-    /// Takes the certificate in DER, and its intermediates in PEM.
-    pub fn new(der: &[u8], serial: &[u8], intermediates: &str) -> Result<Self, SignError> {
-        let mut chain = encode_string("CERTIFICATE", LineEnding::LF, der)
-            .map_err(|error| SignError(error.to_string()))?;
-        chain.push_str(intermediates);
-        Ok(Self {
-            chain,
-            der: der.to_vec(),
-            credential_id: format!("X509SHA256={}", HEXLOWER.encode(digest(&SHA256, der).as_ref())),
-            serial: HEXLOWER.encode(serial),
-        })
-    }
-
     /// The certificate alone, as the gateway reads a pass. The receipt proves that the audit record was written.
     pub fn pass(&self, _receipt: &Receipt) -> String {
         BASE64URL_NOPAD.encode(&self.der)

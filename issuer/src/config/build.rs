@@ -1,6 +1,5 @@
 //! Builds the objects that the server uses from the configuration: signer, TLS, markers, mappings and rules.
 
-use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,6 +7,7 @@ use data_encoding::BASE64;
 use gatepass_api::ApiServer;
 use gatepass_core::cluster::{Cluster, Lifetimes};
 use gatepass_core::detection::{Allowed, Rules};
+use gatepass_core::exchange;
 use gatepass_core::marker::{MIN_KEY_BYTES, MarkerKey, MarkerKeys};
 use gatepass_core::pattern::{Pattern, Patterns};
 use gatepass_core::revocation::Mode;
@@ -20,12 +20,12 @@ use x509_cert::der::EncodePem as _;
 use x509_cert::der::pem::LineEnding;
 use zeroize::Zeroizing;
 
-use super::ConfigError;
 use super::file::{self, Configuration, Expected};
 use super::forms::File;
 use super::sudo::roles;
 use super::users::users;
 use super::web::Web;
+use super::{ConfigError, Problem, at};
 use crate::pki::{self, Pair};
 use crate::pods::PodAuthority;
 use crate::server::{AnyClient, ClientAuthority, Clients, TlsVersion, server_config};
@@ -37,7 +37,7 @@ pub struct Config {
     /// The cluster and its users.
     pub cluster: Cluster,
     /// Signs certificates.
-    pub signer: Arc<dyn Signer>,
+    pub signer: Arc<Signer>,
     /// Signs certificates of pods.
     pub(crate) pods: Option<PodAuthority>,
     /// What browsers need.
@@ -65,13 +65,6 @@ pub struct Webhooks {
     pub names: Arc<[String]>,
 }
 
-/// A key of the configuration, and what is wrong there.
-type Problem = String;
-
-fn at<E: Display>(key: impl Display) -> impl FnOnce(E) -> Problem {
-    move |error| format!("{key}: {error}")
-}
-
 impl Config {
     /// Reads a configuration file and builds everything; `now` is in Unix seconds.
     pub fn load(file: &Path, now: i64) -> Result<Self, ConfigError> {
@@ -80,10 +73,7 @@ impl Config {
 
     /// Builds everything; `now` is in Unix seconds.
     pub fn new(configuration: &Configuration, now: i64) -> Result<Self, ConfigError> {
-        Self::build(configuration, now).map_err(|problem| ConfigError {
-            file: configuration.file.clone(),
-            problem,
-        })
+        Self::build(configuration, now).map_err(|problem| ConfigError::new(&configuration.file, problem))
     }
 
     fn build(from: &Configuration, now: i64) -> Result<Self, Problem> {
@@ -98,7 +88,7 @@ impl Config {
         };
         let tls = server_config(&serving.certificate, &serving.key, listen.min_version, clients);
         let webhooks = from.webhooks.as_ref();
-        let webhooks = webhooks.map(|webhooks| self::webhooks(webhooks, &*signer, now));
+        let webhooks = webhooks.map(|webhooks| self::webhooks(webhooks, &signer, now));
         if let Some(kubeconfig) = &from.revocation.kubeconfig {
             // The parser's own message could repeat a secret from the file.
             Kubeconfig::from_yaml(&kubeconfig.text)
@@ -172,7 +162,7 @@ impl Config {
                 markers: markers(&from.marker.keys)?,
                 trust: from.signer.trust(from.certificate.ttl.0, now)?,
             },
-            signer,
+            signer: Arc::new(signer),
             tls: tls.map_err(at("listen.tls"))?,
             serving: Validity::now(&serving.certificate, now).map_err(at("listen.tls.certificate"))?,
             webhooks: webhooks.transpose()?,
@@ -209,7 +199,7 @@ fn serving(from: &file::ListenTls, url: &str) -> Result<Pair, Problem> {
     pki::serving(&authority.text, key, &url).map_err(at("listen.tls"))
 }
 
-fn webhooks(webhooks: &file::Webhooks, signer: &dyn Signer, now: i64) -> Result<Webhooks, Problem> {
+fn webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Result<Webhooks, Problem> {
     let clients = ClientAuthority::from_pem(&webhooks.clients.ca.text).map_err(at("webhooks.clients.ca"))?;
     // Otherwise everybody who logs in could use the webhooks.
     if clients.has_key(signer.authority().public_key()) {
@@ -281,43 +271,36 @@ fn rules(audit: &file::Audit) -> Result<Rules, Problem> {
 
 /// The time in which a certificate is valid, in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Validity {
-    not_before: i64,
-    not_after: i64,
-}
+pub struct Validity(exchange::Validity);
 
 impl Validity {
     /// The validity of the first certificate. An error if it is not valid at `now`.
     fn now(pem: &str, now: i64) -> Result<Self, Problem> {
         let chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
         let leaf = chain.first().ok_or("it is not PEM with an X.509 certificate")?;
-        let seconds =
-            |time: x509_cert::time::Time| time.to_unix_duration().as_secs().try_into().unwrap_or(i64::MAX);
-        let validity = leaf.tbs_certificate().validity();
-        let this = Self {
-            not_before: seconds(validity.not_before),
-            not_after: seconds(validity.not_after),
-        };
+        let this = Self(pki::validity(leaf));
         this.check(now).map(|()| this)
     }
 
     /// Checks that the certificate is valid at `now`.
     pub fn check(&self, now: i64) -> Result<(), String> {
-        if now < self.not_before {
+        let Self(valid) = self;
+        if now < valid.not_before {
             return Err(format!(
                 "the certificate is not valid before {}",
-                rfc3339(self.not_before)
+                rfc3339(valid.not_before)
             ));
         }
-        if now > self.not_after {
-            return Err(format!("the certificate expired at {}", rfc3339(self.not_after)));
+        if now > valid.not_after {
+            return Err(format!("the certificate expired at {}", rfc3339(valid.not_after)));
         }
         Ok(())
     }
 
     /// When the certificate ends, if a tenth of its life or less is left: by then it should have been renewed.
     pub fn near_end(&self, now: i64) -> Option<String> {
-        let whole = self.not_after - self.not_before;
-        (now >= self.not_after - whole / 10).then(|| rfc3339(self.not_after))
+        let Self(valid) = self;
+        let whole = valid.not_after - valid.not_before;
+        (now >= valid.not_after - whole / 10).then(|| rfc3339(valid.not_after))
     }
 }

@@ -14,9 +14,10 @@ use serde::Deserialize;
 use x509_cert::Certificate;
 use x509_cert::der::Encode as _;
 
+use super::at;
 use super::forms::{File, Holds};
 use crate::pki::{self, HEADING};
-use crate::signer::{self, Agent, Authority, Aws, KeyFile, KeyService, Remote, Vault};
+use crate::signer::{self, Agent, Authority, Aws, KeyService, Vault};
 
 /// Seconds in which all replicas have restarted.
 const ROLLOUT: i64 = 300;
@@ -62,17 +63,12 @@ pub(crate) fn heading(key_name: &str) -> String {
 impl Signer {
     /// The name of a service's key, and the file with its certificate.
     pub(crate) fn in_service(&self) -> Option<(String, &PathBuf)> {
-        let agent = self
-            .agent
-            .as_ref()
-            .map(|agent| (agent.key_name(), &agent.certificate));
-        let vault = self
-            .vault
-            .as_ref()
-            .map(|vault| (vault.key_name(), &vault.certificate));
-        agent
-            .or(vault)
-            .or(self.aws.as_ref().map(|aws| (aws.key_name(), &aws.certificate)))
+        match (&self.agent, &self.vault, &self.aws) {
+            (Some(agent), _, _) => Some((agent.key_name(), &agent.certificate)),
+            (_, Some(vault), _) => Some((vault.key_name(), &vault.certificate)),
+            (_, _, Some(aws)) => Some((aws.key_name(), &aws.certificate)),
+            (None, None, None) => None,
+        }
     }
 
     pub(crate) fn has_service_of(&self, other: &Self) -> bool {
@@ -85,18 +81,15 @@ impl Signer {
 
     pub(super) fn files(&mut self) -> Vec<(&'static str, &mut File, Holds)> {
         self.certificates = self.in_service().map(|(_, path)| path.clone().into());
-        let own = self.file.iter_mut().flat_map(|file| {
-            [
-                ("signer.file.certificate", &mut file.certificate, Holds::Signers),
-                ("signer.file.key", &mut file.key, Holds::Secret),
-            ]
-        });
-        own.chain(
-            self.certificates
-                .as_mut()
-                .map(|file| ("signer", file, Holds::Signers)),
-        )
-        .collect()
+        let mut files = Vec::new();
+        if let Some(FileSigner { certificate, key }) = &mut self.file {
+            files.push(("signer.file.certificate", certificate, Holds::Signers));
+            files.push(("signer.file.key", key, Holds::Secret));
+        }
+        if let Some(certificates) = &mut self.certificates {
+            files.push(("signer", certificates, Holds::Signers));
+        }
+        files
     }
 
     /// The same key, with its certificates as they are now.
@@ -119,15 +112,8 @@ impl Signer {
     pub(crate) fn service(&self, directory: &Path) -> Result<Arc<dyn KeyService>, String> {
         Ok(match (&self.file, &self.agent, &self.vault, &self.aws) {
             (None, Some(agent), None, None) => Arc::new(agent.client(directory)),
-            (None, None, Some(vault), None) => Arc::new(
-                vault
-                    .client(directory)
-                    .map_err(|error| format!("signer.vault: {error}"))?,
-            ),
-            (None, None, None, Some(aws)) => Arc::new(
-                aws.client(directory)
-                    .map_err(|error| format!("signer.aws: {error}"))?,
-            ),
+            (None, None, Some(vault), None) => Arc::new(vault.client(directory).map_err(at("signer.vault"))?),
+            (None, None, None, Some(aws)) => Arc::new(aws.client(directory).map_err(at("signer.aws"))?),
             _ => return Err("signer: name exactly one of file, agent, vault and aws".into()),
         })
     }
@@ -149,19 +135,14 @@ impl Signer {
         (path, pems.collect(), own.unwrap_or(0))
     }
 
-    pub(crate) fn remote(&self, directory: &Path, now: i64) -> Result<Remote, String> {
+    pub(super) fn build(&self, directory: &Path, now: i64) -> Result<signer::Signer, String> {
+        if let (Some(file), None) = (&self.file, self.in_service()) {
+            let own = file.certificate.text.split(HEADING).next().unwrap_or_default();
+            return signer::Signer::from_pem(own, &file.key.text, now).map_err(at("signer.file"));
+        }
         let (service, (_, pems, own)) = (self.service(directory)?, self.certificates());
-        let authority = Authority::from_pem(&pems[own], now).map_err(|error| format!("signer: {error}"))?;
-        Ok(Remote { authority, service })
-    }
-
-    pub(super) fn build(&self, directory: &Path, now: i64) -> Result<Arc<dyn signer::Signer>, String> {
-        let Some(file) = self.file.as_ref().filter(|_| self.in_service().is_none()) else {
-            return Ok(Arc::new(self.remote(directory, now)?));
-        };
-        let own = file.certificate.text.split(HEADING).next().unwrap_or_default();
-        let signer = KeyFile::from_pem(own, &file.key.text, now);
-        Ok(Arc::new(signer.map_err(|error| format!("signer.file: {error}"))?))
+        let authority = Authority::from_pem(&pems[own], now).map_err(at("signer"))?;
+        Ok(signer::Signer::remote(authority, service))
     }
 
     /// This key counts, and a later one while it is new. The one before counts for a while after the switch, and with a file the marker key, too.

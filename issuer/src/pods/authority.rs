@@ -6,7 +6,7 @@ use tower::BoxError;
 use url::Url;
 
 use crate::pki;
-use crate::signer::{Authority, KeyFile, Signer as _};
+use crate::signer::{Authority, Signer};
 
 #[derive(Debug)]
 pub(crate) struct PodAuthority {
@@ -26,11 +26,8 @@ impl PodAuthority {
         people: &Authority,
         now: i64,
     ) -> Result<Self, BoxError> {
-        if KeyFile::from_pem(certificates, key, now)?
-            .authority()
-            .public_key()
-            == people.public_key()
-        {
+        let own = Signer::from_pem(certificates, key, now)?;
+        if own.authority().public_key() == people.public_key() {
             Err("this CA signs people's certificates, so pods could log in as people: name other files")?;
         }
         Ok(Self {

@@ -1,16 +1,14 @@
 use gatepass_core::exchange::Validity;
 use x509_cert::Certificate;
 use x509_cert::der::asn1::OctetString;
+use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH};
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Encode, EncodePem};
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectKeyIdentifier};
 use x509_cert::name::Name;
-use x509_cert::spki::ObjectIdentifier;
 
 use super::certificate::key_id;
-
-const ANY_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.37.0");
-const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
+use crate::pki;
 
 /// The CA of people's certificates, without its key.
 #[derive(Debug)]
@@ -48,13 +46,7 @@ impl Authority {
         let authority = chain.first().ok_or(LoadError::Certificate)?;
         check_authority(authority)?;
         let tbs = authority.tbs_certificate();
-        let seconds = |time: x509_cert::time::Time| {
-            i64::try_from(time.to_unix_duration().as_secs()).unwrap_or(i64::MAX)
-        };
-        let validity = Validity {
-            not_before: seconds(tbs.validity().not_before),
-            not_after: seconds(tbs.validity().not_after),
-        };
+        let validity = pki::validity(authority);
         if now < validity.not_before || now >= validity.not_after {
             return Err(LoadError::NotValidNow);
         }
@@ -108,8 +100,9 @@ where
 fn check_authority(certificate: &Certificate) -> Result<(), LoadError> {
     let is_ca = extension::<BasicConstraints>(certificate)?.is_some_and(|basic| basic.ca);
     let may_sign = extension::<KeyUsage>(certificate)?.is_none_or(|usage| usage.key_cert_sign());
-    let for_clients = extension::<ExtendedKeyUsage>(certificate)?
-        .is_none_or(|usage| usage.0.contains(&CLIENT_AUTH) || usage.0.contains(&ANY_USAGE));
+    let for_clients = extension::<ExtendedKeyUsage>(certificate)?.is_none_or(|usage| {
+        usage.0.contains(&ID_KP_CLIENT_AUTH) || usage.0.contains(&ANY_EXTENDED_KEY_USAGE)
+    });
     if is_ca && may_sign && for_clients {
         Ok(())
     } else {

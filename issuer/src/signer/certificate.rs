@@ -3,8 +3,12 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::{self, SystemRandom};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use data_encoding::HEXLOWER;
 use der::asn1::{Any, BitString, OctetString, SetOfVec, Utf8StringRef};
+use der::oid::db::rfc4519::{COMMON_NAME, ORGANIZATION_NAME};
+use der::oid::db::rfc5912::{ECDSA_WITH_SHA_256, ID_KP_CLIENT_AUTH};
 use der::oid::{AssociatedOid, ObjectIdentifier};
+use der::pem::{LineEnding, encode_string};
 use der::{DateTime, Encode, Sequence};
 use gatepass_core::exchange::Approved;
 use gatepass_core::pass::{EXTENSION, UID};
@@ -21,18 +25,13 @@ use x509_cert::time::{Time, Validity};
 
 use super::{Authority, Leaf, SignError};
 
-const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
-const ORGANIZATION: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.10");
-const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
-const ECDSA_WITH_SHA256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.4.3.2");
-
 /// A certificate without its signature.
 #[derive(Debug)]
-pub struct Draft<'a> {
+pub(super) struct Draft<'a> {
     authority: &'a Authority,
     content: Content,
     /// The bytes to sign, with ECDSA and SHA-256.
-    pub to_be_signed: Vec<u8>,
+    pub(super) to_be_signed: Vec<u8>,
 }
 
 /// TBSCertificate.
@@ -59,7 +58,7 @@ struct Signed {
 
 impl Authority {
     /// The certificate as it was approved, with a new serial number.
-    pub fn draft(&self, approved: &Approved) -> Result<Draft<'_>, SignError> {
+    pub(super) fn draft(&self, approved: &Approved) -> Result<Draft<'_>, SignError> {
         // Critical: whoever does not know the purpose refuses the certificate.
         let proven = approved.proven().map(|text| {
             Ok::<_, der::Error>(Extension {
@@ -74,13 +73,8 @@ impl Authority {
     /// A certificate with the same key that names nobody. It proves the key in TLS, where one with a purpose would be refused. Its
     /// signature is nobody's, so it is worth nothing elsewhere.
     pub fn of_nobody(&self, approved: &Approved) -> Result<Leaf, SignError> {
-        let name = Any::from(Utf8StringRef::new("gatepass:lent")?);
-        let name = SetOfVec::try_from([AttributeTypeAndValue {
-            oid: COMMON_NAME,
-            value: name,
-        }])?
-        .into();
-        let draft = self.draft_for(approved, RdnSequence::from(vec![name]), None)?;
+        let subject = vec![rdn(COMMON_NAME, "gatepass:lent")?];
+        let draft = self.draft_for(approved, subject.into(), None)?;
         let failed = |_| SignError("a key cannot be made".into());
         let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(failed)?;
         let signature = key
@@ -112,7 +106,7 @@ impl Authority {
         let mut extensions = vec![
             extension(true, &constraints)?,
             extension(true, &KeyUsage(KeyUsages::DigitalSignature.into()))?,
-            extension(false, &ExtendedKeyUsage(vec![CLIENT_AUTH]))?,
+            extension(false, &ExtendedKeyUsage(vec![ID_KP_CLIENT_AUTH]))?,
             extension(false, &SubjectKeyIdentifier(key_id(key)?))?,
             extension(false, &authority)?,
         ];
@@ -140,18 +134,22 @@ impl Authority {
 
 impl Draft<'_> {
     /// Adds the signature: an ECDSA-Sig-Value in DER.
-    pub fn finish(self, signature: &[u8]) -> Result<Leaf, SignError> {
-        let serial = self.content.serial_number.clone();
+    pub(super) fn finish(self, signature: &[u8]) -> Result<Leaf, SignError> {
+        let serial = HEXLOWER.encode(self.content.serial_number.as_bytes());
         let signed = Signed {
             content: self.content,
             algorithm: ecdsa(),
             signature: BitString::from_bytes(signature)?,
         };
-        Leaf::new(
-            &signed.to_der()?,
-            serial.as_bytes(),
-            &self.authority.intermediates,
-        )
+        let der = signed.to_der()?;
+        let pem = encode_string("CERTIFICATE", LineEnding::LF, &der)
+            .map_err(|error| SignError(error.to_string()))?;
+        Ok(Leaf {
+            chain: pem + &self.authority.intermediates,
+            credential_id: format!("X509SHA256={}", HEXLOWER.encode(digest(&SHA256, &der).as_ref())),
+            der,
+            serial,
+        })
     }
 }
 
@@ -159,19 +157,18 @@ impl Draft<'_> {
 /// would read only one.
 fn subject(approved: &Approved) -> der::Result<RdnSequence> {
     let identity = approved.identity();
-    let groups = identity.groups().iter().map(String::as_str);
-    let organizations = groups
-        .chain([approved.marker()])
-        .map(|group| (ORGANIZATION, group));
-    let names = std::iter::once((COMMON_NAME, identity.username()))
-        .chain(organizations)
-        .chain([(UID, identity.uid())])
-        .map(|(oid, value)| {
-            let value = Any::from(Utf8StringRef::new(value)?);
-            Ok(SetOfVec::try_from([AttributeTypeAndValue { oid, value }])?.into())
-        })
-        .collect::<der::Result<Vec<RelativeDistinguishedName>>>()?;
-    Ok(RdnSequence::from(names))
+    let mut subject = vec![rdn(COMMON_NAME, identity.username())?];
+    for group in identity.groups() {
+        subject.push(rdn(ORGANIZATION_NAME, group)?);
+    }
+    subject.push(rdn(ORGANIZATION_NAME, approved.marker())?);
+    subject.push(rdn(UID, identity.uid())?);
+    Ok(subject.into())
+}
+
+fn rdn(oid: ObjectIdentifier, value: &str) -> der::Result<RelativeDistinguishedName> {
+    let value = Any::from(Utf8StringRef::new(value)?);
+    Ok(SetOfVec::try_from([AttributeTypeAndValue { oid, value }])?.into())
 }
 
 /// The key identifier by RFC 7093 section 2, method 1: SHA-256, cut to 20 bytes.
@@ -182,7 +179,7 @@ pub(super) fn key_id(key: &SubjectPublicKeyInfoOwned) -> der::Result<OctetString
 
 fn ecdsa() -> AlgorithmIdentifierOwned {
     AlgorithmIdentifierOwned {
-        oid: ECDSA_WITH_SHA256,
+        oid: ECDSA_WITH_SHA_256,
         parameters: None,
     }
 }

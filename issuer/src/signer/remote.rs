@@ -8,7 +8,6 @@ use std::time::Duration;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use futures_util::future::BoxFuture;
 use gatepass_core::escape::visible;
-use gatepass_core::exchange::Approved;
 use gatepass_core::refusal::Refusal;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use reqwest::{RequestBuilder, StatusCode};
@@ -18,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use tower::BoxError;
 use zeroize::Zeroizing;
 
-use super::{Authority, Leaf, Signer};
+use super::Authority;
 use crate::https::with_causes;
 use crate::pki;
 
@@ -39,34 +38,8 @@ pub(crate) trait KeyService: Debug + Send + Sync {
     fn sign<'a>(&'a self, point: &'a [u8], message: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, BoxError>>;
 }
 
-/// The CA's certificate, and the service with its key.
-#[derive(Debug)]
-pub(crate) struct Remote {
-    pub(crate) authority: Authority,
-    pub(crate) service: Arc<dyn KeyService>,
-}
-
-impl Remote {
-    pub(crate) async fn signature(&self, message: &[u8]) -> Result<Vec<u8>, Refusal> {
-        verified_signature(&*self.service, self.authority.public_key(), message).await
-    }
-}
-
-impl Signer for Remote {
-    fn authority(&self) -> &Authority {
-        &self.authority
-    }
-
-    fn sign<'a>(&'a self, approved: &'a Approved) -> BoxFuture<'a, Result<Leaf, Refusal>> {
-        Box::pin(async {
-            let draft = self.authority.draft(approved)?;
-            let signature = self.signature(&draft.to_be_signed).await?;
-            Ok(draft.finish(&signature)?)
-        })
-    }
-}
-
-async fn verified_signature(
+/// Has the service sign, and checks the signature with the CA's public `key`.
+pub(super) async fn verified_signature(
     service: &dyn KeyService,
     key: &[u8],
     message: &[u8],
