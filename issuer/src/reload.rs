@@ -116,12 +116,7 @@ impl Reloader {
         let file = self.active.file.clone();
         // Files may lie on a slow disk.
         let read = tokio::task::spawn_blocking(move || Configuration::read(&file)).await;
-        let read = read.unwrap_or_else(|_| {
-            Err(ConfigError {
-                file: self.active.file.clone(),
-                problem: PANICKED.to_owned(),
-            })
-        });
+        let read = read.unwrap_or_else(|_| Err(ConfigError::new(&self.active.file, PANICKED)));
         let is_settled = asked || read == self.seen;
         self.refused &= read == self.seen;
         self.seen = read.clone();
@@ -152,10 +147,7 @@ impl Reloader {
             }
             return Ok(());
         }
-        let refuse = |problem| ConfigError {
-            file: new.file.clone(),
-            problem,
-        };
+        let refuse = |problem| ConfigError::new(&new.file, problem);
         if new.cluster.id != self.active.cluster.id {
             let (old, new) = (&self.active.cluster.id, &new.cluster.id);
             return Err(refuse(format!(

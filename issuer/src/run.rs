@@ -128,12 +128,9 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
         }
         Command::Kubeconfig(from) => {
             let cluster = Config::load(&from.config, clock())?.cluster;
-            let text = kubeconfig(&cluster).ok_or_else(|| ConfigError {
-                file: from.config,
-                problem:
-                    "cluster.apiServer is missing: a kubeconfig needs the URL of the API server, and its CA"
-                        .into(),
-            })?;
+            let missing =
+                "cluster.apiServer is missing: a kubeconfig needs the URL of the API server, and its CA";
+            let text = kubeconfig(&cluster).ok_or_else(|| ConfigError::new(&from.config, missing))?;
             write_stdout(text.as_bytes())
         }
         Command::Serve { from, keys, log } => {

@@ -9,11 +9,11 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use serde_saphyr::UserMessageFormatter;
 
-use super::ConfigError;
 use super::forms::{self, About, Between, CLAIMS, File, Holds, USER};
 use super::signer::{FileSigner, Signer};
 use super::sudo::SudoRole;
 use super::web::WebSection;
+use super::{ConfigError, at};
 use crate::server::TlsVersion;
 
 const MINUTE: i64 = 60;
@@ -574,10 +574,7 @@ impl Configuration {
                 .map_err(|problem| problem.replacen(&*file.to_string_lossy(), "it", 1))?;
             Self::parse(&own.text, file)
         };
-        read().map_err(|problem| ConfigError {
-            file: file.to_owned(),
-            problem: without_pem(problem),
-        })
+        read().map_err(|problem| ConfigError::new(file, without_pem(problem)))
     }
 
     /// Like [`Configuration::read`], with `text` as the content of `file`.
@@ -589,11 +586,7 @@ impl Configuration {
             let authority = || PathBuf::from(POD_AUTHORITY).into();
             server.certificate_authority.get_or_insert_with(authority);
         }
-        let directory = configuration.directory().to_owned();
-        for (key, file, holds) in configuration.files() {
-            file.read(&directory, holds)
-                .map_err(|problem| format!("{key}: {problem}"))?;
-        }
+        configuration.read_files()?;
         Ok(configuration)
     }
 
@@ -624,51 +617,44 @@ impl Configuration {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    /// All files that the configuration names, with their keys.
-    fn files(&mut self) -> Vec<(&'static str, &mut File, Holds)> {
+    /// Reads all files that the configuration names. An error begins with the key.
+    fn read_files(&mut self) -> Result<(), String> {
         use Holds::{Certificates, Secret};
-        let listen = &mut self.listen.tls;
-        let mut files = vec![("listen.tls.key", &mut listen.key, Secret)];
-        files.extend(self.signer.files());
+        let directory = self.directory().to_owned();
+        let read = |key: &str, file: &mut File, holds| file.read(&directory, holds).map_err(at(key));
+        read("listen.tls.key", &mut self.listen.tls.key, Secret)?;
+        for (key, file, holds) in self.signer.files() {
+            read(key, file, holds)?;
+        }
         if let Some(pods) = &mut self.pod_certificates {
-            files.push(("podCertificates.certificate", &mut pods.certificate, Certificates));
-            files.push(("podCertificates.key", &mut pods.key, Secret));
+            read("podCertificates.certificate", &mut pods.certificate, Certificates)?;
+            read("podCertificates.key", &mut pods.key, Secret)?;
+        }
+        if let Some(file) = &mut self.listen.tls.certificate {
+            read("listen.tls.certificate", file, Certificates)?;
+        }
+        if let Some(file) = &mut self.listen.tls.authority {
+            read("listen.tls.authority", file, Certificates)?;
         }
         let api_server = self.cluster.api_server.as_mut();
-        let optional = [
-            ("listen.tls.certificate", listen.certificate.as_mut()),
-            ("listen.tls.authority", listen.authority.as_mut()),
-            (
-                "cluster.apiServer.certificateAuthority",
-                api_server.and_then(|server| server.certificate_authority.as_mut()),
-            ),
-        ];
-        let optional = optional.into_iter();
-        files.extend(optional.filter_map(|(key, file)| Some((key, file?, Certificates))));
-        files.extend(
-            self.marker
-                .keys
-                .iter_mut()
-                .map(|key| ("marker.keys", key, Secret)),
-        );
-        files.extend(
-            self.revocation
-                .kubeconfig
-                .iter_mut()
-                .map(|file| ("revocation.kubeconfig", file, Secret)),
-        );
-        let client_secret = self.web.as_mut().and_then(|web| web.client_secret_file.as_mut());
-        files.extend(client_secret.map(|file| ("web.clientSecretFile", file, Secret)));
-        if let Some(webhooks) = &mut self.webhooks {
-            files.push(("webhooks.clients.ca", &mut webhooks.clients.ca, Certificates));
-            files.push((
-                "webhooks.tls.certificate",
-                &mut webhooks.tls.certificate,
-                Certificates,
-            ));
-            files.push(("webhooks.tls.key", &mut webhooks.tls.key, Secret));
+        if let Some(file) = api_server.and_then(|server| server.certificate_authority.as_mut()) {
+            read("cluster.apiServer.certificateAuthority", file, Certificates)?;
         }
-        files
+        for file in &mut self.marker.keys {
+            read("marker.keys", file, Secret)?;
+        }
+        if let Some(file) = &mut self.revocation.kubeconfig {
+            read("revocation.kubeconfig", file, Secret)?;
+        }
+        if let Some(file) = self.web.as_mut().and_then(|web| web.client_secret_file.as_mut()) {
+            read("web.clientSecretFile", file, Secret)?;
+        }
+        if let Some(Webhooks { clients, tls, .. }) = &mut self.webhooks {
+            read("webhooks.clients.ca", &mut clients.ca, Certificates)?;
+            read("webhooks.tls.certificate", &mut tls.certificate, Certificates)?;
+            read("webhooks.tls.key", &mut tls.key, Secret)?;
+        }
+        Ok(())
     }
 
     /// Keys whose new value takes effect only after a restart: they belong to sockets and files that are opened once.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs;
-use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -32,9 +31,9 @@ fn read<'de, D: Deserializer<'de>, T>(
     form: &str,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<T, D::Error> {
-    struct Form<'a, P, T>(&'a str, P, PhantomData<T>);
+    struct Form<'a, P>(&'a str, P);
 
-    impl<P: Fn(&str) -> Option<T>, T> Visitor<'_> for Form<'_, P, T> {
+    impl<P: Fn(&str) -> Option<T>, T> Visitor<'_> for Form<'_, P> {
         type Value = T;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,7 +46,7 @@ fn read<'de, D: Deserializer<'de>, T>(
         }
     }
 
-    deserializer.deserialize_str(Form(form, parse, PhantomData))
+    deserializer.deserialize_str(Form(form, parse))
 }
 
 fn text<'de, D: Deserializer<'de>>(
@@ -84,59 +83,49 @@ pub(super) fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Sock
 }
 
 pub(super) fn cluster_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    text(
-        deserializer,
-        "1 to 128 of the characters A-Z a-z 0-9 . _ -",
-        |id| {
-            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-            (1..=128).contains(&id.len()) && id.bytes().all(is_allowed)
-        },
-    )
+    let form = "1 to 128 of the characters A-Z a-z 0-9 . _ -";
+    text(deserializer, form, |id| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        (1..=128).contains(&id.len()) && id.bytes().all(is_allowed)
+    })
 }
 
 pub(super) fn cluster_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    text(
-        deserializer,
-        "1 to 128 bytes without control or format characters",
-        |name| (1..=128).contains(&name.len()) && !name.chars().any(is_control),
-    )
+    let form = "1 to 128 bytes without control or format characters";
+    text(deserializer, form, |name| {
+        (1..=128).contains(&name.len()) && !name.chars().any(is_control)
+    })
+}
+
+fn https(text: &str) -> Option<Url> {
+    Url::parse(text).ok().filter(|url| url.scheme() == "https")
 }
 
 /// Clients compare this URL byte for byte, so it gets its normal form.
 pub(super) fn origin<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    read(
-        deserializer,
-        "an https URL of host and port, without a path",
-        |text| {
-            let url = Url::parse(text).ok().filter(|url| url.scheme() == "https")?;
-            let origin = url.origin().ascii_serialization();
-            (url.as_str() == format!("{origin}/")).then_some(origin)
-        },
-    )
+    let form = "an https URL of host and port, without a path";
+    read(deserializer, form, |text| {
+        let url = https(text)?;
+        let origin = url.origin().ascii_serialization();
+        (url.as_str() == format!("{origin}/")).then_some(origin)
+    })
 }
 
 pub(super) fn api_server<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    text(
-        deserializer,
-        "the API server's https URL, as in a kubeconfig",
-        |text| Url::parse(text).is_ok_and(|url| url.scheme() == "https"),
-    )
+    let form = "the API server's https URL, as in a kubeconfig";
+    text(deserializer, form, |text| https(text).is_some())
 }
 
 pub(super) fn download<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let is_https = |url: &Url| url.scheme() == "https";
-    read(deserializer, "an https URL", |text| {
-        Url::parse(text).ok().filter(is_https).map(String::from)
-    })
-    .map(Some)
+    read(deserializer, "an https URL", https).map(|url| Some(url.into()))
 }
 
 pub(super) fn issuer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let form = "the provider's https URL, exactly as in its tokens' `iss`, without query, fragment or user";
     text(deserializer, form, |text| {
-        Url::parse(text).is_ok_and(|url| {
+        https(text).is_some_and(|url| {
             let beside = [url.query(), url.fragment(), url.password()];
-            url.scheme() == "https" && url.username().is_empty() && beside == [None; 3]
+            url.username().is_empty() && beside == [None; 3]
         })
     })
 }
@@ -344,18 +333,15 @@ impl File {
                 "everybody on this machine may read or write {name}: `chmod o=` it"
             ));
         }
-        if matches!(holds, Holds::Certificates | Holds::Signers)
-            && let bytes = fs::read(&self.path).map_err(failed)?
-            && let Some(certificates) = if holds == Holds::Signers {
-                pki::with_headings(&bytes)
-            } else {
-                pki::certificates(&bytes)
-            }
-        {
-            self.text = certificates.into();
-            return Ok(());
-        }
-        self.text = fs::read_to_string(&self.path).map_err(failed)?.into();
+        let certificates = match holds {
+            Holds::Certificates => pki::certificates(&fs::read(&self.path).map_err(failed)?),
+            Holds::Signers => pki::with_headings(&fs::read(&self.path).map_err(failed)?),
+            Holds::Text | Holds::Secret => None,
+        };
+        self.text = match certificates {
+            Some(certificates) => certificates.into(),
+            None => fs::read_to_string(&self.path).map_err(failed)?.into(),
+        };
         Ok(())
     }
 }

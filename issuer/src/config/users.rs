@@ -9,11 +9,9 @@ use gatepass_core::cluster::Users;
 use gatepass_core::idp::{self, IdentityProvider};
 use gatepass_core::mapping::{Condition, Expression, Mapping, PrefixedClaim, RequiredClaim, Rule, Source};
 
-use super::ConfigError;
 use super::file::{self, Client, Configuration, Names, without_pem};
 use super::forms::{About, CLAIMS};
-
-type Problem = String;
+use super::{ConfigError, Problem};
 
 impl Names {
     /// What all names begin with, as [`Source::prefix`].
@@ -32,10 +30,7 @@ impl Configuration {
             let text = fs::read_to_string(file).map_err(|error| error.to_string())?;
             users(&Self::without_files(&text)?.authentication.jwt)
         };
-        users().map_err(|problem| ConfigError {
-            file: file.to_owned(),
-            problem: without_pem(problem),
-        })
+        users().map_err(|problem| ConfigError::new(file, without_pem(problem)))
     }
 
     /// Names providers whose groups cannot be told apart. `check` and a reload refuse that. At its start the issuer only warns: older
@@ -113,16 +108,10 @@ fn examples(from: &file::IdentityProvider, users: &Users, key: &str) -> Result<(
             Err(_) => (None, BTreeSet::new()),
         };
         if username != example.username.as_deref() || groups != example.groups.iter().collect() {
-            let found = found.map_or_else(
-                |refusal| format!("nothing, because {refusal}"),
-                |identity| {
-                    format!(
-                        "username {:?} with groups {:?}",
-                        identity.username(),
-                        identity.groups()
-                    )
-                },
-            );
+            let found = match &found {
+                Ok(one) => format!("username {:?} with groups {:?}", one.username(), one.groups()),
+                Err(refusal) => format!("nothing, because {refusal}"),
+            };
             return Err(format!("{key}.examples[{position}]: these claims give {found}"));
         }
     }
