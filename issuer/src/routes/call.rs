@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::request::Parts;
 use gatepass_api::{Code, PROOF_HEADER, limit};
+use gatepass_core::cluster::Cluster;
+use gatepass_core::exchange::Received;
 use gatepass_core::id_token::KeySets;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::rfc3339;
@@ -70,16 +72,6 @@ impl Call {
         }
     }
 
-    /// The values of the header `DPoP`. A value that is not ASCII becomes an empty text, which is refused as malformed.
-    pub(super) fn proofs(&self) -> Vec<&str> {
-        self.head
-            .headers
-            .get_all(PROOF_HEADER)
-            .iter()
-            .map(|value| value.to_str().unwrap_or_default())
-            .collect()
-    }
-
     /// Calls `verify` with the providers' keys. If a key was missing, fetches the keys and tries once more: the provider may have a
     /// new key.
     pub(super) async fn verify<T>(
@@ -102,6 +94,26 @@ impl Call {
             Err(refusal) if !is_published => Err(refusal.without_provider()),
             outcome => outcome,
         }
+    }
+
+    /// The same for a request that proves a key in the header `DPoP`.
+    pub(super) async fn verify_with_proof<'a, T>(
+        &'a self,
+        app: &App,
+        trail: &mut Trail,
+        verify: impl Fn(&'a Cluster, Received<'_>, &KeySets, i64, &mut Trail) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        // A value that is not ASCII becomes an empty text, which is refused as malformed.
+        let values = self.head.headers.get_all(PROOF_HEADER).iter();
+        let proofs: Vec<_> = values.map(|value| value.to_str().unwrap_or_default()).collect();
+        let received = Received {
+            proofs: &proofs,
+            body: &self.body,
+        };
+        self.verify(app, trail, |keys, now, trail| {
+            verify(&self.active.cluster, received, keys, now, trail)
+        })
+        .await
     }
 
     pub(super) fn record<'a>(&'a self, app: &App, event: Event, trail: &'a Trail) -> Record<'a> {

@@ -2,7 +2,8 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use gatepass_api::CertificateResponse;
-use gatepass_core::exchange::{Approved, Received};
+use gatepass_core::cluster::Cluster;
+use gatepass_core::exchange::Approved;
 use gatepass_core::mapping::{self, Named};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::rfc3339;
@@ -19,16 +20,10 @@ pub(super) async fn issue(
     State(app): State<App>,
     request: Request,
 ) -> Result<(StatusCode, Json<CertificateResponse>), Problem> {
-    match answer(&app, request).await {
-        Ok(answer) => {
-            app.metrics.issued();
-            Ok((StatusCode::CREATED, Json(answer)))
-        }
-        Err(problem) => {
-            app.metrics.refused(&problem.code);
-            Err(problem)
-        }
-    }
+    let answer = answer(&app, request).await;
+    let answer = answer.inspect_err(|problem| app.metrics.refused(&problem.code))?;
+    app.metrics.issued();
+    Ok((StatusCode::CREATED, Json(answer)))
 }
 
 async fn answer(app: &App, request: Request) -> Result<CertificateResponse, Problem> {
@@ -41,16 +36,7 @@ async fn answer(app: &App, request: Request) -> Result<CertificateResponse, Prob
 
 async fn exchange(app: &App, call: &Call, trail: &mut Trail) -> Result<CertificateResponse, Refusal> {
     let (cluster, signer) = (&call.active.cluster, &call.active.signer);
-    let proofs = call.proofs();
-    let received = Received {
-        proofs: &proofs,
-        body: &call.body,
-    };
-    let verified = call
-        .verify(app, trail, |keys, now, trail| {
-            cluster.verify(received, keys, now, trail)
-        })
-        .await?;
+    let verified = call.verify_with_proof(app, trail, Cluster::verify).await?;
     let request = match verified.sudo() {
         Some(id) => Some(app.store.requests.get(id, cluster).await?.request),
         None => None,
@@ -84,13 +70,7 @@ async fn exchange(app: &App, call: &Call, trail: &mut Trail) -> Result<Certifica
         false => cluster.write_pass(&approved, &leaf.credential_id),
     });
     let for_tls = nobody.unwrap_or(leaf);
-    Ok(response(
-        &approved,
-        for_tls.credential_id.clone(),
-        for_tls.into_chain(receipt),
-        pass,
-        now,
-    ))
+    Ok(response(&approved, for_tls, receipt, pass, now))
 }
 
 /// Signs a certificate, and writes its audit record.
@@ -119,8 +99,8 @@ pub(super) async fn sign(
 
 fn response(
     approved: &Approved,
-    credential_id: String,
-    certificate: String,
+    leaf: Leaf,
+    receipt: Receipt,
     pass: Option<String>,
     now: i64,
 ) -> CertificateResponse {
@@ -128,8 +108,8 @@ fn response(
     CertificateResponse {
         not_before: rfc3339(validity.not_before),
         not_after: rfc3339(validity.not_after),
-        credential_id,
-        certificate,
+        credential_id: leaf.credential_id.clone(),
+        certificate: leaf.into_chain(receipt),
         pass,
         username: identity.username().to_owned(),
         uid: identity.uid().to_owned(),

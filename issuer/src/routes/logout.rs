@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use gatepass_core::exchange::Received;
+use gatepass_core::cluster::Cluster;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::request;
 use gatepass_core::trail::Trail;
@@ -29,17 +29,7 @@ pub(super) async fn log_out(State(app): State<App>, request: Request) -> Result<
 }
 
 async fn end_session(app: &App, call: &Call, trail: &mut Trail) -> Result<(), Refusal> {
-    let proofs = call.proofs();
-    let received = Received {
-        proofs: &proofs,
-        body: &call.body,
-    };
-    let cluster = &call.active.cluster;
-    let logout = call
-        .verify(app, trail, |keys, now, trail| {
-            cluster.log_out(received, keys, now, trail)
-        })
-        .await?;
+    let logout = call.verify_with_proof(app, trail, Cluster::log_out).await?;
     app.store.log_out(&logout).await
 }
 

@@ -7,7 +7,6 @@ use axum::extract::{self, State};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_api::sudo::{self, Action, SudoRequest, Wish};
 use gatepass_core::cluster::Cluster;
-use gatepass_core::exchange::Received;
 use gatepass_core::marker::Sealed;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::strict_json;
@@ -71,12 +70,8 @@ pub(super) async fn wait(
 }
 
 async fn act(app: &App, call: &Call, trail: &mut Trail) -> Result<Response, Refusal> {
-    let (cluster, proofs) = (&call.active.cluster, call.proofs());
-    let received = Received {
-        proofs: &proofs,
-        body: &call.body,
-    };
-    let verified = call.verify(app, trail, |keys, now, trail| {
+    let cluster = &call.active.cluster;
+    let verified = call.verify_with_proof(app, trail, |cluster, received, keys, now, trail| {
         cluster.verify_sudo(received, keys, &app.revocations, now, trail)
     });
     let (who, action) = verified.await?;
