@@ -4,6 +4,7 @@
 //! could make any number of them.
 
 use gatepass_api::Code;
+use gatepass_core::authorize::Verdict;
 use gatepass_core::detection::Finding;
 use gatepass_core::mapping::Named;
 use gatepass_core::revocation::Revocations;
@@ -17,27 +18,6 @@ use prometheus_client::registry::Registry;
 
 /// Media type of the text that [`Metrics::render`] returns.
 pub const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
-/// The answer to an API server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
-    /// Denied.
-    Deny,
-    /// No opinion.
-    NoOpinion,
-    /// An error: the API server's `failurePolicy` decides.
-    Error,
-}
-
-impl Decision {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Deny => "deny",
-            Self::NoOpinion => "no_opinion",
-            Self::Error => "error",
-        }
-    }
-}
 
 /// Counters with one label.
 #[derive(Debug)]
@@ -77,11 +57,10 @@ pub struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        let decisions = [Decision::Deny, Decision::NoOpinion, Decision::Error];
         Self {
             certificates: Counters::new("outcome", Code::ALL.iter().map(Code::as_str).chain(["issued"])),
             missing_claims: Counters::new("claim", Named::ALL.map(Named::key)),
-            decisions: Counters::new("decision", decisions.map(Decision::name)),
+            decisions: Counters::new("decision", ["deny", "no_opinion", "error"]),
             findings: Counters::new("finding", Finding::ALL.map(Finding::name)),
             requests: Counters::new("outcome", ["answered", "refused", "failed"]),
             open: Gauge::default(),
@@ -109,9 +88,13 @@ impl Metrics {
         self.missing_claims.count(named.key());
     }
 
-    /// An API server was answered.
-    pub fn decided(&self, decision: Decision) {
-        self.decisions.count(decision.name());
+    /// An API server was answered. `None` is an error: the API server's `failurePolicy` decides then.
+    pub fn decided(&self, verdict: Option<&Verdict>) {
+        self.decisions.count(match verdict {
+            Some(Verdict::Deny(_)) => "deny",
+            Some(Verdict::NoOpinion) => "no_opinion",
+            None => "error",
+        });
     }
 
     /// So many more requests are open at the gateway.
@@ -187,6 +170,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gatepass_core::authorize::Why;
     use gatepass_core::revocation::Mode;
 
     const NOW: i64 = 1_790_000_000;
@@ -234,7 +218,7 @@ mod tests {
         metrics.issued();
         metrics.refused(&Code::Revoked);
         metrics.refused(&Code::Other("alice".into()));
-        metrics.decided(Decision::Deny);
+        metrics.decided(Some(&Verdict::Deny(Why::Forged)));
         metrics.found(Finding::UnexpectedGroup);
         metrics.audit_events(400, 1);
         metrics.passed(Some(3.0));

@@ -13,7 +13,6 @@ use tokio::sync::Semaphore;
 
 use super::problem::{Problem, RequestId};
 use super::{App, body};
-use crate::metrics::Decision;
 use crate::server::ClientName;
 
 /// Greatest length of a review. A user can cause a longer one with the selectors in a URL. It is denied: after an error,
@@ -55,11 +54,7 @@ pub(super) async fn authorize(
     request: Request,
 ) -> Result<Json<ReviewResponse>, Problem> {
     let outcome = judge_review(&app, request).await;
-    app.metrics.decided(match &outcome {
-        Ok(Verdict::Deny(_)) => Decision::Deny,
-        Ok(Verdict::NoOpinion) => Decision::NoOpinion,
-        Err(_) => Decision::Error,
-    });
+    app.metrics.decided(outcome.as_ref().ok());
     outcome.map(|verdict| Json(ReviewResponse::from(&verdict)))
 }
 
