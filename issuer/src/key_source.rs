@@ -141,10 +141,13 @@ impl KeySources {
     /// Fetches the keys of the provider at `position`, unless the last attempt was less than 10 s ago. Returns whether the last
     /// attempt succeeded.
     pub async fn refresh(&self, position: usize) -> bool {
-        match self.sources.get(position) {
-            Some(source) => Source::refresh(Arc::clone(source)).await,
-            None => false,
-        }
+        let Some(source) = self.sources.get(position).cloned() else {
+            return false;
+        };
+        // A task of its own goes on if the request that caused it is cancelled. Otherwise a stranger could start a fetch after each
+        // cooldown and cancel it, and the issuer would never learn new keys.
+        let fetching = tokio::spawn(async move { source.fetch().await });
+        fetching.await.unwrap_or(false)
     }
 
     /// Waits until each provider has answered or failed once, for 5 s at most.
@@ -155,21 +158,14 @@ impl KeySources {
 
     /// Fetches the keys of all providers again and again. Never returns.
     pub async fn keep_fresh(self: Arc<Self>) {
-        let mut tasks = tokio::task::JoinSet::new();
-        for position in 0..self.sources.len() {
-            let sources = Arc::clone(&self);
-            tasks.spawn(async move {
-                loop {
-                    let wait = if sources.refresh(position).await {
-                        REFETCH
-                    } else {
-                        COOLDOWN
-                    };
-                    tokio::time::sleep(wait).await;
-                }
-            });
+        join_all((0..self.sources.len()).map(|position| self.keep_one_fresh(position))).await;
+    }
+
+    async fn keep_one_fresh(&self, position: usize) {
+        loop {
+            let succeeded = self.refresh(position).await;
+            tokio::time::sleep(if succeeded { REFETCH } else { COOLDOWN }).await;
         }
-        tasks.join_all().await;
     }
 }
 
@@ -178,14 +174,6 @@ impl Source {
         let kept = self.kept.load();
         let kept = kept.as_ref().filter(|kept| kept.fetched.elapsed() < OUTLIVES)?;
         Some(Arc::clone(&kept.keys))
-    }
-
-    /// Fetches in a task of its own, which goes on if the request that caused it is cancelled. Otherwise a stranger could start a
-    /// fetch after each cooldown and cancel it, and the issuer would never learn new keys.
-    async fn refresh(source: Arc<Self>) -> bool {
-        tokio::spawn(async move { source.fetch().await })
-            .await
-            .unwrap_or(false)
     }
 
     async fn fetch(&self) -> bool {
@@ -221,14 +209,6 @@ impl Source {
             }
         }
         succeeded
-    }
-}
-
-impl std::fmt::Debug for KeySources {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list()
-            .entries(self.sources.iter().map(|source| &source.issuer))
-            .finish()
     }
 }
 
