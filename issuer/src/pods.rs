@@ -139,13 +139,9 @@ impl PodSigner {
             self.authority
                 .sign(&namespace, account, &public_key(spec)?, (begin, begin + LIFE))?;
         let mut trail = Trail::default();
-        for (fact, text) in [
-            ("namespace", &*namespace),
-            ("serviceAccount", account),
-            ("pod", pod),
-        ] {
-            trail.note(fact, text);
-        }
+        trail.note("namespace", &namespace);
+        trail.note("serviceAccount", account);
+        trail.note("pod", pod);
         let record = Record {
             time: rfc3339(now),
             event: Event::PodCertificateIssued,

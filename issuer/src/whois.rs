@@ -4,7 +4,7 @@ mod login;
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use gatepass_core::cluster::Users;
@@ -37,12 +37,11 @@ pub enum WhoisError {
 
 /// Reads claims, or a token with claims.
 pub(crate) fn read(file: &Path) -> Result<Map<String, Value>, WhoisError> {
-    let mut text = String::new();
-    let read = match file == "-" {
-        true => io::stdin().read_to_string(&mut text).map(drop),
-        false => fs::read_to_string(file).map(|read| text = read),
+    let text = match file == "-" {
+        true => io::read_to_string(io::stdin()),
+        false => fs::read_to_string(file),
     };
-    read.map_err(|error| WhoisError::File(file.to_owned(), error))?;
+    let text = text.map_err(|error| WhoisError::File(file.to_owned(), error))?;
     // Windows begins a file so.
     let text = text.trim_start_matches('\u{feff}').trim();
     match text.starts_with('{') {
