@@ -114,6 +114,10 @@ fn open<'k>(kit: &'k Kit, here: &[Share]) -> Opening<'k> {
     .unwrap()
 }
 
+fn drill<'k>(kit: &'k Kit, here: &[Share]) -> Opening<'k> {
+    Opening::begin(kit, name("alice"), NOW, RequestKind::Drill {}, here, &mut OsRng).unwrap()
+}
+
 /// Answers as the last one who is missing.
 fn answer(share: &Share, request: &Request) -> HolderAnswer {
     match agree(share.clone(), request.clone(), &mut OsRng).unwrap() {
@@ -188,15 +192,7 @@ fn where_more_are_missing_all_commit_before_anybody_signs() {
 #[test]
 fn a_drill_gives_no_certificate() {
     let (kit, shares) = quorum(2);
-    let drill = Opening::begin(
-        &kit,
-        name("alice"),
-        NOW,
-        RequestKind::Drill {},
-        &shares[..2],
-        &mut OsRng,
-    )
-    .unwrap();
+    let drill = drill(&kit, &shares[..2]);
     assert!(drill.finish().unwrap().certificate.is_none());
 }
 

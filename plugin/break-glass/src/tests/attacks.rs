@@ -431,16 +431,7 @@ fn whoever_waits_signs_what_they_agreed_to_and_nothing_else() {
 #[test]
 fn nothing_that_is_signed_can_be_taken_for_something_else() {
     let (kit, shares) = quorum(2);
-    let drill = Opening::begin(
-        &kit,
-        name("alice"),
-        NOW,
-        RequestKind::Drill {},
-        &shares[..2],
-        &mut OsRng,
-    )
-    .unwrap();
-    let drill = drill.request().message(&kit).unwrap();
+    let drill = drill(&kit, &shares[..2]).request().message(&kit).unwrap();
     assert!(drill.starts_with(b"gatepass/drill/v2\0"));
     let certificate = open(&kit, &[]).request().message(&kit).unwrap();
     // DER begins with the tag of a SEQUENCE, and what a kit's signature is over with its name.
