@@ -62,7 +62,7 @@ type Subject = Vec<SetOfVec<AttributeTypeAndValue>>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Authority<'a> {
     pub(crate) cluster: &'a str,
-    pub(crate) key: &'a [u8; 32],
+    pub(crate) key: [u8; 32],
     /// Unix seconds, as all times here.
     pub(crate) begins: i64,
     pub(crate) ends: i64,
@@ -83,7 +83,7 @@ pub(crate) struct Leaf<'a> {
 impl Authority<'_> {
     /// Eight hexadecimal digits that tell this authority from every other.
     pub(crate) fn id(&self) -> String {
-        data_encoding::HEXLOWER.encode(&sha256(&[self.key])[..4])
+        data_encoding::HEXLOWER.encode(&sha256(&[&self.key])[..4])
     }
 
     /// The API server tells authorities apart by name, so two kits of one cluster must not have the same.
@@ -105,14 +105,14 @@ impl Authority<'_> {
         };
         let unsigned = Unsigned {
             version: V3,
-            serial: serial(&sha256(&[self.key]))?,
+            serial: serial(&sha256(&[&self.key]))?,
             algorithm: ed25519(),
             issuer: self.subject()?,
             validity: validity(self.begins, self.ends)?,
             subject: self.subject()?,
             key: SubjectPublicKeyInfoOwned {
                 algorithm: ed25519(),
-                subject_public_key: BitString::from_bytes(self.key)?,
+                subject_public_key: BitString::from_bytes(&self.key)?,
             },
             extensions: vec![
                 extension(true, &constraints)?,

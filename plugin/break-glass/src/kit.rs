@@ -125,7 +125,7 @@ impl Kit {
         mut sign: impl FnMut(&[u8]) -> Result<Signature, frost_ed25519::Error>,
     ) -> Result<Self, KitError> {
         let text = serde_json::to_string(payload).expect("a kit is plain JSON");
-        let unsigned = payload.authority(&payload.key()?).unsigned()?;
+        let unsigned = payload.authority()?.unsigned()?;
         let mut sign = |message: &[u8]| sign(message).map_err(|error| KitError::Bounds(error.to_string()));
         Self::verify(File {
             signature: sign(&message(&text))?,
@@ -143,7 +143,7 @@ impl Kit {
         let verified =
             |message: &[u8], signature| key.verify(message, signature).map_err(|_| KitError::Signature);
         verified(&message(&file.payload), &file.signature)?;
-        let unsigned = payload.authority(&payload.key()?).unsigned()?;
+        let unsigned = payload.authority()?.unsigned()?;
         verified(&unsigned, &file.authority_signature)?;
         Ok(Self {
             certificate: certificate::signed(&unsigned, &bytes(&file.authority_signature))?,
@@ -203,28 +203,24 @@ impl Kit {
 
     /// The name of the authority (DER): what an API server names of those whose clients it takes.
     pub fn authority_subject(&self) -> Vec<u8> {
-        self.with_authority(|authority| authority.name())
-            .expect("the certificate has it")
+        self.authority().name().expect("the certificate has it")
     }
 
     /// Eight hexadecimal digits that tell this authority from every other; they end its certificate's name.
     pub fn authority_id(&self) -> String {
-        self.with_authority(|authority| authority.id())
+        self.authority().id()
     }
 
-    pub(crate) fn with_authority<T>(&self, act: impl FnOnce(&Authority<'_>) -> T) -> T {
-        let key = self.payload.key().expect("a kit that was verified has a key");
-        act(&self.payload.authority(&key))
+    pub(crate) fn authority(&self) -> Authority<'_> {
+        self.payload
+            .authority()
+            .expect("a kit that was verified has a key")
     }
 
     /// The number of a holder.
     pub fn number(&self, name: &Name) -> Option<Identifier> {
-        let at = self
-            .payload
-            .holders
-            .iter()
-            .position(|holder| holder.name == *name)?;
-        identifier(at).ok()
+        let (number, _) = self.holders().find(|(_, holder)| *holder == name)?;
+        Some(number)
     }
 
     /// The holders with their numbers.
@@ -255,19 +251,15 @@ impl Payload {
         self.keys.min_signers().unwrap_or_default().into()
     }
 
-    fn key(&self) -> Result<[u8; 32], KitError> {
+    fn authority(&self) -> Result<Authority<'_>, KitError> {
         let key = self.keys.verifying_key().serialize().ok();
-        key.and_then(|key| key.try_into().ok())
-            .ok_or_else(|| KitError::Bounds("the authority's key is none".into()))
-    }
-
-    fn authority<'a>(&'a self, key: &'a [u8; 32]) -> Authority<'a> {
-        Authority {
+        let key = key.and_then(|key| key.try_into().ok());
+        Ok(Authority {
             cluster: &self.cluster,
-            key,
+            key: key.ok_or_else(|| KitError::Bounds("the authority's key is none".into()))?,
             begins: self.created.saturating_sub(DAY),
             ends: self.created.saturating_add(LIFE),
-        }
+        })
     }
 
     fn check(&self) -> Result<(), KitError> {
@@ -344,17 +336,14 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
         )));
     }
     for (at, Holder { name, lock }) in holders.iter().enumerate() {
-        for Holder {
-            name: other,
-            lock: others,
-        } in &holders[..at]
-        {
-            if name == other {
+        for other in &holders[..at] {
+            if *name == other.name {
                 return Err(KitError::Bounds(format!("two holders are called {name}")));
             }
-            if lock.has_key_of(others) {
+            if lock.has_key_of(&other.lock) {
                 return Err(KitError::Bounds(format!(
-                    "one key would open the shares of {other} and of {name}: whoever has it would be two holders at once"
+                    "one key would open the shares of {} and of {name}: whoever has it would be two holders at once",
+                    other.name
                 )));
             }
         }

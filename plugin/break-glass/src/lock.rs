@@ -93,8 +93,8 @@ impl Key {
             Self::Tag(key) => Box::new(key),
             Self::Ssh(key) => Box::new(key),
             Self::Plugin(key) => {
-                let plugin =
-                    RecipientPluginV1::new(key.plugin(), slice::from_ref(&key), &[], Asking::of(person));
+                let asking = Asking(Arc::clone(person));
+                let plugin = RecipientPluginV1::new(key.plugin(), slice::from_ref(&key), &[], asking);
                 Box::new(plugin.map_err(age::EncryptError::PluginResolve)?)
             }
         })
@@ -197,7 +197,7 @@ pub fn keys(
         file: Escaped::new(name),
         why: says(why),
     };
-    let asking = Asking::of(person);
+    let asking = Asking(Arc::clone(person));
     let copy = ArmoredReader::new(Cursor::new(file.to_vec()));
     if let Ok(Some(key)) =
         encrypted::Identity::from_buffer(copy, Some(name.into()), asking.clone(), Some(MOST_WORK))
@@ -221,13 +221,7 @@ pub fn keys(
 
 /// A [`Person`] as age asks them. What a plugin says comes from another program: it is escaped.
 #[derive(Clone)]
-pub(crate) struct Asking(Arc<dyn Person>);
-
-impl Asking {
-    pub(crate) fn of(person: &Arc<dyn Person>) -> Self {
-        Self(Arc::clone(person))
-    }
-}
+struct Asking(Arc<dyn Person>);
 
 fn escaped(text: &str) -> String {
     Escaped::new(&without_isolates(text)).to_string()

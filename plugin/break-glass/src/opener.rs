@@ -13,7 +13,7 @@ use rand_core::{CryptoRng, RngCore};
 use crate::{
     approver::{HolderAnswer, RoundTwo, Shares},
     certificate,
-    kit::{Hash, Kit, bytes},
+    kit::{Kit, bytes},
     name::Name,
     request::{Request, RequestError, RequestKind, Signers, Terms},
     share::Share,
@@ -188,7 +188,7 @@ impl<'k> Opening<'k> {
         let holder = || answer.holder.clone();
         if answer.request != self.request.hash() {
             return Err(OpeningError::AnotherRequest {
-                theirs: words(answer.request),
+                theirs: Words::of(&answer.request.0),
                 ours: self.request.words(),
             });
         }
@@ -300,8 +300,4 @@ pub(crate) fn verify(
         .ok_or(FrostError::UnknownIdentifier)?;
     let package = SigningPackage::new(signers.clone(), message);
     frost_core::verify_signature_share(number, own, share, &package, keys.verifying_key())
-}
-
-fn words(request: Hash) -> Words {
-    Words::of(&request.0)
 }

@@ -107,14 +107,13 @@ impl Entry {
     }
 
     fn proof(&self, kits: &[Kit]) -> Proof {
-        let (request, signed) = match &self.event {
-            Event::Signed { request, .. } | Event::Granted { request, .. } => (request, &self.event),
-            _ => return Proof::None,
+        let (Event::Signed { request, .. } | Event::Granted { request, .. }) = &self.event else {
+            return Proof::None;
         };
         let Some(kit) = kits.iter().find(|kit| kit.hash() == request.terms().kit) else {
             return Proof::NoKit;
         };
-        match signed {
+        match &self.event {
             Event::Granted {
                 request,
                 signers,

@@ -180,7 +180,7 @@ impl Request {
             begins,
             ends,
         };
-        let unsigned = kit.with_authority(|authority| authority.unsigned_leaf(&leaf));
+        let unsigned = kit.authority().unsigned_leaf(&leaf);
         unsigned.map_err(|_| RequestError::Terms("its time is invalid"))
     }
 

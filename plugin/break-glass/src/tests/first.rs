@@ -111,7 +111,7 @@ fn anew<T: for<'a> Decode<'a> + Encode>(value: &OctetString) -> OctetString {
 fn another_version_of_the_certificate_library_writes_the_same_bytes() {
     let (kit, _) = quorum(2);
     let unsigned = open(&kit, &[]).request().message(&kit).unwrap();
-    let authority = kit.with_authority(|authority| authority.unsigned()).unwrap();
+    let authority = kit.authority().unsigned().unwrap();
     for unsigned in [unsigned, authority] {
         let mut read = TbsCertificate::from_der(&unsigned).unwrap();
         // Reading keeps the bytes of names and extensions, which would prove nothing.
