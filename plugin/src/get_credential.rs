@@ -166,10 +166,7 @@ mod tests {
     use super::*;
     use crate::{
         accepted::AcceptError,
-        break_glass::window::{
-            Window,
-            tests::{pair, signed},
-        },
+        break_glass::window::tests::{pair, signed_at},
         clock::SystemClock,
         store::Store,
     };
@@ -182,9 +179,8 @@ mod tests {
         fs::write(paths.config_file(), "store: file").unwrap();
         let (now, store) = (SystemClock.now(), Store::files(paths.state_dir()));
         let (certificate, key) = pair(now);
-        let signed = signed(&certificate);
-        let window = Window::new(&signed, now, time::Duration::ZERO).unwrap();
-        Windows::new(&paths).open(&window, &key, Ok(&store)).unwrap();
+        let signed = signed_at(&certificate, now, time::Duration::ZERO);
+        Windows::new(&paths).open(&signed, &key, Ok(&store)).unwrap();
         let ask = |cluster: Value| {
             let info = json!({
                 "apiVersion": "client.authentication.k8s.io/v1", "spec": {"interactive": false, "cluster": cluster},

@@ -23,7 +23,7 @@ use super::{
     holders,
     kits::Kits,
     server::{self, Trusts},
-    window::{Signed, Window, WindowError, Windows},
+    window::{Window, WindowError, Windows},
 };
 use crate::{
     cli::break_glass::{Ceremony, Open},
@@ -73,17 +73,7 @@ pub(super) fn open(command: &Open, run: &BreakGlassRun<'_>, out: &mut impl Write
     };
     let granted = hold(&kit, &by, ask, offset, &command.ceremony, run, out)?;
     let certificate = granted.certificate.expect("a certificate was asked for");
-    let payload = kit.payload();
-    let window = Signed {
-        kit_hash: kit.hash(),
-        cluster: &payload.cluster,
-        issuer: payload.issuer.as_deref(),
-        server: &payload.server,
-        server_ca: &payload.server_ca,
-        who: by.as_str(),
-        certificate: &certificate.pem,
-    };
-    let window = Window::new(&window, run.clock.now(), offset)?;
+    let window = Window::new(&kit, by.as_str(), &certificate.pem, run.clock.now(), offset)?;
     // What a quorum has signed is not thrown away because a keyring is locked or a disk is full.
     let mut store = run.settings.store(run.paths);
     while let Err(error) = windows.open(&window, &key.pem(), store.as_ref()) {

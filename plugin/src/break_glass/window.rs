@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 use x509_parser::pem::parse_x509_pem;
 
-use crate::{certificate::credential_id, escape::Escaped, keys::sha256_base64url};
+use crate::{certificate::credential_id, escape::Escaped, keys::sha256_base64url, output::time_of_day};
 
 pub use error::WindowError;
 pub use files::{Found, Windows};
@@ -65,24 +65,6 @@ const LONGEST: i64 = 3600;
 /// kubectl asks again at the latest after this time: a program that runs for hours notices when a window was closed.
 const ASK_AGAIN: i64 = 300;
 
-/// What a ceremony makes a window of.
-pub struct Signed<'a> {
-    /// The kit whose quorum signed.
-    pub kit_hash: Hash,
-    /// What people call the cluster.
-    pub cluster: &'a str,
-    /// URL of the cluster's issuer, where the kit names one.
-    pub issuer: Option<&'a str>,
-    /// URL of the API server.
-    pub server: &'a str,
-    /// The API server's CA, PEM.
-    pub server_ca: &'a str,
-    /// Who opens, without `break-glass:`.
-    pub who: &'a str,
-    /// The certificate, PEM.
-    pub certificate: &'a str,
-}
-
 /// What a window is at a moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
@@ -96,30 +78,33 @@ pub enum State {
 }
 
 impl Window {
-    /// `now` is local, `offset` the API server's clock minus ours, as far as is known.
-    pub fn new(signed: &Signed<'_>, now: OffsetDateTime, offset: Duration) -> Result<Self, WindowError> {
-        let (_, leaf) =
-            parse_x509_pem(signed.certificate.as_bytes()).map_err(|_| WindowError::NoCertificate)?;
-        let validity = leaf
-            .parse_x509()
-            .map_err(|_| WindowError::NoCertificate)?
-            .validity()
-            .clone();
+    /// The window of a certificate (PEM) that the kit's quorum signed for `who`. `now` is local, `offset` the API server's clock
+    /// minus ours, as far as is known.
+    pub fn new(
+        kit: &Kit,
+        who: &str,
+        certificate: &str,
+        now: OffsetDateTime,
+        offset: Duration,
+    ) -> Result<Self, WindowError> {
+        let (_, leaf) = parse_x509_pem(certificate.as_bytes()).map_err(|_| WindowError::NoCertificate)?;
+        let parsed = leaf.parse_x509().map_err(|_| WindowError::NoCertificate)?;
+        let (payload, validity) = (kit.payload(), parsed.validity());
         Ok(Self {
             version: VERSION,
-            kit_hash: signed.kit_hash,
-            cluster: signed.cluster.into(),
-            issuer: signed.issuer.map(str::to_owned),
-            server: signed.server.into(),
-            server_ca: signed.server_ca.into(),
-            who: signed.who.into(),
+            kit_hash: kit.hash(),
+            cluster: payload.cluster.clone(),
+            issuer: payload.issuer.clone(),
+            server: payload.server.clone(),
+            server_ca: payload.server_ca.clone(),
+            who: who.into(),
             // The certificate's own times: the API server knows no others.
             not_before: validity.not_before.timestamp(),
             not_after: validity.not_after.timestamp(),
             opened: now.unix_timestamp(),
             offset: offset.whole_seconds(),
             credential_id: credential_id(&leaf.contents),
-            certificate: signed.certificate.into(),
+            certificate: certificate.into(),
         })
     }
 
@@ -180,12 +165,13 @@ impl Window {
 
     /// The line that people read at each use.
     pub fn announcement(&self) -> String {
+        let end = OffsetDateTime::from_unix_timestamp(self.not_after).unwrap_or(OffsetDateTime::UNIX_EPOCH);
         format!(
             "BREAK-GLASS: {} as break-glass:{} until {}; close it with: kubectl gatepass break-glass \
              close",
             Escaped(&self.cluster),
             Escaped(&self.who),
-            clock_time(self.not_after)
+            time_of_day(end)
         )
     }
 
@@ -199,12 +185,6 @@ impl Window {
         let leaf = leaf.parse_x509();
         leaf.is_ok_and(|leaf| leaf.public_key().subject_public_key.data == key.public_key_raw())
     }
-}
-
-/// A time of day in words.
-pub(super) fn clock_time(unix: i64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp(unix).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    format!("{:02}:{:02} UTC", time.hour(), time.minute())
 }
 
 /// A digest of each certificate in a PEM text, so that it does not matter how the text is written.

@@ -41,10 +41,8 @@ impl Machine {
 
     fn open(&self, kit_hash: Hash) -> Window {
         let (certificate, key) = pair(NOW);
-        let signed = super::super::window::Signed {
-            kit_hash,
-            ..signed(&certificate)
-        };
+        let mut signed = signed(&certificate);
+        signed.kit_hash = kit_hash;
         opened(&self.windows, &self.store, &signed, &key)
     }
 

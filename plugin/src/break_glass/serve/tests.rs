@@ -6,7 +6,6 @@ use super::{
     *,
 };
 use crate::{
-    break_glass::window::Signed,
     cli::Target,
     clock::At,
     fake_home::Person,
@@ -37,7 +36,7 @@ impl WindowHome {
     }
 
     /// Opens a window, as it may be changed before.
-    fn open(&self, change: impl FnOnce(&mut Signed<'_>)) -> Window {
+    fn open(&self, change: impl FnOnce(&mut Window)) -> Window {
         let (certificate, key) = pair(NOW);
         let mut signed = signed(&certificate);
         change(&mut signed);
@@ -102,7 +101,7 @@ fn it_is_served_for_its_issuer_or_its_ca_and_says_so_each_time() {
     let home = WindowHome::new();
     let window = home.open(|_| ());
     let issuer = window.issuer.as_deref();
-    let ca = signed(&window.certificate).server_ca;
+    let ca = window.server_ca.as_str();
     for (settings, ca) in [
         (naming(issuer), None),
         (naming(issuer), Some(OTHER_CA)),
@@ -145,12 +144,12 @@ fn it_is_served_for_its_servers_url_where_the_kubeconfig_names_no_ca() {
 #[test]
 fn of_two_clusters_with_one_ca_each_gets_the_window_of_its_issuer() {
     let home = WindowHome::new();
-    let first = home.open(|signed| signed.issuer = Some("https://one.example.com"));
+    let first = home.open(|signed| signed.issuer = Some("https://one.example.com".into()));
     let second = home.open(|signed| {
-        signed.issuer = Some("https://two.example.com");
+        signed.issuer = Some("https://two.example.com".into());
         signed.kit_hash = kit('b');
     });
-    let ca = signed(&first.certificate).server_ca;
+    let ca = first.server_ca.as_str();
     for window in [&first, &second] {
         let settings = naming(window.issuer.as_deref());
         let served = home.ask(&settings, Some(ca), NOW, never).unwrap();
@@ -161,8 +160,8 @@ fn of_two_clusters_with_one_ca_each_gets_the_window_of_its_issuer() {
 #[test]
 fn another_cluster_of_the_same_ca_with_an_issuer_of_its_own_gets_none() {
     let home = WindowHome::new();
-    let window = home.open(|signed| signed.server = "https://other");
-    let ca = Some(signed(&window.certificate).server_ca);
+    let window = home.open(|signed| signed.server = "https://other".into());
+    let ca = Some(window.server_ca.as_str());
     let settings = naming(Some("https://other.example.com"));
     assert_eq!(home.ask(&settings, ca, NOW, normal).unwrap(), "normal");
     assert_eq!(

@@ -6,6 +6,7 @@ use time::macros::datetime;
 use super::*;
 use crate::error::CommandError as _;
 use crate::{
+    break_glass::standing,
     paths::Paths,
     store::{Store, StoreError},
 };
@@ -27,22 +28,25 @@ pub(crate) fn kit(digit: char) -> Hash {
     Hash::try_from(digit.to_string().repeat(64)).unwrap()
 }
 
-pub(crate) fn signed(certificate: &str) -> Signed<'_> {
-    Signed {
+/// Alice's window for `prod`, opened at `NOW`.
+pub(crate) fn signed(certificate: &str) -> Window {
+    signed_at(certificate, NOW, Duration::ZERO)
+}
+
+pub(crate) fn signed_at(certificate: &str, now: OffsetDateTime, offset: Duration) -> Window {
+    let window = Window::new(&standing::tests::kit(), "alice", certificate, now, offset);
+    Window {
         kit_hash: kit('a'),
-        cluster: "prod",
-        issuer: Some("https://issuer.example.com"),
-        server: "https://server",
-        server_ca: CA,
-        who: "alice",
-        certificate,
+        issuer: Some("https://issuer.example.com".into()),
+        server_ca: CA.into(),
+        ..window.unwrap()
     }
 }
 
 /// A window from five minutes before `NOW` by the API server's clock, opened when the local clock was off by `offset`.
 fn window(offset: Duration) -> Window {
     let (certificate, _) = pair(NOW - Duration::minutes(5));
-    Window::new(&signed(&certificate), NOW - offset, offset).unwrap()
+    signed_at(&certificate, NOW - offset, offset)
 }
 
 fn state(window: &Window, minutes: i64) -> State {
@@ -164,7 +168,7 @@ fn a_key_that_no_keyring_takes_leaves_nothing_or_lies_in_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let (_, windows, files) = home(dir.path());
     let (certificate, key) = pair(NOW);
-    let window = Window::new(&signed(&certificate), NOW, Duration::ZERO).unwrap();
+    let window = signed(&certificate);
     let locked = Err(&StoreError::Locked);
     let error = windows.open(&window, &key, locked).unwrap_err();
     assert!(matches!(error, WindowError::KeyNotKept(StoreError::Locked)));
@@ -288,10 +292,9 @@ fn the_announcement_moves_no_cursor() {
 }
 
 /// A window that is open in a home, with its key in the store.
-pub(crate) fn opened(windows: &Windows, store: &Store, signed: &Signed<'_>, key: &str) -> Window {
-    let window = Window::new(signed, NOW, Duration::ZERO).unwrap();
-    windows.open(&window, key, Ok(store)).unwrap();
-    window
+pub(crate) fn opened(windows: &Windows, store: &Store, window: &Window, key: &str) -> Window {
+    windows.open(window, key, Ok(store)).unwrap();
+    window.clone()
 }
 
 #[test]
