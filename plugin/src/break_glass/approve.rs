@@ -81,7 +81,7 @@ fn shares(command: &Approve, run: &BreakGlassRun<'_>) -> Result<Vec<(Kit, ShareF
         return Ok(vec![(kits::read(path)?, own)]);
     }
     let kits = Kits::new(run.paths);
-    let kept = kits.all()?.into_iter().filter_map(|(_, kit)| kit.ok());
+    let kept = kits.usable()?.into_iter();
     let mut shares: Vec<_> = kept
         .filter_map(|kit| kits.own(&kit).map(|own| (kit, own)))
         // Better said now than after the six words.

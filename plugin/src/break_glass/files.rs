@@ -98,7 +98,7 @@ fn unfinished(path: &Path, content: &[u8]) -> io::Result<tempfile::NamedTempFile
     Ok(file)
 }
 
-fn file_error(path: &Path, source: io::Error) -> BreakGlassError {
+pub(super) fn file_error(path: &Path, source: io::Error) -> BreakGlassError {
     BreakGlassError::File {
         path: PathBuf::from(path),
         source,

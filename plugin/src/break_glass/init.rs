@@ -130,10 +130,7 @@ fn words(kit: &Kit, kept: &Path, files: &[(PathBuf, String)]) -> String {
 
 /// What the kit will say.
 fn draft(command: &Init, run: &BreakGlassRun<'_>) -> Result<Draft, BreakGlassError> {
-    let context = match &command.server {
-        None => Some(Context::current()?),
-        Some(_) => None,
-    };
+    let current = command.server.is_none().then(Context::current).transpose()?;
     let mut holders: Vec<(Name, Vec<String>)> = Vec::new();
     for text in &command.holders {
         let (name, key) = holder(text)?;
@@ -146,38 +143,27 @@ fn draft(command: &Init, run: &BreakGlassRun<'_>) -> Result<Draft, BreakGlassErr
         Ok(lock) => Ok(Holder { name, lock }),
         Err(source) => Err(BreakGlassError::Holder { name, source }),
     });
-    let server_ca = match &command.server_ca {
-        Some(path) => Some(read_text(path)?),
-        None => None,
-    };
-    let missing = |what: &str| BreakGlassError::Typed(format!("say {what}"));
-    let (cluster, server, of_context, issuer) = match context {
-        Some(context) => (
-            Some(context.cluster),
-            Some(context.server),
-            Some(context.server_ca),
-            context.issuer,
-        ),
-        None => (None, None, None, None),
-    };
+    let context = current.map_or_else(|| typed_context(command), Ok)?;
     Ok(Draft {
-        cluster: command
-            .cluster
-            .clone()
-            .or(cluster)
-            .ok_or_else(|| missing("--cluster NAME"))?,
-        issuer: command.issuer.clone().or(issuer),
-        server: command
-            .server
-            .clone()
-            .or(server)
-            .ok_or_else(|| missing("--server URL"))?,
-        server_ca: server_ca
-            .or(of_context)
-            .ok_or_else(|| missing("--server-ca FILE"))?,
+        cluster: command.cluster.clone().unwrap_or(context.cluster),
+        issuer: command.issuer.clone().or(context.issuer),
+        server: context.server,
+        server_ca: context.server_ca,
         created: run.clock.now().unix_timestamp(),
         threshold: command.threshold,
         holders: holders.collect::<Result<_, _>>()?,
+    })
+}
+
+/// With `--server`, the command line takes the place of kubectl's context.
+fn typed_context(command: &Init) -> Result<Context, BreakGlassError> {
+    let missing = |what: &str| BreakGlassError::Typed(format!("say {what}"));
+    let server_ca = command.server_ca.as_deref().map(read_text).transpose()?;
+    Ok(Context {
+        cluster: command.cluster.clone().ok_or_else(|| missing("--cluster NAME"))?,
+        server: command.server.clone().ok_or_else(|| missing("--server URL"))?,
+        server_ca: server_ca.ok_or_else(|| missing("--server-ca FILE"))?,
+        issuer: None,
     })
 }
 

@@ -83,11 +83,7 @@ pub(super) fn report(
     run: &BreakGlassRun<'_>,
     out: &mut impl Write,
 ) -> Result<(), BreakGlassError> {
-    let mut kits: Vec<_> = Kits::new(run.paths)
-        .all()?
-        .into_iter()
-        .filter_map(|(_, kit)| kit.ok())
-        .collect();
+    let mut kits = Kits::new(run.paths).usable()?;
     for path in &command.kits {
         kits.push(kits::read(path)?);
     }

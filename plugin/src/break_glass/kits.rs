@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     error::BreakGlassError,
-    files::{read_found_text, read_text, replace},
+    files::{file_error, read_found_text, read_text, replace},
     person::Terminal,
 };
 use crate::{
@@ -70,13 +70,10 @@ impl Kits {
         }
         while kits.len() > 1 {
             let typed = terminal.ask("Which one? Type its number:")?;
-            if let Some(at) = typed
-                .parse::<usize>()
-                .ok()
-                .and_then(|number| number.checked_sub(1))
-                && at < kits.len()
+            if let Ok(number) = typed.parse::<usize>()
+                && (1..=kits.len()).contains(&number)
             {
-                return Ok(kits.swap_remove(at));
+                return Ok(kits.swap_remove(number - 1));
             }
         }
         kits.pop().ok_or(unusable)
@@ -87,10 +84,7 @@ impl Kits {
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(source) => {
-                let path = self.dir.clone();
-                return Err(BreakGlassError::File { path, source });
-            }
+            Err(source) => return Err(file_error(&self.dir, source)),
         };
         let paths = entries.flatten().map(|entry| entry.path());
         let mut paths: Vec<_> = paths
@@ -102,6 +96,11 @@ impl Kits {
             (path, kit)
         };
         Ok(paths.into_iter().map(found).collect())
+    }
+
+    /// The kits that are kept and can be used.
+    pub fn usable(&self) -> Result<Vec<Kit>, BreakGlassError> {
+        Ok(self.all()?.into_iter().filter_map(|(_, kit)| kit.ok()).collect())
     }
 
     /// Keeps a kit.
@@ -135,10 +134,7 @@ impl Kits {
             share: absolute(&own.share),
             identities: own.identities.iter().map(absolute).collect(),
         };
-        let text = serde_json::to_string(&own).map_err(|error| BreakGlassError::File {
-            path: own.share.clone(),
-            source: error.into(),
-        })?;
+        let text = serde_json::to_string(&own).map_err(|error| file_error(&own.share, error.into()))?;
         replace(&self.own_path(kit), &text)
     }
 

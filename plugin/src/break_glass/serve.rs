@@ -53,9 +53,8 @@ impl Question<'_> {
                 .is_some_and(|(one, other)| kubeconfig::same(one, other))
         };
         let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
-        let kits = is_outage.then(|| Kits::new(self.paths).all().ok()).flatten();
-        let mut kits = kits.into_iter().flatten().filter_map(|(_, kit)| kit.ok());
-        let kit = kits.find(|kit| {
+        let kits = is_outage.then(|| Kits::new(self.paths).usable().ok()).flatten();
+        let kit = kits.into_iter().flatten().find(|kit| {
             let payload = kit.payload();
             same(self.server, Some(&payload.server)) || same(issuer, payload.issuer.as_deref())
         });

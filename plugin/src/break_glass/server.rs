@@ -10,7 +10,7 @@ use reqwest::header;
 use rustls::{
     ClientConfig, RootCertStore, SignatureScheme,
     client::{ResolvesClientCert, WantsClientCert},
-    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
+    pki_types::{CertificateDer, PrivatePkcs8KeyDer},
     sign::CertifiedKey,
 };
 use time::OffsetDateTime;
@@ -141,26 +141,17 @@ async fn probe_within(server: &str, ca: &str, deadline: Duration) -> Result<Seen
 /// sink within some 80 s, so that the sink would never hear of a window that was used during a longer outage alone.
 pub fn show(window: &Window, key: &str) {
     let shown = wait_for(async {
-        let Some(url) = version_url(&window.server) else {
-            return false;
-        };
+        let url = version_url(&window.server)?;
         let pem = |text: &str| pem::parse_many(text).unwrap_or_default().into_iter();
         let chain = pem(&window.certificate).map(|block| CertificateDer::from(block.into_contents()));
-        let keys = pem(key).map(|block| PrivateKeyDer::from(PrivatePkcs8KeyDer::from(block.into_contents())));
-        let Some(key) = { keys }.next() else {
-            return false;
-        };
-        let Ok(tls) = tls(&window.server_ca) else {
-            return false;
-        };
-        let Ok(tls) = tls.with_client_auth_cert(chain.collect(), key) else {
-            return false;
-        };
-        let Ok(client) = client(tls) else { return false };
+        let key = PrivatePkcs8KeyDer::from(pem(key).next()?.into_contents());
+        let tls = tls(&window.server_ca).ok()?;
+        let tls = tls.with_client_auth_cert(chain.collect(), key.into()).ok()?;
+        let client = client(tls).ok()?;
         let answer = tokio::time::timeout(DEADLINE, client.get(url).send()).await;
-        matches!(answer, Ok(Ok(_)))
+        answer.ok()?.ok().map(drop)
     });
-    if !matches!(shown, Ok(true)) {
+    if !matches!(shown, Ok(Some(()))) {
         tracing::info!("the audit sink may not have heard of the break-glass window");
     }
 }

@@ -170,16 +170,13 @@ impl Standing {
                 "whether the API server takes its certificates is not known: {why}"
             ))
         };
+        let failed = |trusts: Trusts| of(trusts.obstacle().unwrap_or_default());
         faults.extend(match &self.trusts {
             None | Some(Ok(Trusts::Yes)) => None,
-            Some(Ok(trusts @ (Trusts::No | Trusts::OtherCa))) => Some(fault(
-                Severity::Failed,
-                of(trusts.obstacle().unwrap_or_default()),
-                match trusts {
-                    Trusts::OtherCa => new_kit.into(),
-                    _ => bundle,
-                },
-            )),
+            Some(Ok(Trusts::No)) => Some(fault(Severity::Failed, failed(Trusts::No), bundle)),
+            Some(Ok(Trusts::OtherCa)) => {
+                Some(fault(Severity::Failed, failed(Trusts::OtherCa), new_kit.into()))
+            }
             Some(Ok(Trusts::CannotTell(why))) => Some(fault(Severity::Unknown, unknown(why), bundle)),
             Some(Err(why)) => Some(fault(
                 Severity::Unknown,
