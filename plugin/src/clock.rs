@@ -1,6 +1,6 @@
 //! The clock. Only this module reads the system time; other code takes a [`Clock`] or the time as a parameter.
 
-use time::OffsetDateTime;
+use time::{Duration, OffsetDateTime};
 
 /// Where the time comes from.
 pub trait Clock: Sync {
@@ -16,6 +16,12 @@ impl Clock for SystemClock {
     fn now(&self) -> OffsetDateTime {
         OffsetDateTime::now_utc()
     }
+}
+
+/// How one clock differs from another, as in `90 s behind`. `ahead` is the first minus the second.
+pub fn difference(ahead: Duration) -> String {
+    let direction = if ahead.is_positive() { "ahead of" } else { "behind" };
+    format!("{} s {direction}", ahead.whole_seconds().unsigned_abs())
 }
 
 /// A clock that stands still.

@@ -1,6 +1,6 @@
 //! Why a command failed, and what the person can do next.
 
-use std::io;
+use std::{fmt::Display, io};
 
 use crate::{
     accepted::AcceptError,
@@ -71,12 +71,11 @@ pub enum Error {
         "the kubeconfig runs `{0}`, but it may run only get-credential; nothing was sent and nothing was run"
     )]
     NotForKubectl(&'static str),
-    #[error("the clock of {whose} is {seconds} s {direction} {others}; nothing was stored")]
+    #[error("the clock of {whose} is {difference} {others}; nothing was stored")]
     WrongClock {
         whose: String,
-        seconds: u64,
-        /// `ahead of` or `behind`.
-        direction: &'static str,
+        /// As in `90 s behind`.
+        difference: String,
         others: &'static str,
     },
     /// The text is `:N` if the issuer names a port, else empty.
@@ -97,6 +96,14 @@ pub enum Error {
     WhichSession(Vec<String>),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
+}
+
+/// A message, with the next step below it if there is one.
+pub fn with_hint(message: impl Display, hint: Option<String>) -> String {
+    match hint {
+        Some(hint) => format!("{message}\n  next: {hint}"),
+        None => message.to_string(),
+    }
 }
 
 /// The error of one command, defined in that command's module together with its hint.

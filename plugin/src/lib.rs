@@ -114,7 +114,7 @@ use std::{
 use crate::{
     cli::{Command, Target},
     clock::{Clock, SystemClock},
-    error::Error,
+    error::{Error, with_hint},
     gateway::Gateway,
     paths::Paths,
     prompt::Terminal,
@@ -138,8 +138,7 @@ pub fn main() -> ExitCode {
     };
     // kubectl runs a failing plugin several times and shows each message: one is enough.
     if !matches!(error, Error::ToldBefore | Error::Ended(_)) {
-        let next = error.hint().map(|hint| format!("\n  next: {hint}"));
-        prompt::show_error(&format!("kubectl-gatepass: {error}{}", next.unwrap_or_default()));
+        prompt::show_error(&format!("kubectl-gatepass: {}", with_hint(&error, error.hint())));
     }
     ExitCode::from(error.exit_code())
 }

@@ -18,7 +18,7 @@ use gatepass_api::{Flow, IdentityProvider, seconds_dated_back};
 use crate::{
     accepted::{Accepted, AcceptedFile},
     cli::{Login, Way},
-    clock::Clock,
+    clock::{Clock, difference},
     credential::Credential,
     error::Error,
     escape::Escaped,
@@ -288,8 +288,7 @@ fn check_clocks(accepted: &Accepted, login_time: i64, iat: i64, timeout: Duratio
     };
     Err(Error::WrongClock {
         whose,
-        seconds: ahead.whole_seconds().unsigned_abs(),
-        direction: if ahead.is_positive() { "ahead of" } else { "behind" },
+        difference: difference(ahead),
         others,
     })
 }

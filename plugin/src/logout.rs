@@ -3,7 +3,7 @@
 
 pub(crate) mod issuers;
 
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     accepted::{Accepted, AcceptedFile, PinnedIdp},
@@ -24,39 +24,27 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The steps of a logout that failed. All other steps were done.
-#[derive(Debug, Default)]
-pub struct LogoutError(Vec<Undone>);
-
-/// One failed step.
-#[derive(Debug)]
-struct Undone {
-    what: String,
-    next: String,
+#[derive(Debug, Default, thiserror::Error)]
+#[error("{}", steps.join("\nkubectl-gatepass: "))]
+pub struct LogoutError {
+    steps: Vec<String>,
+    /// Each hint appears once, even if several steps share it.
+    hints: BTreeSet<String>,
 }
 
 impl LogoutError {
     fn add(&mut self, what: String, next: impl Into<String>) {
-        let next = next.into();
-        self.0.push(Undone { what, next });
+        self.steps.push(what);
+        self.hints.insert(next.into());
     }
 }
 
 impl CommandError for LogoutError {
-    /// Each hint appears once, even if several steps share it.
     fn hint(&self) -> Option<String> {
-        let hints: BTreeSet<_> = self.0.iter().map(|undone| undone.next.as_str()).collect();
-        Some(hints.into_iter().collect::<Vec<_>>().join("\n  next: "))
+        let hints: Vec<_> = self.hints.iter().map(String::as_str).collect();
+        Some(hints.join("\n  next: "))
     }
 }
-
-impl fmt::Display for LogoutError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<_> = self.0.iter().map(|undone| undone.what.as_str()).collect();
-        f.write_str(&lines.join("\nkubectl-gatepass: "))
-    }
-}
-
-impl std::error::Error for LogoutError {}
 
 /// Ends each chosen session at its issuers, revokes its refresh token (RFC 7009), then deletes it and its credentials on this
 /// machine. A failed step does not stop the others. The error at the end lists all failed steps.
@@ -82,7 +70,7 @@ pub async fn logout(
             ),
         }
     }
-    if chosen.is_empty() && undone.0.is_empty() {
+    if chosen.is_empty() && undone.steps.is_empty() {
         ui.say("kubectl-gatepass: you are not logged in");
     }
     let mut machine = Machine {
@@ -102,7 +90,7 @@ pub async fn logout(
             machine.undone.add(what, next);
         }
     }
-    match machine.undone.0.is_empty() {
+    match machine.undone.steps.is_empty() {
         true => Ok(()),
         false => Err(machine.undone.into()),
     }

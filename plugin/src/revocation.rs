@@ -21,7 +21,7 @@ use crate::{
     cli::{Connection, Revocations, Revoke, Unrevoke, Whose},
     clock::Clock,
     error::{CommandError, Error},
-    keys::{KeyError, random},
+    keys::random,
     prompt::Ui,
 };
 
@@ -58,9 +58,6 @@ pub enum RevocationError {
         /// What the system said.
         source: io::Error,
     },
-    /// No randomness for a name.
-    #[error(transparent)]
-    Key(#[from] KeyError),
 }
 
 impl CommandError for RevocationError {
@@ -75,7 +72,7 @@ impl CommandError for RevocationError {
             Self::Kubectl => {
                 "if you lack a right, ask your platform team for the ClusterRole that ends in -revoker".into()
             }
-            Self::NoCertificate(_) | Self::File { .. } | Self::Key(_) => return None,
+            Self::NoCertificate(_) | Self::File { .. } => return None,
         })
     }
 }
@@ -204,7 +201,7 @@ fn targets(whose: &Whose) -> Result<Vec<Target>, RevocationError> {
     Ok(target.into_iter().collect())
 }
 
-fn revocation(command: &Revoke, target: &Target, now: OffsetDateTime) -> Result<Revocation, RevocationError> {
+fn revocation(command: &Revoke, target: &Target, now: OffsetDateTime) -> Result<Revocation, Error> {
     // Without `--for`, a session's revocation needs no end here: the issuer knows the session's end. A certificate's has none,
     // because the certificate may come from elsewhere and last for years.
     let lasts = match target {

@@ -8,7 +8,7 @@ use crate::{
     accepted::{Accepted, AcceptedFile},
     agent::Agent,
     attempts::Attempts,
-    clock::Clock,
+    clock::{Clock, difference},
     credential::{Credential, Use},
     error::Error,
     issuer_client::{IssuerClient, IssuerError},
@@ -171,14 +171,9 @@ impl Run<'_> {
             return;
         }
         if offset.abs() > Duration::minutes(1) {
-            let direction = if offset.is_positive() {
-                "behind"
-            } else {
-                "ahead of"
-            };
+            let difference = difference(-offset);
             self.say(&format!(
-                "this machine's clock is {} s {direction} the issuer's; please set it",
-                offset.whole_seconds().abs()
+                "this machine's clock is {difference} the issuer's; please set it"
             ));
         }
         self.note(|accepted| accepted.clock_offset_seconds = offset.whole_seconds());

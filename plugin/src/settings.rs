@@ -138,7 +138,7 @@ impl SettingsError {
 }
 
 /// The URL of an issuer, as pinned and signed: https, no trailing slash, no query, no fragment, no user.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IssuerUrl(String);
 
 impl IssuerUrl {
@@ -179,12 +179,6 @@ impl IssuerUrl {
 impl fmt::Display for IssuerUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for IssuerUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
     }
 }
 

@@ -8,7 +8,10 @@ use super::{
     server,
     window::{Window, WindowError, Windows},
 };
-use crate::{error::CommandError as _, escape::Escaped};
+use crate::{
+    error::{CommandError as _, with_hint},
+    escape::Escaped,
+};
 
 /// Closes every window. What goes wrong with one keeps no other open, nor does a log that cannot be written: whoever closes wants
 /// the keys gone.
@@ -55,13 +58,10 @@ fn words(window: &Window, outcome: &Result<(), WindowError>) -> String {
             shown_time(window.not_after),
             window.credential_id
         ),
-        Err(error) => {
-            let next = error.hint().map(|hint| format!("\n  next: {hint}"));
-            format!(
-                "The window for {cluster} could not be removed whole: {error}{}",
-                next.unwrap_or_default()
-            )
-        }
+        Err(error) => format!(
+            "The window for {cluster} could not be removed whole: {}",
+            with_hint(error, error.hint())
+        ),
     }
 }
 

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     cli::break_glass::{Ceremony, Open},
-    error::Error,
+    error::{Error, with_hint},
     escape::{self, Escaped},
     keys::CredentialKey,
     runtime::wait_for,
@@ -79,8 +79,7 @@ pub(super) fn open(command: &Open, run: &BreakGlassRun<'_>, out: &mut impl Write
     while let Err(error) = windows.open(&window, &key.pem(), store.as_ref()) {
         let key_was_refused = matches!(error, WindowError::KeyNotKept(_));
         let error = Error::from(error);
-        let next = error.hint().map(|hint| format!("\n  next: {hint}"));
-        terminal.say(&format!("{error}{}", next.unwrap_or_default()));
+        terminal.say(&with_hint(&error, error.hint()));
         let question = "Keep the key in a file, unencrypted and readable by you alone, until the window ends or is closed?";
         store = if key_was_refused && terminal.yes(question)? {
             Ok(Store::files(run.paths.state_dir()))

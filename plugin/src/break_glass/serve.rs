@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     clock::Clock,
-    error::{CommandError as _, Error},
+    error::{CommandError as _, Error, with_hint},
     escape::Escaped,
     exec_credential::KubectlAnswer,
     issuer_client::IssuerError,
@@ -63,7 +63,7 @@ impl Question<'_> {
         if has_no_issuer {
             return ended.into();
         }
-        self.say(&format!("{ended}\n  next: {}", ended.hint().unwrap_or_default()));
+        self.say(&with_hint(&ended, ended.hint()));
         error
     }
 
@@ -151,16 +151,11 @@ impl Question<'_> {
                     };
                     return Some((window, answer));
                 }
-                Err(error) => {
-                    let next = error
-                        .hint()
-                        .map(|hint| format!("\n  next: {hint}"))
-                        .unwrap_or_default();
-                    self.say(&format!(
-                        "the break-glass window for {} is open and cannot be used: {error}{next}",
-                        Escaped(&window.cluster)
-                    ));
-                }
+                Err(error) => self.say(&format!(
+                    "the break-glass window for {} is open and cannot be used: {}",
+                    Escaped(&window.cluster),
+                    with_hint(&error, error.hint())
+                )),
             }
         }
         None

@@ -9,7 +9,7 @@ use super::{DEADLINE, Line, sessions};
 use crate::{
     accepted::{self, Accepted},
     advice::{SETUP_LINE, login_command},
-    clock::Clock,
+    clock::{Clock, difference},
     error::Error,
     issuer_client::IssuerClient,
     oidc::Provider,
@@ -121,18 +121,9 @@ fn clock_line(offsets: &[Option<(&str, Duration)>]) -> Line {
     if offset.abs() <= CLOCK {
         return Line::ok(CHECK, format!("agrees with that of {url}"));
     }
-    let direction = if offset.is_positive() {
-        "behind"
-    } else {
-        "ahead of"
-    };
-    let says = format!(
-        "this machine's clock is {} s {direction} that of {url}",
-        offset.whole_seconds().abs()
-    );
     Line::warning(
         CHECK,
-        says,
+        format!("this machine's clock is {} that of {url}", difference(-*offset)),
         "set this machine's clock: Gatepass corrects the difference, but TLS may fail",
     )
 }

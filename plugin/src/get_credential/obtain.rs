@@ -3,7 +3,7 @@
 use crate::{
     accepted::Accepted,
     credential::{Credential, Use},
-    error::Error,
+    error::{Error, with_hint},
     lock::Purpose,
     login::{self, WorkloadError},
     renewal::{Renewed, renew},
@@ -75,11 +75,10 @@ fn still_good(run: &Run<'_>, accepted: &Accepted, error: &Error) -> Option<Crede
         let postponed = kept.clone().postponed(run.clock.now());
         run.keep(&postponed.obtained_for(run.cluster_ca, None));
     }
-    let next = error.hint().map(|hint| format!("\n  next: {hint}"));
     run.say(&format!(
-        "the credential could not be renewed and ends in {} s: {error}{}",
+        "the credential could not be renewed and ends in {} s: {}",
         kept.left(run.clock.now()).whole_seconds(),
-        next.unwrap_or_default()
+        with_hint(error, error.hint())
     ));
     Some(kept)
 }
