@@ -33,7 +33,7 @@ use crate::{
 
 pub use refresh::refresh;
 pub use revoke::revoke;
-use transport::{Asked, Transport, unreachable};
+use transport::{Transport, unreachable};
 
 /// What went wrong at an identity provider.
 #[derive(Debug, thiserror::Error)]
@@ -121,14 +121,8 @@ impl OidcError {
     }
 }
 
-const METADATA: Asked = Asked {
-    what: "for its metadata",
-    answer: "metadata",
-};
-const TOKENS: Asked = Asked {
-    what: "for tokens",
-    answer: "token response",
-};
+/// What error messages call an answer with tokens.
+const TOKENS: &str = "token response";
 
 /// Metadata beyond openidconnect's own list.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -244,15 +238,15 @@ impl Provider {
         let unusable = |problem: &str| OidcError::new(idp, Fault::Metadata, problem);
         let issuer = IssuerUrl::new(idp.issuer.clone()).map_err(|error| unusable(&error.to_string()))?;
         let http = http::client(ca).map_err(|error| unreachable(idp, &error))?;
-        let transport = Transport::new(idp, &http, METADATA);
+        let transport = Transport::new(idp, &http, "metadata");
         // openidconnect compares the metadata's `issuer` with the one asked (OpenID Connect Discovery section 4.3).
         let metadata = Metadata::discover_async(issuer, &|request| transport.send(request)).await;
         let metadata = metadata.map_err(|error| match (error, transport.status()) {
             (DiscoveryError::Request(error), _) => unreachable(idp, &error),
             (DiscoveryError::Validation(problem), _) => unusable(&Escaped(&problem).to_string()),
             (_, 200..300) => unusable("it answers with something that is no metadata"),
-            (_, status @ 500..) => transport.outage(format!("answers {status} when asked {}", METADATA.what)),
-            (_, status) => unusable(&format!("it answers {status} when asked {}", METADATA.what)),
+            (_, status @ 500..) => transport.outage(format!("answers {status} when asked for its metadata")),
+            (_, status) => unusable(&format!("it answers {status} when asked for its metadata")),
         })?;
         let token_endpoint = metadata
             .token_endpoint()

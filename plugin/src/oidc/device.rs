@@ -14,14 +14,9 @@ use url::Url;
 
 use super::{
     DiscoveredClient, Fault, OidcError, Provider, TOKENS,
-    transport::{Asked, Transport, is_refusal},
+    transport::{Transport, is_refusal},
 };
 use crate::session::Tokens;
-
-const CODE: Asked = Asked {
-    what: "for a code",
-    answer: "answer with a code",
-};
 
 impl Provider {
     /// Asks for a code that the person types on another device. `asked` has the scopes.
@@ -37,7 +32,7 @@ impl Provider {
         })?;
         let client = self.client.clone().set_device_authorization_url(endpoint);
         let scopes = asked.scopes.iter().filter(|scope| *scope != "openid");
-        let transport = Transport::new(&self.idp, &self.http, CODE);
+        let transport = Transport::new(&self.idp, &self.http, "answer with a code");
         let code: CoreDeviceAuthorizationResponse = client
             .exchange_device_code()
             .add_scopes(scopes.cloned().map(Scope::new))

@@ -7,17 +7,12 @@ use openidconnect::{ConfigurationError, RefreshToken, RevocationUrl};
 
 use super::{
     Fault, OidcError, client,
-    transport::{Asked, Transport, unreachable},
+    transport::{Transport, unreachable},
 };
 use crate::{accepted::PinnedIdp, http};
 
 /// How long to wait for the answer. It is short, because the person is waiting for the logout to end.
 const DEADLINE: Duration = Duration::from_secs(10);
-
-const REVOCATION: Asked = Asked {
-    what: "to revoke a refresh token",
-    answer: "answer to a revocation",
-};
 
 /// The endpoint for a login to store; `None` if it is missing, invalid or not https. The login works without it, but a logout
 /// then cannot revoke the token.
@@ -38,7 +33,7 @@ pub async fn revoke(
     let unusable = |problem: &dyn ToString| OidcError::new(idp, Fault::Metadata, problem.to_string());
     let endpoint = RevocationUrl::new(endpoint.to_owned()).map_err(|error| unusable(&error))?;
     let http = http::client(ca).map_err(|error| unreachable(idp, &error))?;
-    let transport = Transport::new(idp, &http, REVOCATION);
+    let transport = Transport::new(idp, &http, "answer to a revocation");
     let client = client(idp)?.set_revocation_url(endpoint);
     let request = client
         .revoke_token(RefreshToken::new(refresh_token.expose().to_owned()).into())
@@ -50,9 +45,8 @@ pub async fn revoke(
         Ok(Err(_)) if (200..300).contains(&transport.status()) => Ok(()),
         Ok(Err(error)) => Err(transport.error(error)),
         Err(_) => Err(transport.outage(format!(
-            "did not answer within {} s when asked {}",
-            DEADLINE.as_secs(),
-            REVOCATION.what
+            "did not answer within {} s when asked to revoke a refresh token",
+            DEADLINE.as_secs()
         ))),
     }
 }

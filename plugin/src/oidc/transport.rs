@@ -11,29 +11,21 @@ use crate::{
     http::{self, HttpError},
 };
 
-/// The words for a request in error messages.
-#[derive(Clone, Copy)]
-pub(super) struct Asked {
-    /// `for …` or `to …`.
-    pub(super) what: &'static str,
-    /// The expected answer.
-    pub(super) answer: &'static str,
-}
-
 /// Sends openidconnect's requests and remembers the last HTTP status, which openidconnect's errors lack.
 pub(super) struct Transport<'a> {
     idp: &'a PinnedIdp,
     http: reqwest::Client,
-    asked: Asked,
+    /// The expected answer, for error messages.
+    answer: &'static str,
     status: Cell<u16>,
 }
 
 impl<'a> Transport<'a> {
-    pub(super) fn new(idp: &'a PinnedIdp, http: &reqwest::Client, asked: Asked) -> Self {
+    pub(super) fn new(idp: &'a PinnedIdp, http: &reqwest::Client, answer: &'static str) -> Self {
         Self {
             idp,
             http: http.clone(),
-            asked,
+            answer,
             status: Cell::default(),
         }
     }
@@ -70,7 +62,7 @@ impl<'a> Transport<'a> {
             // The body may hold tokens, so the message shows none of it.
             _ => self.outage(format!(
                 "answers {status} with something that is no {}",
-                self.asked.answer
+                self.answer
             )),
         }
     }
