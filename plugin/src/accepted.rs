@@ -78,6 +78,14 @@ impl Accepted {
         }
     }
 
+    /// The place of a profile's credential in the keyring.
+    pub fn credential_entry<'a>(&'a self, profile: &'a str) -> Entry<'a> {
+        Entry::Credential {
+            issuer: &self.url,
+            profile,
+        }
+    }
+
     /// Profiles that have logged in at this issuer.
     pub fn profiles(&self) -> impl Iterator<Item = &String> {
         self.shown.keys()

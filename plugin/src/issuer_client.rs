@@ -15,6 +15,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
+    accepted::Accepted,
     advice,
     agent::{Agent, AgentError},
     clock::Clock,
@@ -200,12 +201,10 @@ pub struct IssuerClient<'a> {
 
 /// The parts of a request with a proof.
 pub struct IssuerRequest<'a, Body = CertificateRequest> {
-    /// Id of the cluster, as pinned.
-    pub cluster: &'a str,
+    /// Has the cluster's id, as pinned, and the issuer's clock.
+    pub accepted: &'a Accepted,
     pub session: &'a Session,
     pub agent: &'a Agent<'a>,
-    /// The issuer's clock minus ours.
-    pub offset: Duration,
     pub request: &'a Body,
 }
 
@@ -307,7 +306,7 @@ impl<'a> IssuerClient<'a> {
                 htu: htu.clone(),
                 iat: (self.clock.now() + offset).unix_timestamp(),
                 jti: BASE64URL_NOPAD.encode(&random::<16>(&SystemRandom::new())?),
-                cluster: ask.cluster.into(),
+                cluster: ask.accepted.cluster_id.clone(),
                 salt: BASE64URL_NOPAD.encode(ask.session.salt().as_bytes()),
                 body: sha256_base64url(&body),
             };
@@ -322,7 +321,7 @@ impl<'a> IssuerClient<'a> {
             })
             .await
         };
-        match post(ask.offset).await {
+        match post(ask.accepted.clock_offset()).await {
             Err(error) if error.code() == Some(&Code::ProofNotFresh) => {
                 post(error.offset().ok_or(error)?).await
             }

@@ -28,12 +28,12 @@ use crate::{
     oidc::Provider,
     paths::Paths,
     prompt::Ui,
-    renewal::{self, ISSUE_PATIENCE, NO_ID_TOKEN, REFRESH_PATIENCE},
+    renewal::{self, NO_ID_TOKEN, lock_credential, lock_session},
     run::{LOG_IN_AGAIN, Run, stored_session},
     runtime::wait_for,
     session::{Commitment, Session, Tokens},
     settings::{IssuerUrl, Settings, SettingsError},
-    store::{self, Entry},
+    store,
 };
 
 pub use accept::{accepted, proposed, show};
@@ -314,10 +314,7 @@ async fn check_and_keep(
         });
     }
     let entry = run.credential_entry();
-    let _issuing = run
-        .locks()
-        .acquire(&entry, Purpose::Issue, ISSUE_PATIENCE)
-        .await?;
+    let _issuing = lock_credential(run).await?;
     replace(run, accepted, &session).await?;
     let issued = renewal::certificate(run, accepted, &session).await;
     let error = match issued {
@@ -347,10 +344,8 @@ async fn check_and_keep(
 /// not change who the person is at the others.
 fn is_another_accounts(run: &Run<'_>, accepted: &Accepted, new: &Session) -> Result<bool, Error> {
     let old = run.session(accepted).ok().flatten();
-    let idp = &accepted.identity_provider;
-    let accepted = run.accepted_file().all()?.into_iter();
-    let sharing = accepted.filter(|other| other.identity_provider.serves_same_session(idp));
-    Ok(old.is_some_and(|old| old.subject != new.subject) && sharing.count() > 1)
+    let sharing = run.accepted_file().sharing(&accepted.identity_provider)?;
+    Ok(old.is_some_and(|old| old.subject != new.subject) && sharing.len() > 1)
 }
 
 /// Stores the session in place of the old one, and deletes the old one's credentials. The old refresh token is not revoked: some
@@ -358,10 +353,7 @@ fn is_another_accounts(run: &Run<'_>, accepted: &Accepted, new: &Session) -> Res
 async fn replace(run: &Run<'_>, accepted: &Accepted, session: &Session) -> Result<(), Error> {
     let entry = run.session_entry(accepted);
     // A program that refreshes the old session must not write it back over the new one.
-    let _refreshing = run
-        .locks()
-        .acquire(&entry, Purpose::Refresh, REFRESH_PATIENCE)
-        .await?;
+    let _refreshing = lock_session(run, accepted).await?;
     let old = run.session(accepted).ok().flatten();
     // Note the login first: the old session may be another account's, and a locked keyring does not delete it.
     run.attempts().logged_in(&entry, session);
@@ -372,25 +364,17 @@ async fn replace(run: &Run<'_>, accepted: &Accepted, session: &Session) -> Resul
     }
     let replaced = old.map(|old| old.fingerprint());
     // Delete the old session's credentials at every cluster that shares the session.
-    for other in run.accepted_file().all()? {
-        if other
-            .identity_provider
-            .serves_same_session(&accepted.identity_provider)
-        {
-            let entry = Entry::Credential {
-                issuer: &other.url,
-                profile: &run.settings.profile,
-            };
-            if let Err(error) = run.store.delete(&entry) {
-                // This does no harm: usually there is no credential, and one that reappears later has ended by then.
-                tracing::info!(%error, issuer = other.url, "cannot delete an old credential");
-            }
-            if let Some(old) = &replaced {
-                // Or the next logout would look for the old session in the desktop's keyring.
-                let forget =
-                    |accepted: &mut Accepted| accepted.forget(&run.settings.profile, slice::from_ref(old));
-                let _ = run.accepted_file().note(&other.url, forget);
-            }
+    for other in run.accepted_file().sharing(&accepted.identity_provider)? {
+        let entry = other.credential_entry(&run.settings.profile);
+        if let Err(error) = run.store.delete(&entry) {
+            // This does no harm: usually there is no credential, and one that reappears later has ended by then.
+            tracing::info!(%error, issuer = other.url, "cannot delete an old credential");
+        }
+        if let Some(old) = &replaced {
+            // Or the next logout would look for the old session in the desktop's keyring.
+            let forget =
+                |accepted: &mut Accepted| accepted.forget(&run.settings.profile, slice::from_ref(old));
+            let _ = run.accepted_file().note(&other.url, forget);
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ use crate::{
     prompt::Ui,
     session::Session,
     settings::Settings,
-    store::{Entry, SessionName, Store},
+    store::{SessionName, Store},
 };
 
 /// How long to wait for a login or renewal that is under way.
@@ -142,12 +142,9 @@ impl Machine<'_> {
             done = self.revoke(name, &served, session).await;
         }
         // Credentials before the session: if the keyring fails in between, the session is still there to log out again.
-        let credentials = served.iter().map(|accepted| {
-            self.store.delete(&Entry::Credential {
-                issuer: &accepted.url,
-                profile: &name.profile,
-            })
-        });
+        let credentials = served
+            .iter()
+            .map(|accepted| self.store.delete(&accepted.credential_entry(&name.profile)));
         let faults: Vec<_> = credentials.filter_map(Result::err).collect();
         // If the keyring cannot read the session now, do not delete it: the next logout can then still revoke its token.
         let had = kept.and_then(|_| self.store.delete(&entry));

@@ -18,7 +18,7 @@ use crate::{
     error::Error,
     issuer_client::{IssuerError, IssuerRequest, offset},
     keys::{CredentialKey, KeyError, random},
-    lock::Purpose,
+    lock::{Guard, LockError, Purpose},
     run::Run,
     session::Session,
 };
@@ -26,11 +26,11 @@ pub use refresh::NO_ID_TOKEN;
 use refresh::refresh;
 
 /// How long to wait for another program's refresh: one request and a few reads of the keyring.
-pub const REFRESH_PATIENCE: Duration = Duration::from_secs(45);
+const REFRESH_PATIENCE: Duration = Duration::from_secs(45);
 
 /// How long to wait for another program that gets this cluster's certificate: a refresh, and two requests to the issuer with
 /// retries.
-pub const ISSUE_PATIENCE: Duration = Duration::from_secs(120);
+const ISSUE_PATIENCE: Duration = Duration::from_secs(120);
 
 const NO_SESSION: &str = "you are not logged in";
 
@@ -49,6 +49,20 @@ pub enum Wanted<'a> {
     Lent(&'a Loan),
     /// That of the granted request with this id.
     Sudo(&'a str),
+}
+
+/// Takes the lock for getting this cluster's certificate.
+pub async fn lock_credential(run: &Run<'_>) -> Result<Guard, LockError> {
+    let entry = run.credential_entry();
+    run.locks().acquire(&entry, Purpose::Issue, ISSUE_PATIENCE).await
+}
+
+/// Takes the lock for refreshing or changing the stored session.
+pub async fn lock_session(run: &Run<'_>, accepted: &Accepted) -> Result<Guard, LockError> {
+    let entry = run.session_entry(accepted);
+    run.locks()
+        .acquire(&entry, Purpose::Refresh, REFRESH_PATIENCE)
+        .await
 }
 
 /// Renews, as the only program that does so for this cluster.
@@ -204,17 +218,16 @@ pub async fn issue(
         sudo,
     };
     let ask = IssuerRequest {
-        cluster: &accepted.cluster_id,
+        accepted,
         session,
         agent: &run.agent(),
-        offset: accepted.clock_offset(),
         request: &request,
     };
     if !accepted.logins.contains(&login) {
         // Note this before the issuer sees the login: a logout must find the issuer even if the answer gets lost.
         run.note(|accepted| accepted.show(&run.settings.profile, &login));
     }
-    tracing::trace!(login_token = request.login_token.is_some(), offset = %ask.offset, "asking for a certificate");
+    tracing::trace!(login_token = request.login_token.is_some(), offset = %accepted.clock_offset(), "asking for a certificate");
     let client = run.client(accepted.certificate_authority.as_deref())?;
     if request.purpose.is_some() {
         require(run, accepted, "read").await?;
@@ -261,11 +274,7 @@ async fn keep_unless_replaced(
     session: &Session,
     keep: impl FnOnce(),
 ) -> Result<Option<Session>, Error> {
-    let entry = run.session_entry(accepted);
-    let _refreshing = run
-        .locks()
-        .acquire(&entry, Purpose::Refresh, REFRESH_PATIENCE)
-        .await?;
+    let _refreshing = lock_session(run, accepted).await?;
     match run.session(accepted) {
         // The person logged out after this command began. The command still gets its credential, and nobody is asked to log in.
         Ok(None) => return Ok(None),

@@ -21,7 +21,7 @@ use crate::{
     run::stored_session,
     runtime::wait_for,
     settings::Settings,
-    store::{Entry, Store},
+    store::Store,
 };
 
 /// One cluster under one profile.
@@ -131,10 +131,7 @@ fn row(
         Ok((None, None)) => no_session("absent".into()),
         Err(error) => no_session(format!("unknown: {error}; next: {}", error.hint())),
     };
-    let entry = Entry::Credential {
-        issuer: &accepted.url,
-        profile,
-    };
+    let entry = accepted.credential_entry(profile);
     let credential = store.find(&entry).ok().flatten().and_then(|found| {
         let credential = Credential::read(&found.secret).filter(|kept| kept.judge(now) != Use::Discard)?;
         Some(CredentialRow {

@@ -2,7 +2,7 @@ use std::{io, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use super::{AcceptError, Accepted};
+use super::{AcceptError, Accepted, PinnedIdp};
 use crate::{settings::IssuerUrl, state_file::StateFile};
 
 /// The file of accepted issuers.
@@ -29,6 +29,13 @@ impl AcceptedFile {
     pub fn find(&self, url: &IssuerUrl) -> Result<Option<Accepted>, AcceptError> {
         let mut issuers = self.all()?.into_iter();
         Ok(issuers.find(|accepted| accepted.url == url.as_str()))
+    }
+
+    /// The accepted issuers that share the session at this identity provider.
+    pub fn sharing(&self, idp: &PinnedIdp) -> Result<Vec<Accepted>, AcceptError> {
+        let mut issuers = self.all()?;
+        issuers.retain(|accepted| accepted.identity_provider.serves_same_session(idp));
+        Ok(issuers)
     }
 
     /// Stores an issuer. Its entry replaces those of the same URL and of the URL `replaces`.

@@ -143,11 +143,8 @@ pub(super) async fn contact(
     let mut asked = offered.clone();
     let before = run.session(&now).ok().flatten();
     let before = before.map(|session| session.scopes).unwrap_or_default();
-    let accepted = run.accepted_file().all()?.into_iter();
-    let sharing = accepted
-        .map(|other| other.identity_provider)
-        .filter(|other| other.serves_same_session(&now.identity_provider));
-    for scope in sharing.flat_map(|other| other.scopes) {
+    let sharing = run.accepted_file().sharing(&now.identity_provider)?.into_iter();
+    for scope in sharing.flat_map(|other| other.identity_provider.scopes) {
         if before.contains(&scope) && !asked.scopes.contains(&scope) {
             asked.scopes.push(scope);
         }

@@ -6,8 +6,7 @@ use crate::{
     cli::Login,
     credential::Credential,
     error::Error,
-    lock::Purpose,
-    renewal::{ISSUE_PATIENCE, Renewed, renew},
+    renewal::{Renewed, lock_credential, renew},
     run::Run,
 };
 
@@ -22,11 +21,7 @@ pub async fn log_in_once(
     let _alone = alone(run, accepted).await?;
     // Wait for a renewal that is under way: it may succeed even if the keyring was too slow for this program.
     let (entry, session) = (run.credential_entry(), run.session_entry(accepted));
-    let issuing = run
-        .locks()
-        .acquire(&entry, Purpose::Issue, ISSUE_PATIENCE)
-        .await?;
-    drop(issuing);
+    drop(lock_credential(run).await?);
     // Another program may have logged in meanwhile, for this cluster or for another that shares the session.
     if let Some(credential) = run.fresh_credential() {
         return Ok(credential);

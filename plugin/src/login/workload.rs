@@ -24,7 +24,6 @@ use crate::{
     escape::Escaped,
     http::{self, HttpError},
     issuer_client::IssuerError,
-    lock::Purpose,
     renewal,
     run::Run,
     session::{Commitment, IdToken, Session, Tokens},
@@ -232,11 +231,7 @@ pub async fn credential(run: &Run<'_>, source: &TokenSource) -> Result<Credentia
     if !run.settings.keeps_credentials {
         return issue(run, source).await;
     }
-    let entry = run.credential_entry();
-    let _alone = run
-        .locks()
-        .acquire(&entry, Purpose::Issue, renewal::ISSUE_PATIENCE)
-        .await?;
+    let _alone = renewal::lock_credential(run).await?;
     if let Some(credential) = run.fresh_credential() {
         return Ok(credential);
     }

@@ -16,7 +16,6 @@ use crate::{
     issuer_client::{IssuerClient, IssuerError, IssuerRequest},
     session::Session,
     settings::IssuerUrl,
-    store::Entry,
 };
 
 /// How long to wait for the issuers, which are asked in parallel.
@@ -99,10 +98,7 @@ fn shown(
         .all()
         .unwrap_or_else(|_| machine.issuers.to_vec());
     let shown = accepted.into_iter().map(|accepted| {
-        let kept = machine.store.load(&Entry::Credential {
-            issuer: &accepted.url,
-            profile,
-        });
+        let kept = machine.store.load(&accepted.credential_entry(profile));
         let credential = kept.ok().flatten().and_then(|bytes| Credential::read(&bytes));
         (accepted, credential)
     });
@@ -137,10 +133,9 @@ pub(crate) async fn end_at(
         lent,
     };
     let ask = IssuerRequest {
-        cluster: &accepted.cluster_id,
+        accepted,
         session,
         agent,
-        offset: accepted.clock_offset(),
         request: &request,
     };
     Ok(client.logout(&ask).await?)

@@ -15,6 +15,7 @@ use crate::{
     runtime::wait_for,
     session::{IdToken, id_token_of, session_of},
     settings::{ConfigFile, Environment},
+    store::Entry,
 };
 
 const IDP: &str = "https://127.0.0.1:1";

@@ -2,12 +2,11 @@
 
 use time::OffsetDateTime;
 
-use super::{NO_SESSION, REFRESH_PATIENCE};
+use super::{NO_SESSION, lock_session};
 use crate::{
     accepted::Accepted,
     error::Error,
     escape::Escaped,
-    lock::Purpose,
     oidc::{self, Fault, Refreshed},
     run::{LOG_IN_AGAIN, Run},
     session::Session,
@@ -24,10 +23,7 @@ pub(super) async fn refresh(
     started: OffsetDateTime,
 ) -> Result<Option<String>, Error> {
     let entry = run.session_entry(accepted);
-    let _alone = run
-        .locks()
-        .acquire(&entry, Purpose::Refresh, REFRESH_PATIENCE)
-        .await?;
+    let _alone = lock_session(run, accepted).await?;
     // Another program may have refreshed the session meanwhile, for this cluster or another.
     let Some(stored) = run.session(accepted)? else {
         return Ok(Some(NO_SESSION.into()));

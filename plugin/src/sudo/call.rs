@@ -85,10 +85,9 @@ async fn send<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let Gateway { run, accepted, .. } = gateway;
     let ask = IssuerRequest {
-        cluster: &accepted.cluster_id,
+        accepted,
         session,
         agent: &run.agent(),
-        offset: accepted.clock_offset(),
         request: &SudoCall {
             id_token: session.id_token().clone(),
             login_token: session.login_token_to_send().cloned(),
