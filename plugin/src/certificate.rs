@@ -1,11 +1,9 @@
 //! Checks the issuer's certificate before it is stored: a wrong one would be handed to kubectl until it ends.
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::HEXLOWER;
 use gatepass_api::{CertificateResponse, revocation::CREDENTIAL_ID_PREFIX};
 use x509_parser::pem::parse_x509_pem;
 
-use crate::keys::CredentialKey;
+use crate::keys::{CredentialKey, sha256_hex};
 
 /// Why a certificate cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,8 +18,7 @@ pub enum CertificateError {
 
 /// The credential ID of a certificate, given its DER.
 pub fn credential_id(der: &[u8]) -> String {
-    let digest = HEXLOWER.encode(digest(&SHA256, der).as_ref());
-    format!("{CREDENTIAL_ID_PREFIX}{digest}")
+    format!("{CREDENTIAL_ID_PREFIX}{}", sha256_hex(der))
 }
 
 /// Checks that the certificate is for `key` and has the credential ID that the answer names. Returns the certificate's own end in
@@ -40,6 +37,8 @@ pub fn check(answer: &CertificateResponse, key: &CredentialKey) -> Result<i64, C
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::digest::{SHA256, digest};
+    use data_encoding::HEXLOWER;
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;

@@ -103,12 +103,12 @@ pub enum Command {
     /// List your requests for more rights, and those that you may answer
     Requests(Listing),
     /// Show sessions, credentials and where they are kept
-    Status(Status),
+    Status(Format),
     /// Find out why kubectl cannot log in
     ///
     /// Checks keyring, clock, issuers, identity providers, kubeconfig and break-glass. Prints one line for each check, with the
     /// next step. Exits with 1 if a check fails; warnings do not count.
-    Doctor(Doctor),
+    Doctor(Format),
     /// For operators: show who uses the gateway now, and who was refused
     ///
     /// Whoever sent nothing for ten minutes is missing, though their session goes on.
@@ -281,17 +281,9 @@ pub struct Ssh {
     pub arguments: Vec<OsString>,
 }
 
-/// `status`
+/// `status` and `doctor`
 #[derive(Clone, Debug, Args)]
-pub struct Status {
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Text)]
-    pub output: Output,
-}
-
-/// `doctor`
-#[derive(Clone, Debug, Args)]
-pub struct Doctor {
+pub struct Format {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,

@@ -7,11 +7,7 @@ mod break_glass;
 mod issuers;
 mod kubeconfig;
 
-use std::{
-    collections::BTreeMap,
-    io::{self, Write},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io::Write, time::Duration};
 
 use serde::Serialize;
 use time::OffsetDateTime;
@@ -19,11 +15,12 @@ use time::OffsetDateTime;
 use crate::{
     accepted::{Accepted, AcceptedFile},
     break_glass::{standing::standings_with_servers, window::Windows},
-    cli::{Doctor, Output},
+    cli::Output,
     clock::Clock,
     error::Error,
-    escape::{self, message},
+    escape::message,
     kubeconfig::Config,
+    output,
     paths::Paths,
     run::stored_session,
     session::Session,
@@ -95,7 +92,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Runs all checks and prints one line for each. Returns an error if a check fails.
 pub async fn doctor(
-    command: &Doctor,
+    output: Output,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,
@@ -139,7 +136,7 @@ pub async fn doctor(
             "make sure that the file exists and that you can read it",
         )],
     });
-    print(&lines, command.output, out).map_err(Error::Output)?;
+    print(&lines, output, out)?;
     match lines.iter().filter(|line| line.state == State::Failed).count() {
         0 => Ok(()),
         failed => Err(Error::Unwell(failed)),
@@ -184,28 +181,21 @@ fn sessions<'a>(
     accepted.profiles().filter_map(session).collect()
 }
 
-fn print(lines: &[Line], output: Output, out: &mut impl Write) -> io::Result<()> {
-    match output {
-        Output::Json => writeln!(out, "{}", escape::json(&serde_json::to_string_pretty(lines)?)),
-        Output::Yaml => write!(out, "{}", escape::yaml(&lines)?),
-        Output::Text => {
-            for line in lines {
-                let state = match line.state {
-                    State::Ok => "ok",
-                    State::Warning => "WARNING",
-                    State::Failed => "FAILED",
-                    State::Unknown => "unknown",
-                };
-                let next = line
-                    .next
-                    .as_ref()
-                    .map(|next| format!("; next: {next}"))
-                    .unwrap_or_default();
-                writeln!(out, "{state:<9}{:<13}{}{next}", line.check, line.says)?;
-            }
-            Ok(())
+fn print(lines: &[Line], output: Output, out: &mut impl Write) -> Result<(), Error> {
+    output::print(output, &lines, out, |out| {
+        for line in lines {
+            let state = match line.state {
+                State::Ok => "ok",
+                State::Warning => "WARNING",
+                State::Failed => "FAILED",
+                State::Unknown => "unknown",
+            };
+            let next = line.next.as_ref().map(|next| format!("; next: {next}"));
+            let next = next.unwrap_or_default();
+            writeln!(out, "{state:<9}{:<13}{}{next}", line.check, line.says)?;
         }
-    }
+        Ok(())
+    })
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ const VERSIONS: [&str; 2] = [
 ];
 
 /// kubectl's request, from `KUBERNETES_EXEC_INFO`.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub struct ExecInfo {
     /// The API version of the request, which the answer must repeat.
     api_version: &'static str,
@@ -112,12 +112,7 @@ impl ExecInfo {
             return Ok(Self {
                 api_version: VERSIONS[0],
                 interactive: is_terminal,
-                cluster_ca: None,
-                server: None,
-                tls_server_name: None,
-                proxy_url: None,
-                cluster_ca_data: None,
-                extension: None,
+                ..Self::default()
             });
         };
         let input: Input = serde_json::from_str(text)?;

@@ -1,7 +1,7 @@
 //! The two kinds of key: one per session, which signs proofs and nothing else, and one per credential.
 
 use aws_lc_rs::{digest, error::Unspecified, rand::SecureRandom};
-use data_encoding::BASE64URL_NOPAD;
+use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use gatepass_api::{PROOF_TYPE, ProofClaims, Salt};
 use jsonwebtoken::{
     Algorithm, EncodingKey,
@@ -124,6 +124,11 @@ impl CredentialKey {
 /// SHA-256 as base64url without padding.
 pub fn sha256_base64url(bytes: &[u8]) -> String {
     BASE64URL_NOPAD.encode(digest::digest(&digest::SHA256, bytes).as_ref())
+}
+
+/// SHA-256 as hexadecimal digits in lower case.
+pub fn sha256_hex(bytes: &[u8]) -> String {
+    HEXLOWER.encode(digest::digest(&digest::SHA256, bytes).as_ref())
 }
 
 /// Fresh random bytes.

@@ -163,11 +163,14 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         logging::start(settings.log());
         Ok::<_, Error>(settings)
     };
+    let prepare = |target: Target| {
+        let paths = paths()?;
+        settings(target, &paths).map(|settings| (paths, settings))
+    };
     match command {
         Command::GetCredential(target) => get_credential::get_credential(&target, env, &paths()?, clock, out),
         Command::Setup(command) => {
-            let paths = paths()?;
-            let settings = settings(command.target(), &paths)?;
+            let (paths, settings) = prepare(command.target())?;
             let run = Run {
                 settings: &settings,
                 issuer: settings.issuer()?,
@@ -183,13 +186,11 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
             wait_for(setup::setup(&command, &run, env, out))?
         }
         Command::Login(command) => {
-            let paths = paths()?;
-            let settings = settings(command.target(), &paths)?;
+            let (paths, settings) = prepare(command.target())?;
             login::login(&command, &settings, &paths, clock, &Terminal::TYPED)
         }
         Command::Logout(command) => {
-            let paths = paths()?;
-            let settings = settings(command.target(), &paths)?;
+            let (paths, settings) = prepare(command.target())?;
             wait_for(logout::logout(
                 &command,
                 &settings,
@@ -220,14 +221,12 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
             })
         }
         Command::Status(command) => {
-            let paths = paths()?;
-            let settings = settings(Target::default(), &paths)?;
+            let (paths, settings) = prepare(Target::default())?;
             status::status(command.output, &settings, &paths, clock, out)
         }
         Command::Doctor(command) => {
-            let paths = paths()?;
-            let settings = settings(Target::default(), &paths)?;
-            wait_for(doctor::doctor(&command, &settings, &paths, clock, out))?
+            let (paths, settings) = prepare(Target::default())?;
+            wait_for(doctor::doctor(command.output, &settings, &paths, clock, out))?
         }
         // These commands read neither settings nor keyring: a fault there must not stop an operator in a hurry.
         Command::Revoke(command) => revocation::revoke(&command, clock, &Terminal::TYPED, out),
@@ -236,14 +235,8 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         Command::Revocations(command) => revocation::revocations(&command),
         Command::BreakGlass { command } => {
             let paths = paths()?;
-            break_glass::run(
-                command,
-                settings(Target::default(), &paths),
-                env,
-                &paths,
-                clock,
-                out,
-            )
+            let settings = settings(Target::default(), &paths);
+            break_glass::run(command, settings, env, &paths, clock, out)
         }
         Command::Version => {
             writeln!(out, "kubectl-gatepass {}", env!("CARGO_PKG_VERSION")).map_err(Error::Output)

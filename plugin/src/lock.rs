@@ -17,11 +17,9 @@ use std::{
     time::Duration,
 };
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::HEXLOWER;
 use tokio::sync::oneshot;
 
-use crate::{files::open_lock, memory::stand_in, paths::create_private_dir, store::Entry};
+use crate::{files::open_lock, keys::sha256_hex, memory::stand_in, paths::create_private_dir, store::Entry};
 
 /// What a lock is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +118,7 @@ impl Locks {
             Purpose::Sign => "sign",
         };
         // A digest, because URLs can be longer than file names.
-        let name = HEXLOWER.encode(digest(&SHA256, entry.key(&self.dir).as_bytes()).as_ref());
+        let name = sha256_hex(entry.key(&self.dir).as_bytes());
         let lock = |dir: &Path| {
             create_private_dir(dir).map_err(io::Error::other)?;
             let path = dir.join(format!("{name}.{purpose}"));

@@ -6,6 +6,7 @@ use std::{
     io,
     path::Path,
     pin::pin,
+    process::ExitStatus,
 };
 
 use futures_util::FutureExt as _;
@@ -99,10 +100,15 @@ impl<'a> Program<'a> {
                 },
             }
         };
-        match status.code().and_then(|code| code.try_into().ok()) {
-            Some(0) => Ok(()),
-            code => Err(Error::Ended(code.unwrap_or(255))),
-        }
+        ended(status)
+    }
+}
+
+/// Makes a program's exit code ours. It is 255 if the program was killed, as ssh has it for its own errors.
+pub fn ended(status: ExitStatus) -> Result<(), Error> {
+    match status.code().and_then(|code| code.try_into().ok()) {
+        Some(0) => Ok(()),
+        code => Err(Error::Ended(code.unwrap_or(255))),
     }
 }
 

@@ -15,6 +15,14 @@ pub fn read(path: &Path) -> io::Result<String> {
         .ok_or_else(|| io::Error::other("it is no text in UTF-8 or UTF-16; save it as UTF-8"))
 }
 
+/// The same; `None` if there is no such file.
+pub fn read_if_there(path: &Path) -> io::Result<Option<String>> {
+    match read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => text.map(Some),
+    }
+}
+
 fn decode(bytes: Vec<u8>) -> Option<String> {
     let unit: fn([u8; 2]) -> u16 = match bytes[..] {
         [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,

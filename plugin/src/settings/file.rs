@@ -1,7 +1,6 @@
 //! The configuration file: `gatepass/config.yaml` below `$XDG_CONFIG_HOME`.
 
 use std::{
-    io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -142,15 +141,12 @@ fn login_timeout<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Du
 impl ConfigFile {
     /// Reads the file; one that does not exist is empty.
     pub fn read(path: &Path) -> Result<Self, SettingsError> {
-        let text = match text::read(path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(source) => {
-                return Err(SettingsError::Unreadable {
-                    path: path.into(),
-                    source,
-                });
-            }
+        let text = text::read_if_there(path).map_err(|source| SettingsError::Unreadable {
+            path: path.into(),
+            source,
+        })?;
+        let Some(text) = text else {
+            return Ok(Self::default());
         };
         let read = text::from_yaml(&text).map_err(|problem| SettingsError::File {
             path: path.into(),

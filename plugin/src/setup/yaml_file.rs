@@ -28,11 +28,7 @@ impl YamlFile {
             path: path.into(),
             source,
         };
-        let text = match text::read(path) {
-            Ok(text) => Some(text),
-            Err(source) if source.kind() == io::ErrorKind::NotFound => None,
-            Err(source) => return Err(error(source)),
-        };
+        let text = text::read_if_there(path).map_err(error)?;
         // Of a key that is there twice, the last counts for kubectl.
         let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
         let documents =
@@ -102,11 +98,7 @@ impl YamlFile {
             return Err(error);
         }
         // Last, because a person may have thought for minutes before they said yes.
-        let now = match text::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            text => Some(text?),
-        };
-        match now == self.text {
+        match text::read_if_there(&path)? == self.text {
             true => Ok(Prepared { path, text, file }),
             false => Err(io::Error::other("another program has just changed it; try again")),
         }

@@ -16,7 +16,7 @@ use std::{
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::HEXLOWER;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use gatepass_api::{CertificateResponse, Loan};
+use gatepass_api::CertificateResponse;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::{
     io::BufReader,
@@ -28,7 +28,7 @@ use tokio::{
 
 use super::{Reply, Request, SshError, VERSION, receive, send};
 use crate::{
-    accepted::{AcceptError, Accepted, AcceptedFile},
+    accepted::{AcceptError, AcceptedFile},
     cli::{Reading, Ssh, Target},
     clock::Clock,
     error::Error,
@@ -38,6 +38,7 @@ use crate::{
     laptops::DIR,
     login,
     paths::Paths,
+    program::ended,
     prompt::{Terminal, Ui},
     renewal::{Renewed, Wanted, exchange, issue},
     run::Run,
@@ -161,14 +162,6 @@ async fn host(arguments: &[OsString]) -> Result<String, Error> {
     })
 }
 
-/// Makes ssh's exit code ours. It is 255 if ssh was killed, as after any error of ssh itself.
-fn ended(status: ExitStatus) -> Result<(), Error> {
-    match status.code().and_then(|code| code.try_into().ok()) {
-        Some(0) => Ok(()),
-        code => Err(Error::Ended(code.unwrap_or(255))),
-    }
-}
-
 /// The issuers that the host may use with this profile. Asks the person about each that they have not answered for.
 pub(super) fn allowed(
     command: &Ssh,
@@ -289,11 +282,6 @@ impl Laptop<'_> {
         let _ = send(&mut host, &reply).await;
     }
 
-    fn loan(&self, accepted: &Accepted) -> Option<Loan> {
-        let (reading, until) = self.reads.as_ref()?;
-        Some(reading.loan(&self.host, *until, accepted))
-    }
-
     async fn issue(
         &self,
         request: Request,
@@ -328,17 +316,11 @@ impl Laptop<'_> {
             }
         }
         let before = run.session(&accepted)?.map(|session| session.fingerprint());
-        let loan = self.loan(&accepted);
-        let get = async |session: &Session| {
-            issue(
-                &run,
-                &accepted,
-                session,
-                request.csr.clone(),
-                loan.as_ref().map_or(Wanted::Everyday, Wanted::Lent),
-            )
-            .await
-        };
+        let reads = self.reads.as_ref();
+        let loan = reads.map(|(reading, until)| reading.loan(&self.host, *until, &accepted));
+        let wanted = loan.as_ref().map_or(Wanted::Everyday, Wanted::Lent);
+        let get =
+            async |session: &Session| issue(&run, &accepted, session, request.csr.clone(), wanted).await;
         let renew = async || exchange(&run, &accepted, self.clock.now(), &get, |_| {}).await;
         let mut renewed = renew().await?;
         if let Renewed::LoginNeeded(why) = &renewed

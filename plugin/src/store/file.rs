@@ -8,13 +8,12 @@ use std::{
     time::Duration,
 };
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::HEXLOWER;
 use zeroize::Zeroizing;
 
 use super::{Note, Place, SERVICE, Secret, StoreError};
 use crate::{
     files::put_in_place,
+    keys::sha256_hex,
     paths::{PathsError, create_private_dir},
     system::{open_file, open_to_others},
 };
@@ -32,8 +31,7 @@ impl Files {
 
     /// The name is a digest, because URLs can be longer than file names.
     fn path(&self, key: &str) -> PathBuf {
-        let name = digest(&SHA256, format!("{SERVICE}:{key}").as_bytes());
-        self.dir.join(HEXLOWER.encode(name.as_ref()))
+        self.dir.join(sha256_hex(format!("{SERVICE}:{key}").as_bytes()))
     }
 }
 
