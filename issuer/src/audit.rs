@@ -23,6 +23,11 @@ const SHOWN: usize = 1024;
 #[derive(Debug)]
 pub struct Receipt(());
 
+#[cfg(test)]
+impl Receipt {
+    pub(crate) const FOR_TESTS: Self = Self(());
+}
+
 /// The record was not written, or not in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the audit record could not be written")]

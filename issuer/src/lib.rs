@@ -36,16 +36,22 @@
 //! |---|---|
 //! | who gets a certificate, who is denied | `gatepass-core`: its `lib.rs` lists the modules |
 //! | a path | `issuer/api/src/lib.rs` (`path`), a handler below `routes/`, `routes.rs` |
-//! | a key of the configuration | `config/file.rs`, `config/build.rs` or `config/users.rs`, and `init/template.rs` for the file that `init` writes |
+//! | what the gateway passes on, drops or limits | `routes/gateway.rs` lists its modules |
 //! | a metric | `metrics.rs`; alerts are in `deploy/chart/alerts.yaml` |
 //!
 //! Tests of the paths are in `routes/tests/`, and go through the real router.
 //!
+//! # A new key of the configuration
+//!
+//! 1. `config/file.rs`: the key. Its comment goes into the schema, so it names the limits.
+//! 2. `config/build.rs` or `config/users.rs`: its checks, with a test in `config/tests.rs`.
+//! 3. `run/serve.rs` hands on the keys of `gateway` and `limits`. `init/template.rs` has those that `init` writes.
+//! 4. `cargo test -p gatepass-issuer` updates `config.schema.json`: commit it.
+//!
 //! # A new signer
 //!
 //! 1. `signer/….rs`: its section of the configuration, which implements [`signer::KeyService`].
-//! 2. `config/signer.rs`: its key below `signer:`.
-//! 3. `cargo test -p gatepass-issuer` updates `config.schema.json`: commit it.
+//! 2. `config/signer.rs`: its key below `signer:`, like any new key.
 //!
 //! The protocol is described in `issuer/api/README.md`, and operation in `issuer/README.md`.
 

@@ -18,6 +18,7 @@
 //! purpose        a pass with less or more than everyday rights
 //!  ├ loan        what a lent pass may read
 //!  └ sudo        roles, requests and approvals             (sudo_call)
+//! wanted         a request's URL → verb and resource, for `kubectl --as`
 //! browser        a browser's login → the pass in its cookie
 //! logout         which revocation ends a session           (logout_token)
 //! authorize      an API server's question → denied, or no opinion
@@ -74,3 +75,4 @@ pub mod sudo;
 pub mod sudo_call;
 pub mod timestamp;
 pub mod trail;
+pub mod wanted;

@@ -318,3 +318,6 @@ impl Mapping {
         Ok(all)
     }
 }
+
+#[cfg(test)]
+mod tests;

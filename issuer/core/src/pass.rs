@@ -30,7 +30,7 @@ use crate::marker::Sealed;
 use crate::purpose::{Derived, Elevation, Purpose};
 use crate::revocation::{Denial, Holder, Login, View};
 
-/// What a pass says. Only [`Cluster::check_pass`] reads one from text.
+/// What a pass says. Only [`Cluster::read_pass`] reads one from text.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Pass {
@@ -129,13 +129,17 @@ impl Cluster {
         self.seal(Sealed::Pass, &pass)
     }
 
-    /// Reads a pass that is a certificate: DER in base64url. This checks a signature, so keep the result for the next request with the
-    /// same text, and ask [`Pass::check`] each time.
-    pub fn read_certificate(&self, text: &str) -> Result<Pass, PassError> {
-        let der = BASE64URL_NOPAD.decode(text.as_bytes());
-        der.ok()
-            .and_then(|der| self.pass_of(&der))
-            .ok_or(PassError::Forged)
+    /// Reads a pass: a text with a tag, or a certificate's DER in base64url. This checks a signature or a tag, so keep the result for
+    /// the next request with the same text, and ask [`Pass::check`] each time.
+    pub fn read_pass(&self, text: &str) -> Result<Pass, PassError> {
+        let pass = match BASE64URL_NOPAD.decode(text.as_bytes()) {
+            Ok(der) => self.pass_of(&der),
+            Err(_) => self.unseal(Sealed::Pass, text).map(|pass| Pass {
+                trusted_until: self.trust.texts,
+                ..pass
+            }),
+        };
+        pass.ok_or(PassError::Forged)
     }
 
     fn pass_of(&self, der: &[u8]) -> Option<Pass> {
@@ -204,14 +208,6 @@ impl Cluster {
             key: key_id(&certificate.public_key().subject_public_key.data),
         })
     }
-
-    /// Checks a pass that is a text. `key` is the [`key_id`] of the key that the client has proven; `now` is in Unix
-    /// seconds. Only issuers make and read passes, so no leeway is needed for other clocks.
-    pub fn check_pass(&self, text: &str, key: Option<&str>, now: i64) -> Result<Pass, PassError> {
-        let mut pass: Pass = self.unseal(Sealed::Pass, text).ok_or(PassError::Forged)?;
-        pass.trusted_until = self.trust.texts;
-        pass.check(key, now).map(|()| pass)
-    }
 }
 
 impl Approved {
@@ -232,7 +228,8 @@ impl Approved {
 }
 
 impl Pass {
-    /// Whether it counts now, for a client that has proven this key.
+    /// Whether it counts now, for a client that has proven the key with this [`key_id`]. Only issuers make and read passes, so no
+    /// leeway is needed for other clocks.
     pub fn check(&self, key: Option<&str>, now: i64) -> Result<(), PassError> {
         if key != Some(&self.key) {
             return Err(PassError::OtherKey);

@@ -218,3 +218,37 @@ async fn until_silent(mut pings: PingPong) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_get_without_a_body_shares_a_connection() {
+        let watch = || Request::get("/api?watch=1").extension(Lasting);
+        let head = head_of(&watch().body(Body::empty()).unwrap());
+        assert_eq!(head.unwrap().uri(), "/api?watch=1");
+        for request in [
+            Request::get("/api").body(Body::empty()),
+            watch().method("POST").body(Body::empty()),
+            watch().body("text".into()),
+            watch().header(UPGRADE, "websocket").body(Body::empty()),
+        ] {
+            assert!(head_of(&request.unwrap()).is_none());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_on_which_nothing_comes_back_is_given_up_after_a_minute() {
+        let (ours, _silent) = tokio::io::duplex(1024);
+        let (_sender, mut connection) = h2::client::handshake(ours).await.unwrap();
+        let (pings, began) = (connection.ping_pong().unwrap(), Instant::now());
+        tokio::spawn(connection);
+        until_silent(pings).await;
+        assert_eq!(began.elapsed(), Duration::from_secs(60));
+    }
+}

@@ -32,13 +32,13 @@ fn write_init(dir: &Path) {
 
 impl Fixture {
     fn new() -> Self {
-        drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
         let dir = tempfile::tempdir().unwrap();
         write_init(dir.path());
         Self::of(dir, "issuer.yaml")
     }
 
     fn of(dir: tempfile::TempDir, file: &str) -> Self {
+        drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
         let configuration = Configuration::read(&dir.path().join(file)).unwrap();
         let config = Config::new(&configuration, NOW).unwrap();
         let clock = Arc::new(AtomicI64::new(NOW));

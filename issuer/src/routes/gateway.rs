@@ -9,9 +9,8 @@
 //!  ├ headers     which headers pass, and those that name the person
 //!  ├ lent        what a lent pass may do
 //!  ├ other       `kubectl --as`
-//!  ├ wanted      what a request wants, for `other`
 //!  ├ record      the audit log and the metrics
-//!  ├ refusal     refusals as kubectl shows them
+//!  ├ rejection   refusals as kubectl shows them
 //!  └ streams     what is open, and what ends it
 //! ```
 
@@ -20,9 +19,8 @@ mod headers;
 mod lent;
 mod other;
 mod record;
-mod refusal;
+mod rejection;
 mod streams;
-mod wanted;
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -38,6 +36,7 @@ use gatepass_api::people::People;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::pass::Pass;
 use gatepass_core::revocation::Revocations;
+use gatepass_core::wanted::Wanted;
 use http_body_util::BodyExt as _;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -49,11 +48,10 @@ use crate::api_server::{ApiServer, Lasting, was_not_sent};
 use crate::https::with_causes;
 use crate::server::{Connection, Remote};
 pub(super) use door::Door;
-use other::Other;
-use record::{Asked, Open};
-pub(super) use refusal::Refusal;
+use other::SomebodyElse;
+use record::{OpenRequest, RequestFacts};
+pub(super) use rejection::Rejection;
 use streams::Streams;
-use wanted::Wanted;
 
 /// Seconds after which a gateway that hears nothing of revocations lets nobody in.
 const MAX_SILENCE: i64 = 30;
@@ -105,9 +103,9 @@ impl Gateway {
         let is_discovery = ["/api", "/apis"].contains(&request.uri().path());
         self.pass_on(request, Door::Token)
             .await
-            .unwrap_or_else(|refusal| {
-                metrics.stopped(refusal.is_failure());
-                refusal.into_response(is_discovery)
+            .unwrap_or_else(|rejection| {
+                metrics.stopped(rejection.is_failure());
+                rejection.into_response(is_discovery)
             })
     }
 
@@ -116,50 +114,58 @@ impl Gateway {
         self: Arc<Self>,
         mut request: Request,
         door: Door,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Rejection> {
         let ((connection, remote), now) = (peer(request.extensions())?, (self.app.clock)());
         let pass = self.admit(request.headers(), request.extensions(), door)?;
         if let Some(loan) = pass.loan() {
-            lent::admit(loan, &request).inspect_err(|refusal| self.note(&pass, remote.0, refusal))?;
+            lent::admit(loan, &request).inspect_err(|rejection| self.note(&pass, remote.0, rejection))?;
             if lent::is_question(&request) {
                 let answered = lent::answer(loan, &self.api_server, &pass, request);
                 let answered = tokio::time::timeout(OTHER_DEADLINE, answered);
                 self.app.metrics.passed(None);
-                return answered.await.map_err(|_| Refusal::unreachable().repeatable())?;
+                return answered
+                    .await
+                    .map_err(|_| Rejection::unreachable().repeatable())?;
             }
         }
-        let (person, acting_as) = match Other::named_in(request.headers())? {
+        let (person, acting_as) = match SomebodyElse::named_in(request.headers())? {
             None => (headers::person(&pass)?, None),
             Some(other) => {
-                let (wanted, is_question) = (Wanted::by(&request), other.is_asked_about(&request)?);
+                let (method, url) = (request.method().as_str(), request.uri());
+                let wanted = Wanted::by(method, url.path(), url.query().unwrap_or_default());
+                let is_question = other.is_asked_about(&request)?;
                 let person = match is_question || other.is_looking_up(&wanted) {
                     true => headers::person(&pass)?,
                     false => headers::acting_as(&other.user, &other.uid, &other.groups, &pass)?,
                 };
                 let checked = other.check(&self.api_server, &pass, &wanted);
                 let checked = tokio::time::timeout(OTHER_DEADLINE, checked);
-                checked.await.map_err(|_| Refusal::unreachable().repeatable())??;
+                checked
+                    .await
+                    .map_err(|_| Rejection::unreachable().repeatable())??;
                 // Each name took a question to the API server. A person who was revoked meanwhile goes no further.
                 self.admit(request.headers(), request.extensions(), door)?;
                 if is_question {
                     let answered = other.answer(&self.api_server, &pass, request);
                     let answered = tokio::time::timeout(OTHER_DEADLINE, answered);
                     self.app.metrics.passed(None);
-                    return answered.await.map_err(|_| Refusal::unreachable().repeatable())?;
+                    return answered
+                        .await
+                        .map_err(|_| Rejection::unreachable().repeatable())?;
                 }
                 (person, Some(other.user))
             }
         };
         let is_own_name = acting_as.is_none();
-        let asked = Asked::new(&request, remote, acting_as);
-        let lasting = asked.lasting_path();
+        let facts = RequestFacts::new(&request, remote, acting_as);
+        let lasting = facts.lasting_path();
         if lasting.is_some() {
             request.extensions_mut().insert(Lasting);
         }
         let (stream, refused) =
             self.streams
                 .add(Arc::clone(&pass), connection.lifeline().clone(), lasting, now)?;
-        let mut open = Open::new(Arc::clone(&self), stream, asked);
+        let mut open = OpenRequest::new(Arc::clone(&self), stream, facts);
 
         let inward = hyper::upgrade::on(&mut request);
         let is_safe = request.method().is_safe();
@@ -172,14 +178,14 @@ impl Gateway {
         *request.version_mut() = Version::HTTP_11;
         let answer = tokio::select! {
             answer = self.api_server.send(request) => answer,
-            refusal = refused.refusal() => return Err(refusal),
+            rejection = refused.rejection() => return Err(rejection),
         };
         let mut response = answer.map_err(|error| unanswered(&*error, is_safe))?;
         // A 401 about the issuer's own token would make client-go run the plugin again and again. One of a pod, a kubelet or another API
         // is for the client.
         if response.status() == StatusCode::UNAUTHORIZED && self.api_server.refuses_account().await {
             tracing::error!("the API server does not accept the issuer's own account: nobody gets through");
-            return Err(Refusal::account());
+            return Err(Rejection::account());
         }
         if response.status() == StatusCode::FORBIDDEN && is_own_name {
             headers::offer_sudo(
@@ -202,31 +208,31 @@ impl Gateway {
         headers: &HeaderMap,
         extensions: &Extensions,
         door: Door,
-    ) -> Result<Arc<Pass>, Refusal> {
+    ) -> Result<Arc<Pass>, Rejection> {
         let (cluster, now) = (Arc::clone(&self.app.current.load().cluster), (self.app.clock)());
         let (connection, Remote(from)) = peer(extensions)?;
-        let pass = Arc::new(door.pass(headers, &connection, &cluster, now)?);
+        let pass = door.pass(headers, &connection, &cluster, now)?;
         judge(&pass, &cluster, &self.app.revocations, now)
-            .inspect_err(|refusal| self.note(&pass, from, refusal))?;
+            .inspect_err(|rejection| self.note(&pass, from, rejection))?;
         if door == Door::Cookie {
             // After the revocations: a revoked person reads why, and is not logged in again.
-            pass.check_time(now).map_err(Refusal::unauthorized)?;
+            pass.check_time(now).map_err(Rejection::unauthorized)?;
         }
         self.app.presence.saw(&pass, from.ip(), now);
         if !connection.is_kept() {
             let person = self.streams.connect(&pass)?;
             let slot = Arc::clone(&self.slots).try_acquire_owned();
-            connection.keep(slot.map_err(|_| Refusal::full())?, person);
+            connection.keep(slot.map_err(|_| Rejection::full())?, person);
         }
         connection.lifeline().used();
         Ok(pass)
     }
 
-    fn note(&self, pass: &Pass, from: SocketAddr, refusal: &Refusal) {
-        if refusal.status == StatusCode::FORBIDDEN {
+    fn note(&self, pass: &Pass, from: SocketAddr, rejection: &Rejection) {
+        if rejection.status == StatusCode::FORBIDDEN {
             self.app
                 .presence
-                .refused(&pass.username, from.ip(), &refusal.message, (self.app.clock)());
+                .refused(&pass.username, from.ip(), &rejection.message, (self.app.clock)());
         }
     }
 
@@ -256,23 +262,23 @@ impl Gateway {
     }
 }
 
-fn peer(extensions: &Extensions) -> Result<(Connection, Remote), Refusal> {
+fn peer(extensions: &Extensions) -> Result<(Connection, Remote), Rejection> {
     let peer = extensions.get().cloned().zip(extensions.get().copied());
-    peer.ok_or_else(|| Refusal::bad_request("the request has no connection"))
+    peer.ok_or_else(|| Rejection::bad_request("the request has no connection"))
 }
 
-fn unanswered(error: &(dyn Error + 'static), is_safe: bool) -> Refusal {
+fn unanswered(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
     tracing::warn!(error = with_causes(error), "the API server did not answer");
-    let refusal = Refusal::unreachable();
+    let rejection = Rejection::unreachable();
     if is_safe || was_not_sent(error) {
-        refusal.repeatable()
+        rejection.repeatable()
     } else {
-        refusal
+        rejection
     }
 }
 
 /// Copies bytes both ways from now on: that serves WebSocket and SPDY alike.
-fn switch(mut response: Response, inward: OnUpgrade, connection: &Connection, open: Open) -> Response {
+fn switch(mut response: Response, inward: OnUpgrade, connection: &Connection, open: OpenRequest) -> Response {
     let outward = hyper::upgrade::on(&mut response);
     connection.switch_to(Box::pin(async move {
         let _until_it_ends = open;
@@ -285,7 +291,7 @@ fn switch(mut response: Response, inward: OnUpgrade, connection: &Connection, op
 }
 
 /// Hands the answer on as it comes, without waiting for its end.
-fn hand_back(mut response: Response, open: Open) -> Response {
+fn hand_back(mut response: Response, open: OpenRequest) -> Response {
     headers::clean_answer(response.headers_mut());
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
@@ -296,38 +302,38 @@ fn hand_back(mut response: Response, open: Open) -> Response {
 }
 
 /// Whether a person may go on: nobody revoked them, their identity provider still counts, and their session has not ended.
-fn judge(pass: &Pass, cluster: &Cluster, revocations: &Revocations, now: i64) -> Result<(), Refusal> {
+fn judge(pass: &Pass, cluster: &Cluster, revocations: &Revocations, now: i64) -> Result<(), Rejection> {
     // Under `best-effort`, `ask` would go on with old revocations for ever.
     if revocations.age(now).is_none_or(|age| age > MAX_SILENCE) {
-        return Err(Refusal::revocations_unknown());
+        return Err(Rejection::revocations_unknown());
     }
     let denied = revocations.ask(now, |view| pass.denied(view, now));
-    if let Some(why) = denied.map_err(|_| Refusal::revocations_unknown())? {
-        return Err(Refusal::forbidden(why));
+    if let Some(why) = denied.map_err(|_| Rejection::revocations_unknown())? {
+        return Err(Rejection::forbidden(why));
     }
-    pass.check_purpose(now).map_err(Refusal::unauthorized)?;
+    pass.check_purpose(now).map_err(Rejection::unauthorized)?;
     if let Some(elevation) = pass.elevation()
         && cluster
             .roles
             .open_to(&pass.groups)
             .all(|role| role.name != elevation.role)
     {
-        return Err(Refusal::unauthorized(
+        return Err(Rejection::unauthorized(
             "this role is no longer given to your groups",
         ));
     }
     if pass.is_for_browser() && cluster.browsers.is_none() {
-        return Err(Refusal::unauthorized("browsers are no longer let in"));
+        return Err(Rejection::unauthorized("browsers are no longer let in"));
     }
     if cluster.idps().all(|idp| idp.issuer != pass.provider) {
-        return Err(Refusal::unauthorized(
+        return Err(Rejection::unauthorized(
             "the identity provider of this login is no longer accepted",
         ));
     }
     let longest = i64::try_from(cluster.lifetimes.session.as_secs()).unwrap_or(i64::MAX);
     match pass.session() {
         Some(session) if now < session.login_time.saturating_add(longest) => Ok(()),
-        _ => Err(Refusal::unauthorized("the session has ended")),
+        _ => Err(Rejection::unauthorized("the session has ended")),
     }
 }
 
@@ -366,14 +372,14 @@ mod tests {
         assert_eq!(judged(NOW - 12 * 3600 + 1), Ok(()));
         assert_eq!(
             judged(NOW - 12 * 3600),
-            Err(Refusal::unauthorized("the session has ended"))
+            Err(Rejection::unauthorized("the session has ended"))
         );
         let mut lent = pass(NOW);
         let purpose = json!({"by": "claude", "until": NOW + 60});
         let purpose = json!({"purpose": purpose, "session": "a-b"});
         lent.derived = Some(serde_json::from_value(purpose).unwrap());
         assert_eq!(judge(&lent, &cluster, &app.revocations, NOW + 1), Ok(()));
-        let over = Refusal::unauthorized("the time for which this access was given is over");
+        let over = Rejection::unauthorized("the time for which this access was given is over");
         app.revocations.in_contact(NOW + 60);
         assert_eq!(judge(&lent, &cluster, &app.revocations, NOW + 60), Err(over));
         app.revocations.in_contact(NOW);
@@ -381,7 +387,7 @@ mod tests {
         elsewhere.provider = "https://removed.test".into();
         assert_eq!(
             judge(&elsewhere, &cluster, &app.revocations, NOW),
-            Err(Refusal::unauthorized(
+            Err(Rejection::unauthorized(
                 "the identity provider of this login is no longer accepted"
             ))
         );
@@ -394,16 +400,16 @@ mod tests {
         let add = || streams.add(Arc::clone(&pass), connection.lifeline().clone(), None, NOW);
         let (_stream, refused) = add().ok().unwrap();
         streams.judge(NOW + 60, |_| Ok(()));
-        let expected = Refusal::unauthorized("this took longer than gateway.streams.maxAge");
-        assert_eq!(refused.refusal().now_or_never(), Some(expected));
+        let expected = Rejection::unauthorized("this took longer than gateway.streams.maxAge");
+        assert_eq!(refused.rejection().now_or_never(), Some(expected));
         for _ in 1..1000 {
             assert!(add().is_ok());
         }
-        assert_eq!(add().err(), Some(Refusal::too_many()));
+        assert_eq!(add().err(), Some(Rejection::too_many()));
 
         let connections: Vec<_> = (0..1000).map(|_| streams.connect(&pass)).collect();
         assert!(connections.iter().all(Result::is_ok));
-        assert_eq!(streams.connect(&pass).err(), Some(Refusal::too_many()));
+        assert_eq!(streams.connect(&pass).err(), Some(Rejection::too_many()));
         drop(connections);
         assert!(streams.connect(&pass).is_ok());
     }

@@ -7,6 +7,7 @@ mod authorize;
 mod backchannel;
 mod binding;
 mod body;
+mod browser;
 mod certificate;
 mod gateway;
 mod http;

@@ -9,6 +9,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::header::COOKIE;
 use axum::http::{Request, Response, StatusCode};
+use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::pass::{Pass, PassError};
@@ -51,8 +52,8 @@ pub struct Connection(Arc<State>);
 struct State {
     /// See [`Connection::key`].
     key: Option<String>,
-    /// See [`Connection::certificate`].
-    pass: Mutex<Option<(Weak<Cluster>, String, Pass)>>,
+    /// See [`Connection::pass`].
+    pass: Mutex<Option<(Weak<Cluster>, String, Arc<Pass>)>>,
     /// Counts against the limit of connections, and against that of the person.
     slot: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
     lifeline: Lifeline,
@@ -127,16 +128,16 @@ impl Connection {
         self.0.key.as_deref()
     }
 
-    /// Reads a pass that is a certificate. The last one is kept while `cluster` is in force, so its signature is checked once.
-    pub fn certificate(&self, cluster: &Arc<Cluster>, text: &str) -> Result<Pass, PassError> {
+    /// Reads a pass. The last one is kept while `cluster` is in force, so all its requests share one check and one copy.
+    pub fn pass(&self, cluster: &Arc<Cluster>, text: &str) -> Result<Arc<Pass>, PassError> {
         let mut last = self.0.pass.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((by, known, pass)) = &*last
             && (by.as_ptr(), &**known) == (Arc::as_ptr(cluster), text)
         {
-            return Ok(pass.clone());
+            return Ok(Arc::clone(pass));
         }
-        let pass = cluster.read_certificate(text)?;
-        *last = Some((Arc::downgrade(cluster), text.to_owned(), pass.clone()));
+        let pass = Arc::new(cluster.read_pass(text)?);
+        *last = Some((Arc::downgrade(cluster), text.to_owned(), Arc::clone(&pass)));
         Ok(pass)
     }
 
@@ -201,8 +202,10 @@ impl Serving {
             let connection = Connection::new(None, Some(slot), lifeline);
             return self.serve_http(stream, remote, None, connection).await;
         };
+        // Boxed, or each variable that holds the stream for a moment would take its size for the connection's whole life.
+        let handshake = Box::pin(tls.accept(stream).map_ok(Box::new));
         let accepted = tokio::select! {
-            accepted = tokio::time::timeout(self.limits.handshake, tls.accept(stream)) => accepted,
+            accepted = tokio::time::timeout(self.limits.handshake, handshake) => accepted,
             () = lifeline.until_cut() => return,
         };
         match accepted {

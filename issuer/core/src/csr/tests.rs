@@ -130,3 +130,9 @@ proptest! {
         prop_assert!(error(&der).is_some(), "byte {at}");
     }
 }
+
+#[test]
+fn a_signer_gets_the_request_as_it_came() {
+    let der = csr_der(&CsrKey::P256.generate());
+    assert_eq!(verify(&pem(&der)).unwrap().der(), der);
+}

@@ -503,3 +503,17 @@ proptest! {
         examine_list(&String::from_utf8_lossy(&text));
     }
 }
+
+#[test]
+fn neither_quotes_in_a_url_nor_other_lists_change_what_counts_as_an_event() {
+    let events = json!([{"requestURI": "/\"]},{\\", "items": [1]}, {}]);
+    let list = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": events, "other": [1]});
+    let mut urls = Vec::new();
+    let count = read_events(list.to_string().as_bytes(), &mut |event| {
+        urls.push(event.unwrap().request_uri.into_owned())
+    });
+    assert_eq!(
+        (count, urls),
+        (Ok(2), vec!["/\"]},{\\".to_owned(), String::new()])
+    );
+}

@@ -85,3 +85,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn claims_can_be_shown_on_purpose_but_reach_no_log() {
+    let idp = Idp::new("https://idp.test");
+    let claims = json!({"iss": idp.issuer(), "aud": "gatepass", "sub": "alice", "iat": NOW, "exp": NOW + 60});
+    assert_eq!(
+        unverified_claims(&idp.sign("ES256", &claims)).unwrap()["sub"],
+        "alice"
+    );
+    let claims = Claims::from_signed(claims.as_object().unwrap().clone(), &provider(idp.issuer()));
+    assert_eq!(
+        format!("{:?}", claims.unwrap()),
+        r#"Claims { issuer: "https://idp.test", .. }"#
+    );
+}

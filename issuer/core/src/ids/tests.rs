@@ -26,3 +26,8 @@ fn the_session_id_is_as_documented() {
         "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi"
     );
 }
+
+#[test]
+fn the_id_of_a_key_is_its_digest() {
+    assert_eq!(key_id(b"abc"), "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0");
+}

@@ -32,6 +32,7 @@ fn it_reads_what_can_be_read_and_nothing_else() {
         ("GET", "/api/v1/namespaces/other/pods", true, false),
         ("GET", "/api/v1/pods", true, false),
         ("GET", "/api/v1/nodes/one", true, false),
+        ("GET", "/api/v1/nodes/one/status", true, false),
         (
             "POST",
             "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
@@ -130,7 +131,8 @@ fn a_question_is_answered_with_yes_only_if_the_request_would_pass() {
 
 #[test]
 fn what_a_pass_is_asked_for_must_make_sense() {
-    assert_eq!(check(&loan(&["shop"]), 999), Ok(()));
+    assert_eq!(check(&loan(&["shop-2"; 32]), 999), Ok(()));
+    assert_eq!(check(&loan(&["shop"; 33]), 999), Err(Error::Namespaces));
     assert_eq!(check(&loan(&[]), 1000), Err(Error::Ended));
     for by in ["", " ", "a\u{202e}b", &"x".repeat(65)] {
         let loan = Loan {

@@ -88,7 +88,7 @@ fn a_certificate_of_the_next_release_stands_for_everything_and_a_lent_one_for_le
     let everything = proven(json!(null));
     let read = here
         .cluster
-        .read_certificate(&pass(&here, &here.cluster, &[(OURS, &everything, false)]));
+        .read_pass(&pass(&here, &here.cluster, &[(OURS, &everything, false)]));
     let read = read.expect("a pass");
     assert_eq!(
         (read.username.as_str(), read.provider.as_str(), &read.derived),
@@ -101,7 +101,7 @@ fn a_certificate_of_the_next_release_stands_for_everything_and_a_lent_one_for_le
     let lent = proven(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
     let read = here
         .cluster
-        .read_certificate(&pass(&here, &here.cluster, &[(OURS, &lent, true)]));
+        .read_pass(&pass(&here, &here.cluster, &[(OURS, &lent, true)]));
     assert_eq!(read.expect("a pass").loan().expect("a loan").by, "claude");
 }
 
@@ -138,13 +138,9 @@ fn what_no_issuer_of_this_cluster_signed_or_nobody_understands_is_no_pass() {
         (good[..good.len() - 8].to_owned(), "it is cut"),
         (String::new(), "it is empty"),
     ] {
-        assert_eq!(
-            here.cluster.read_certificate(&text),
-            Err(PassError::Forged),
-            "{why}"
-        );
+        assert_eq!(here.cluster.read_pass(&text), Err(PassError::Forged), "{why}");
     }
-    assert!(here.cluster.read_certificate(&good).is_ok());
+    assert!(here.cluster.read_pass(&good).is_ok());
 }
 
 #[test]
@@ -152,7 +148,7 @@ fn a_pass_of_the_signer_before_counts_until_that_signers_end() {
     let mut here = fixture();
     here.cluster.trust.authorities[0].1 = NOW + 10;
     let text = pass(&here, &here.cluster, &[(OURS, &proven(json!(null)), false)]);
-    let read = here.cluster.read_certificate(&text).expect("a pass");
+    let read = here.cluster.read_pass(&text).expect("a pass");
     assert_eq!(
         [9, 10].map(|later| read.check(Some(&read.key), NOW + later)),
         [Ok(()), Err(PassError::OldSigner)]

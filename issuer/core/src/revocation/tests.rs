@@ -164,7 +164,7 @@ fn revocations_of_one_target_stand_each_for_itself() {
     assert!(view.denies(&holder(None), NOW).is_some());
     view.remove("r1", &Target::User("bob".into()));
     view.remove("r2", &Target::User("alice".into()));
-    assert_eq!(view.len(), 1);
+    assert_eq!((view.len(), view.is_empty()), (1, false));
     view.remove("r1", &Target::User("alice".into()));
     assert!(view.is_empty() && view.denies(&holder(None), NOW).is_none());
 }

@@ -7,7 +7,7 @@ use axum::http::header::AUTHORIZATION;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::pass::Pass;
 
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 use crate::routes::cookie;
 use crate::server::Connection;
 
@@ -27,27 +27,24 @@ impl Door {
         connection: &Connection,
         cluster: &Arc<Cluster>,
         now: i64,
-    ) -> Result<Pass, Refusal> {
+    ) -> Result<Arc<Pass>, Rejection> {
         if self == Self::Cookie {
-            let pass = cookie::pass(headers).and_then(|text| connection.certificate(cluster, &text).ok());
+            let pass = cookie::pass(headers).and_then(|text| connection.pass(cluster, &text).ok());
             return pass
-                .filter(Pass::is_for_browser)
-                .ok_or_else(|| Refusal::unauthorized("you are not logged in"));
+                .filter(|pass| pass.is_for_browser())
+                .ok_or_else(|| Rejection::unauthorized("you are not logged in"));
         }
         let token = headers.get(AUTHORIZATION);
         let token = token.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let token = token.ok_or_else(|| {
-            Refusal::unauthorized(
+            Rejection::unauthorized(
                 "no token of Gatepass was sent; `kubectl gatepass setup` writes a kubeconfig that brings one. Programs that send only \
                  the certificate need `kubectl proxy`",
             )
         })?;
-        let pass = match token.contains('.') {
-            true => cluster.check_pass(token, connection.key(), now),
-            false => connection
-                .certificate(cluster, token)
-                .and_then(|pass| pass.check(connection.key(), now).map(|()| pass)),
-        };
-        pass.map_err(Refusal::unauthorized)
+        let pass = connection.pass(cluster, token).map_err(Rejection::unauthorized)?;
+        pass.check(connection.key(), now)
+            .map_err(Rejection::unauthorized)?;
+        Ok(pass)
     }
 }

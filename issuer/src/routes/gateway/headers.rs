@@ -14,7 +14,7 @@ use gatepass_core::pass::Pass;
 use gatepass_core::purpose::Elevation;
 use gatepass_core::sudo::Roles;
 
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 
 pub(super) const USER: HeaderName = HeaderName::from_static("impersonate-user");
 pub(super) const GROUP: HeaderName = HeaderName::from_static("impersonate-group");
@@ -130,7 +130,7 @@ pub(super) fn clean_answer(headers: &mut HeaderMap) {
 }
 
 /// What tells the API server that a request comes from the person whose pass this is.
-pub(super) fn person(pass: &Pass) -> Result<HeaderMap, Refusal> {
+pub(super) fn person(pass: &Pass) -> Result<HeaderMap, Rejection> {
     let mut headers = names(&pass.username, &pass.uid, &pass.groups)?;
     headers.extend([
         extra(CREDENTIAL_ID, &pass.credential_id)?,
@@ -143,7 +143,7 @@ pub(super) fn person(pass: &Pass) -> Result<HeaderMap, Refusal> {
         let group = HeaderValue::try_from(elevation.group());
         headers.append(
             GROUP,
-            group.map_err(|_| Refusal::bad_request("a name has a control character"))?,
+            group.map_err(|_| Rejection::bad_request("a name has a control character"))?,
         );
         headers.extend([sudo(elevation)?]);
     }
@@ -157,7 +157,12 @@ pub(super) fn person(pass: &Pass) -> Result<HeaderMap, Refusal> {
 }
 
 /// The same where the person acts as somebody else.
-pub(super) fn acting_as(user: &str, uid: &str, groups: &[String], pass: &Pass) -> Result<HeaderMap, Refusal> {
+pub(super) fn acting_as(
+    user: &str,
+    uid: &str,
+    groups: &[String],
+    pass: &Pass,
+) -> Result<HeaderMap, Rejection> {
     let mut headers = names(user, uid, groups)?;
     headers.extend([
         extra(CREDENTIAL_ID, &pass.credential_id)?,
@@ -167,7 +172,7 @@ pub(super) fn acting_as(user: &str, uid: &str, groups: &[String], pass: &Pass) -
     Ok(headers)
 }
 
-fn sudo(elevation: &Elevation) -> Result<(HeaderName, HeaderValue), Refusal> {
+fn sudo(elevation: &Elevation) -> Result<(HeaderName, HeaderValue), Rejection> {
     let Elevation {
         role,
         request,
@@ -194,7 +199,7 @@ pub(super) fn offer_sudo(answer: &mut HeaderMap, pass: &Pass, roles: &Roles) {
     answer.append(WARNING, warning.try_into().expect("names of roles are ASCII"));
 }
 
-fn names(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMap, Refusal> {
+fn names(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMap, Rejection> {
     let mut headers = HeaderMap::new();
     headers.insert(USER, name(user)?);
     if !uid.is_empty() {
@@ -208,25 +213,25 @@ fn names(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMap, Refusal>
 
 /// A name as the value of a header. HTTP cuts blanks at its edges off, which would make it another name. With an empty username, the
 /// request would run with the rights of the issuer's own account.
-fn name(name: &str) -> Result<HeaderValue, Refusal> {
+fn name(name: &str) -> Result<HeaderValue, Rejection> {
     if let Some(prefix) = reserved(name) {
-        return Err(Refusal::direct(prefix));
+        return Err(Rejection::direct(prefix));
     }
     let is_changed = name.is_empty() || name.trim() != name;
     let value = HeaderValue::from_bytes(name.as_bytes())
         .ok()
         .filter(|_| !is_changed);
     value.ok_or_else(|| {
-        Refusal::bad_request("a name is empty, begins or ends with a blank, or has a control character")
+        Rejection::bad_request("a name is empty, begins or ends with a blank, or has a control character")
     })
 }
 
-fn extra(key: &str, value: &str) -> Result<(HeaderName, HeaderValue), Refusal> {
+fn extra(key: &str, value: &str) -> Result<(HeaderName, HeaderValue), Rejection> {
     let name = format!("{IMPERSONATE}extra-{}", key.replace('/', "%2f"));
     let name = HeaderName::try_from(name).expect("our own keys are names of headers");
     let value = HeaderValue::from_bytes(value.as_bytes());
     Ok((
         name,
-        value.map_err(|_| Refusal::bad_request("a name has a control character"))?,
+        value.map_err(|_| Rejection::bad_request("a name has a control character"))?,
     ))
 }

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::Request;
-use axum::http::header::{CONTENT_TYPE, UPGRADE};
+use axum::http::header::UPGRADE;
 use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_api::Loan;
@@ -10,13 +10,13 @@ use gatepass_core::loan;
 use gatepass_core::pass::Pass;
 use serde_json::json;
 
-use super::headers::{self, IMPERSONATE};
-use super::other::{OWN_REVIEWS, RULES, send};
-use super::refusal::Refusal;
+use super::headers::IMPERSONATE;
+use super::other::{OWN_REVIEWS, RULES, pass_question_on};
+use super::rejection::Rejection;
 use crate::api_server::ApiServer;
 
 /// Refuses what the loan does not allow.
-pub(super) fn admit(loan: &Loan, request: &Request) -> Result<(), Refusal> {
+pub(super) fn admit(loan: &Loan, request: &Request) -> Result<(), Rejection> {
     let is_somebody_else =
         |headers: &HeaderMap| headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE));
     // A GET can open a shell, too, if its connection changes to WebSocket or SPDY.
@@ -24,7 +24,7 @@ pub(super) fn admit(loan: &Loan, request: &Request) -> Result<(), Refusal> {
         && !request.headers().contains_key(UPGRADE)
         && !is_somebody_else(request.headers());
     is_allowed.then_some(()).ok_or_else(|| {
-        Refusal::forbidden(format!(
+        Rejection::forbidden(format!(
             "Gatepass: this access was lent to {}: no Secrets, no shells, no changes",
             loan::words(loan)
         ))
@@ -42,15 +42,11 @@ pub(super) async fn answer(
     api_server: &ApiServer,
     pass: &Pass,
     request: Request,
-) -> Result<Response, Refusal> {
-    // kubectl sends protobuf, and takes an answer in JSON, which repeats the question.
-    let mut headers = headers::person(pass)?;
-    let media_type = request.headers().get(CONTENT_TYPE).cloned();
-    headers.extend(media_type.map(|media_type| (CONTENT_TYPE, media_type)));
-    let path = request.uri().path().to_owned();
-    let (status, mut review) = send(api_server, &path, headers, request.into_body()).await?;
+) -> Result<Response, Rejection> {
+    let is_list = request.uri().path() == RULES;
+    let (status, mut review) = pass_question_on(api_server, pass, request).await?;
     let why = format!("this access was lent to {}", loan::words(loan));
-    if status.is_success() && path == RULES {
+    if status.is_success() && is_list {
         review["status"]["incomplete"] = true.into();
         review["status"]["evaluationError"] = format!("{why}: less than this list").into();
     } else if status.is_success() && !loan::may_be_allowed(loan, &review["spec"]) {

@@ -6,12 +6,12 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_core::pass::Pass;
+use gatepass_core::wanted::Wanted;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
 use super::headers::{self, GROUP, IMPERSONATE, UID, USER};
-use super::refusal::Refusal;
-use super::wanted::Wanted;
+use super::rejection::Rejection;
 use crate::api_server::ApiServer;
 
 /// May whoever asks do something?
@@ -23,37 +23,37 @@ pub(super) const RULES: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesre
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
 /// Somebody else, as a request names them.
-pub(super) struct Other {
+pub(super) struct SomebodyElse {
     pub(super) user: String,
     pub(super) groups: Vec<String>,
     /// Empty if there is none.
     pub(super) uid: String,
 }
 
-impl Other {
+impl SomebodyElse {
     /// `None` if the request names nobody.
-    pub(super) fn named_in(headers: &HeaderMap) -> Result<Option<Self>, Refusal> {
+    pub(super) fn named_in(headers: &HeaderMap) -> Result<Option<Self>, Rejection> {
         if !headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE)) {
             return Ok(None);
         }
         let known = [USER, GROUP, UID];
         let is_unknown = |name: &HeaderName| name.as_str().starts_with(IMPERSONATE) && !known.contains(name);
         if headers.keys().any(is_unknown) {
-            return Err(Refusal::bad_request(
+            return Err(Rejection::bad_request(
                 "through the gateway you can act as a user, a UID and groups, not with other attributes: use the API server's own \
                  address",
             ));
         }
-        let texts = |name: HeaderName| -> Result<Vec<String>, Refusal> {
+        let texts = |name: HeaderName| -> Result<Vec<String>, Rejection> {
             let values = headers.get_all(name).iter();
             let texts = values.map(|value| String::from_utf8(value.as_bytes().to_vec()));
             texts
                 .collect::<Result<_, _>>()
-                .map_err(|_| Refusal::bad_request("a name is not UTF-8"))
+                .map_err(|_| Rejection::bad_request("a name is not UTF-8"))
         };
         let (mut users, mut uids) = (texts(USER)?, texts(UID)?);
         let (Some(user), true) = (users.pop(), users.is_empty() && uids.len() < 2) else {
-            return Err(Refusal::bad_request("to act as somebody else, name one user"));
+            return Err(Rejection::bad_request("to act as somebody else, name one user"));
         };
         Ok(Some(Self {
             user,
@@ -68,11 +68,11 @@ impl Other {
         account.filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains(':'))
     }
 
-    /// Whether `kubectl auth can-i` asks what a service account may do. [`Other::answer`] knows; nobody acts as one here.
-    pub(super) fn is_asked_about(&self, request: &Request) -> Result<bool, Refusal> {
+    /// Whether `kubectl auth can-i` asks what a service account may do. [`SomebodyElse::answer`] knows; nobody acts as one here.
+    pub(super) fn is_asked_about(&self, request: &Request) -> Result<bool, Rejection> {
         let is_account = self.account().is_some() && request.method() == Method::POST;
         match request.uri().path() {
-            RULES if is_account => Err(Refusal::bad_request(
+            RULES if is_account => Err(Rejection::bad_request(
                 "through the gateway, `--list` does not work for service accounts: ask about one right, as in `kubectl auth can-i list \
                  pods`, or use the API server's own address",
             )),
@@ -92,7 +92,7 @@ impl Other {
         api_server: &ApiServer,
         pass: &Pass,
         wanted: &Wanted,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let person = headers::person(pass)?;
         let first_refused = async |questions: Vec<Value>| {
             for question in questions {
@@ -101,7 +101,7 @@ impl Other {
                     return Ok(Some(question));
                 }
             }
-            Ok::<_, Refusal>(None)
+            Ok::<_, Rejection>(None)
         };
         let Some(refused) = first_refused(self.names("", "impersonate")).await? else {
             return Ok(());
@@ -117,7 +117,7 @@ impl Other {
             return Ok(());
         }
         let text = |key: &str| refused["resourceAttributes"][key].as_str().unwrap_or_default();
-        Err(Refusal::forbidden(format!(
+        Err(Rejection::forbidden(format!(
             "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \"{resource}\" in API group \"{}\"",
             text("name"),
             pass.username,
@@ -149,12 +149,8 @@ impl Other {
         api_server: &ApiServer,
         pass: &Pass,
         request: Request,
-    ) -> Result<Response, Refusal> {
-        // kubectl sends protobuf. The API server can read it: its answer, which is about the person, repeats the question in JSON.
-        let mut headers = headers::person(pass)?;
-        let media_type = request.headers().get(header::CONTENT_TYPE).cloned();
-        headers.extend(media_type.map(|media_type| (header::CONTENT_TYPE, media_type)));
-        let (status, question) = send(api_server, OWN_REVIEWS, headers, request.into_body()).await?;
+    ) -> Result<Response, Rejection> {
+        let (status, question) = pass_question_on(api_server, pass, request).await?;
         if !status.is_success() {
             return Ok((status, Json(question)).into_response());
         }
@@ -172,7 +168,7 @@ impl Other {
         }
         let (status, mut review) = ask(api_server, REVIEWS, &HeaderMap::new(), &spec).await?;
         if status == StatusCode::FORBIDDEN {
-            return Err(Refusal::forbidden(
+            return Err(Rejection::forbidden(
                 "Gatepass: the issuer's account may not ask what a service account may do. Your platform team gives it this right with \
                  `helm upgrade`, or with `gatepass-issuer init --gateway`",
             ));
@@ -190,7 +186,7 @@ async fn ask(
     path: &str,
     person: &HeaderMap,
     spec: &Value,
-) -> Result<(StatusCode, Value), Refusal> {
+) -> Result<(StatusCode, Value), Rejection> {
     let kind = match path {
         REVIEWS => "SubjectAccessReview",
         _ => "SelfSubjectAccessReview",
@@ -201,13 +197,26 @@ async fn ask(
     send(api_server, path, headers, Body::from(review.to_string())).await
 }
 
+/// Sends a client's own access review, in the name of its person. kubectl sends protobuf, which the API server can read: its answer
+/// repeats the question in JSON.
+pub(super) async fn pass_question_on(
+    api_server: &ApiServer,
+    pass: &Pass,
+    request: Request,
+) -> Result<(StatusCode, Value), Rejection> {
+    let (mut headers, (head, body)) = (headers::person(pass)?, request.into_parts());
+    let media_type = head.headers.get(header::CONTENT_TYPE).cloned();
+    headers.extend(media_type.map(|media_type| (header::CONTENT_TYPE, media_type)));
+    send(api_server, head.uri.path(), headers, body).await
+}
+
 /// Sends an access review. The answer comes in JSON.
-pub(super) async fn send(
+async fn send(
     api_server: &ApiServer,
     path: &str,
     headers: HeaderMap,
     review: Body,
-) -> Result<(StatusCode, Value), Refusal> {
+) -> Result<(StatusCode, Value), Rejection> {
     let mut request = Request::post(path).body(review).expect("a request can be made");
     *request.headers_mut() = headers;
     request
@@ -216,12 +225,12 @@ pub(super) async fn send(
     let answer = api_server
         .send(request)
         .await
-        .map_err(|_| Refusal::unreachable())?;
+        .map_err(|_| Rejection::unreachable())?;
     let status = answer.status();
     if status == StatusCode::UNAUTHORIZED || status.is_server_error() {
-        return Err(Refusal::unreachable());
+        return Err(Rejection::unreachable());
     }
     let answer = answer.into_body().collect().await;
-    let answer = answer.map_err(|_| Refusal::unreachable())?.to_bytes();
+    let answer = answer.map_err(|_| Rejection::unreachable())?.to_bytes();
     Ok((status, serde_json::from_slice(&answer).unwrap_or_default()))
 }

@@ -24,7 +24,7 @@ const SHOWN: usize = 1024;
 const REVIEWS: [&str; 2] = ["/apis/authorization.k8s.io/", "/apis/authentication.k8s.io/"];
 
 /// A request, as its record names it.
-pub(super) struct Asked {
+pub(super) struct RequestFacts {
     began: Instant,
     method: Method,
     path: String,
@@ -35,7 +35,7 @@ pub(super) struct Asked {
     acting_as: Option<String>,
 }
 
-impl Asked {
+impl RequestFacts {
     pub(super) fn new(request: &Request, remote: Remote, acting_as: Option<String>) -> Self {
         let query = request.uri().query().unwrap_or_default();
         let follows = |(name, value): (Cow<'_, str>, Cow<'_, str>)| {
@@ -66,21 +66,21 @@ impl Asked {
 }
 
 /// An open request. Its end is counted and recorded, however it comes.
-pub(super) struct Open {
+pub(super) struct OpenRequest {
     gateway: Arc<Gateway>,
     stream: Arc<Stream>,
-    asked: Asked,
+    facts: RequestFacts,
     /// The API server's status and its id of the request, once it has answered.
     answer: Option<(u16, String)>,
 }
 
-impl Open {
-    pub(super) fn new(gateway: Arc<Gateway>, stream: Arc<Stream>, asked: Asked) -> Self {
+impl OpenRequest {
+    pub(super) fn new(gateway: Arc<Gateway>, stream: Arc<Stream>, facts: RequestFacts) -> Self {
         gateway.app.metrics.opened(1);
         Self {
             gateway,
             stream,
-            asked,
+            facts,
             answer: None,
         }
     }
@@ -90,19 +90,19 @@ impl Open {
         self.stream.answered();
         let id = response.headers().get("audit-id").and_then(|id| id.to_str().ok());
         self.answer = Some((response.status().as_u16(), id.unwrap_or_default().to_owned()));
-        let seconds = (!self.asked.is_stream).then(|| self.asked.began.elapsed().as_secs_f64());
+        let seconds = (!self.facts.is_stream).then(|| self.facts.began.elapsed().as_secs_f64());
         self.gateway.app.metrics.passed(seconds);
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenRequest {
     fn drop(&mut self) {
         let app = &self.gateway.app;
         self.gateway.streams.remove(&self.stream);
         app.metrics.opened(-1);
         let pass = &self.stream.pass;
         // With a role, reading counts, too: it may be a Secret.
-        if !self.asked.is_recorded() && pass.elevation().is_none() {
+        if !self.facts.is_recorded() && pass.elevation().is_none() {
             return;
         }
         let (status, id) = self.answer.take().unzip();
@@ -110,23 +110,23 @@ impl Drop for Open {
             time: rfc3339((app.clock)()),
             event: Event::Passed,
             request_id: &id.unwrap_or_default(),
-            remote: &self.asked.remote.0.to_string(),
+            remote: &self.facts.remote.0.to_string(),
             cluster: &app.current.load().cluster.id,
             refusal: None,
             trail: &Trail::default(),
             certificate: None,
             passed: Some(Passed {
                 username: &pass.username,
-                acting_as: self.asked.acting_as.as_deref(),
+                acting_as: self.facts.acting_as.as_deref(),
                 lent_to: pass.loan().map(|loan| &*loan.by),
                 sudo: pass.elevation(),
                 session: pass.session_id(),
                 credential_id: &pass.credential_id,
                 bound: pass.bound,
-                method: self.asked.method.as_str(),
-                path: &self.asked.path,
+                method: self.facts.method.as_str(),
+                path: &self.facts.path,
                 status,
-                seconds: self.asked.began.elapsed().as_secs(),
+                seconds: self.facts.began.elapsed().as_secs(),
             }),
         });
     }

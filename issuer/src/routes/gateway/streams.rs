@@ -1,6 +1,6 @@
 //! What is open: a request ends when its person may not go on, long before the API server would end it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use gatepass_core::pass::Pass;
 use tokio::sync::oneshot;
 
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 use crate::presence::OpenPaths;
 use crate::server::Lifeline;
 
@@ -18,7 +18,8 @@ const MAX_OPEN: usize = 1000;
 /// All open requests, by person.
 pub(super) struct Streams {
     /// In seconds.
-    max_age: Option<i64>,
+    max_age: i64,
+    /// A person's requests are sorted by their pass.
     people: Mutex<HashMap<String, Vec<Arc<Stream>>>>,
     /// Each connection of a person holds the same value.
     connected: Mutex<HashMap<String, Weak<()>>>,
@@ -33,29 +34,30 @@ pub(super) struct Stream {
     /// Unix seconds.
     opened: i64,
     /// Takes a refusal as long as the API server has not answered.
-    waiting: Mutex<Option<oneshot::Sender<Refusal>>>,
+    waiting: Mutex<Option<oneshot::Sender<Rejection>>>,
 }
 
 /// Waits for the refusal of a request that the API server has not answered yet.
-pub(super) struct Refused(oneshot::Receiver<Refusal>);
+pub(super) struct Refused(oneshot::Receiver<Rejection>);
 
 impl Streams {
     pub(super) fn new(max_age: Option<Duration>) -> Self {
         Self {
-            max_age: max_age.map(|age| i64::try_from(age.as_secs()).unwrap_or(i64::MAX)),
+            max_age: max_age
+                .and_then(|age| age.as_secs().try_into().ok())
+                .unwrap_or(i64::MAX),
             people: Mutex::default(),
             connected: Mutex::default(),
         }
     }
 
     /// Counts a connection of this person until the returned value is dropped. An idle connection takes a slot, too.
-    pub(super) fn connect(&self, pass: &Pass) -> Result<Arc<()>, Refusal> {
+    pub(super) fn connect(&self, pass: &Pass) -> Result<Arc<()>, Rejection> {
         let mut connected = lock(&self.connected);
-        connected.retain(|_, person| person.strong_count() > 0);
         let person = connected.get(&id(pass)).and_then(Weak::upgrade);
         let person = person.unwrap_or_default();
         if Arc::strong_count(&person) > MAX_OPEN {
-            return Err(Refusal::too_many());
+            return Err(Rejection::too_many());
         }
         connected.insert(id(pass), Arc::downgrade(&person));
         Ok(person)
@@ -68,7 +70,7 @@ impl Streams {
         connection: Lifeline,
         lasting: Option<String>,
         now: i64,
-    ) -> Result<(Arc<Stream>, Refused), Refusal> {
+    ) -> Result<(Arc<Stream>, Refused), Rejection> {
         let (waiting, refused) = oneshot::channel();
         let stream = Arc::new(Stream {
             pass: Arc::clone(&pass),
@@ -80,12 +82,14 @@ impl Streams {
         let mut people = lock(&self.people);
         let open = people.entry(id(&pass)).or_default();
         if open.len() >= MAX_OPEN {
-            return Err(Refusal::too_many());
+            return Err(Rejection::too_many());
         }
-        for old in open.iter().filter(|old| has_lost_rights(&old.pass, &pass)) {
-            old.end(Refusal::unauthorized("your groups have changed"));
+        let outdated = by_pass(open).filter(|old| has_lost_rights(&old[0].pass, &pass));
+        for old in outdated.flatten() {
+            old.end(Rejection::unauthorized("your groups have changed"));
         }
-        open.push(Arc::clone(&stream));
+        let place = open.partition_point(|other| other.pass.credential_id <= pass.credential_id);
+        open.insert(place, Arc::clone(&stream));
         Ok((stream, Refused(refused)))
     }
 
@@ -109,19 +113,19 @@ impl Streams {
     }
 
     /// Ends the requests whose pass `judge` refuses, and those that are too old.
-    pub(super) fn judge(&self, now: i64, judge: impl Fn(&Pass) -> Result<(), Refusal>) {
-        for stream in lock(&self.people).values().flatten() {
-            let is_too_old = self
-                .max_age
-                .is_some_and(|age| now >= stream.opened.saturating_add(age));
-            match judge(&stream.pass) {
-                Err(refusal) => stream.end(refusal),
-                Ok(()) if is_too_old => {
-                    stream.end(Refusal::unauthorized(
-                        "this took longer than gateway.streams.maxAge",
-                    ));
+    pub(super) fn judge(&self, now: i64, judge: impl Fn(&Pass) -> Result<(), Rejection>) {
+        lock(&self.connected).retain(|_, person| person.strong_count() > 0);
+        for streams in lock(&self.people).values().flat_map(|open| by_pass(open)) {
+            let judged = judge(&streams[0].pass);
+            for stream in streams {
+                match &judged {
+                    Err(rejection) => stream.end(rejection.clone()),
+                    Ok(()) if now - stream.opened >= self.max_age => {
+                        let why = "this took longer than gateway.streams.maxAge";
+                        stream.end(Rejection::unauthorized(why));
+                    }
+                    Ok(()) => stream.connection.used(),
                 }
-                Ok(()) => stream.connection.used(),
             }
         }
     }
@@ -136,21 +140,26 @@ impl Stream {
         }
     }
 
-    fn end(&self, refusal: Refusal) {
+    fn end(&self, rejection: Rejection) {
         let waiting = lock(&self.waiting).take();
-        if waiting.is_none_or(|waiting| waiting.send(refusal).is_err()) {
+        if waiting.is_none_or(|waiting| waiting.send(rejection).is_err()) {
             self.connection.cut();
         }
     }
 }
 
 impl Refused {
-    pub(super) async fn refusal(self) -> Refusal {
+    pub(super) async fn rejection(self) -> Rejection {
         match self.0.await {
-            Ok(refusal) => refusal,
+            Ok(rejection) => rejection,
             Err(_) => pending().await,
         }
     }
+}
+
+/// A person's requests, pass by pass. Judging a pass with many groups takes long, and an IDE has many watches with the same pass.
+fn by_pass(open: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
+    open.chunk_by(|one, next| one.pass.credential_id == next.pass.credential_id)
 }
 
 /// The same at each login of a person.
@@ -165,7 +174,10 @@ fn has_lost_rights(old: &Pass, new: &Pass) -> bool {
     let (Some(before), Some(now)) = (old.session(), new.session()) else {
         return false;
     };
-    let lacks = |group| !new.groups.contains(group);
+    let lacks_a_group = || {
+        let groups: HashSet<_> = new.groups.iter().collect();
+        old.groups.iter().any(|group| !groups.contains(group))
+    };
     let is_same = match new.is_workload {
         true => old.has_key_of(new),
         false => before.session == now.session || old.username == new.username,
@@ -179,8 +191,7 @@ fn has_lost_rights(old: &Pass, new: &Pass) -> bool {
         && is_newer
         // The provider may name other groups to the browsers' client.
         && old.is_for_browser() == new.is_for_browser()
-        // Comparing all with all would take long for a person with hundreds of groups and watches, and this runs under a lock.
-        && (old.username != new.username || old.groups != new.groups && old.groups.iter().any(lacks))
+        && (old.username != new.username || old.groups != new.groups && lacks_a_group())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -189,6 +200,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use gatepass_api::Marker;
     use serde_json::json;
 
@@ -236,5 +248,71 @@ mod tests {
             let new = pass("c", 700, &["build"], is_workload, key);
             assert_eq!(has_lost_rights(&old, &new), has_lost, "{is_workload} {key}");
         }
+    }
+
+    #[test]
+    fn only_a_newer_pass_of_the_same_person_with_less_in_it_ends_what_is_open() {
+        let old = pass("b", 600, &["dev"], false, "");
+        for (session, ends_in, name, groups, has_lost) in [
+            ("b", 700, "renamed", &["dev"][..], true),
+            ("c", 700, "other-account", &[], false),
+            ("b", 700, "deploy", &["dev", "new"], false),
+            ("b", 600, "deploy", &[], false),
+        ] {
+            let mut new = pass(session, ends_in, groups, false, "");
+            new.username = name.into();
+            assert_eq!(has_lost_rights(&old, &new), has_lost, "{new:?}");
+        }
+        let [mut old, mut new] = [old, pass("b", 700, &[], false, "")];
+        (old.issued, new.issued) = (Some(NOW), Some(NOW));
+        assert!(!has_lost_rights(&old, &new), "nobody knows which is newer");
+    }
+
+    #[test]
+    fn each_pass_is_judged_once_and_only_its_own_requests_end() {
+        let (streams, judged) = (
+            Streams::new(Some(Duration::from_secs(60))),
+            Mutex::new(Vec::new()),
+        );
+        let open = ["a", "b", "a", "b"].map(|id| {
+            let mut pass = pass("b", 600, &[], false, "");
+            pass.credential_id = id.into();
+            streams
+                .add(Arc::new(pass), Lifeline::default(), None, NOW)
+                .ok()
+                .unwrap()
+                .1
+        });
+        streams.judge(NOW + 59, |pass| {
+            lock(&judged).push(pass.credential_id.clone());
+            (pass.credential_id == "a")
+                .then_some(())
+                .ok_or_else(Rejection::full)
+        });
+        assert_eq!(*lock(&judged), ["a", "b"]);
+        let has_ended = open.map(|refused| refused.rejection().now_or_never().is_some());
+        assert_eq!(has_ended, [false, true, false, true]);
+    }
+
+    #[test]
+    fn one_persons_connections_count_until_they_end_and_against_nobody_else() {
+        let (streams, alice) = (Streams::new(None), pass("b", 600, &[], false, ""));
+        let mut bob = alice.clone();
+        bob.marker = bob.marker.replacen("aaaa", "bbbb", 1);
+        let all: Vec<_> = (0..MAX_OPEN).map(|_| streams.connect(&alice)).collect();
+        streams.judge(NOW, |_| Ok(()));
+        assert!(streams.connect(&alice).is_err() && streams.connect(&bob).is_ok());
+        drop(all);
+        streams.judge(NOW, |_| Ok(()));
+        assert!(lock(&streams.connected).is_empty());
+    }
+
+    #[test]
+    fn a_request_that_has_its_answer_can_only_end_with_its_connection() {
+        let (streams, pass) = (Streams::new(None), Arc::new(pass("b", 600, &[], false, "")));
+        let (stream, refused) = streams.add(pass, Lifeline::default(), None, NOW).ok().unwrap();
+        stream.answered();
+        streams.judge(NOW, |_| Err(Rejection::full()));
+        assert_eq!(refused.rejection().now_or_never(), None);
     }
 }

@@ -10,14 +10,14 @@ use super::*;
 use crate::active::Active;
 use crate::key_source::KeySources;
 
-struct Asked {
+struct Probed {
     health: Health,
     clock: Arc<AtomicI64>,
     _issuance: Issuance,
 }
 
 /// Bound, and nothing read from the store yet.
-fn started(mode: Mode) -> Asked {
+fn started(mode: Mode) -> Probed {
     let issuance = Issuance::new();
     let clock = Arc::new(AtomicI64::new(NOW));
     let now = Arc::clone(&clock);
@@ -36,14 +36,14 @@ fn started(mode: Mode) -> Asked {
         is_new: Arc::default(),
         clock: Arc::new(move || now.load(Ordering::Relaxed)),
     };
-    Asked {
+    Probed {
         health,
         clock,
         _issuance: issuance,
     }
 }
 
-impl Asked {
+impl Probed {
     async fn get(&self, path: &str) -> (u16, String, Vec<u8>) {
         let request = Request::get(path).body(Body::empty()).unwrap();
         let answer = health_router(self.health.clone()).oneshot(request).await.unwrap();

@@ -204,7 +204,7 @@ async fn a_token_from_the_future_or_too_old_is_refused() {
 
 #[tokio::test]
 async fn a_token_that_has_expired_is_refused() {
-    refused_claims(json!({"exp": NOW - 30}), "expired").await;
+    refused_claims(json!({"exp": NOW - 30}), "expired 30 s ago").await;
     accepted(&signed(&changed(&json!({"exp": NOW - 29})))).await;
     refused_claims(json!({"exp": "never"}), "`exp`").await;
 }
@@ -280,6 +280,13 @@ async fn both_ends_are_recorded() {
         (&records[0]["subject"], &records[0]["tokenId"]),
         (&json!("subject-1"), &json!("j-1"))
     );
+    assert_eq!(records[0]["client"], CLIENT);
     assert_eq!(records[1]["event"], "backchannel-logout.refused");
     assert_eq!(records[1]["identityProvider"], ISSUER);
+}
+
+#[tokio::test]
+async fn a_token_for_the_client_of_browsers_counts_too() {
+    let token = signed(&changed(&json!({"aud": "browsers"})));
+    assert_eq!(post(&browser::issuer(), &token).await.0, 200);
 }

@@ -1,9 +1,13 @@
 //! The gateway, in front of a server that answers with what it was sent.
 
+mod lent;
+mod records;
+
 use std::net::SocketAddr;
 
 use axum::Json;
 use axum::http::HeaderMap;
+use axum::http::request::Builder;
 use axum::routing::{get, post};
 use gatepass_api::revocation::Target;
 use gatepass_core::ids::key_id;
@@ -13,6 +17,7 @@ use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer as _;
 
 use super::*;
+use crate::routes::gateway::Door;
 use crate::server::{Connection, Lifeline, Remote};
 
 /// Alice, who has just logged in, and the gateway.
@@ -56,7 +61,10 @@ impl Alice {
 
     /// The same, where the API server has these routes, too.
     async fn before(routes: impl FnOnce(&App) -> Router) -> Self {
-        let issuance = sudo::issuer();
+        Self::at(sudo::issuer(), routes).await
+    }
+
+    async fn at(issuance: Issuance, routes: impl FnOnce(&App) -> Router) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let api_server = routes(&issuance.app).fallback(echo);
@@ -88,11 +96,30 @@ impl Alice {
 
     async fn exchange(
         &self,
-        mut request: axum::http::request::Builder,
+        request: Builder,
         key: Option<&str>,
         headers: &[(&str, &str)],
         body: Body,
     ) -> (u16, Value) {
+        let answer = self.respond(request, key, headers, body).await;
+        let status = answer.status().as_u16();
+        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        (status, serde_json::from_slice(&body).unwrap_or_default())
+    }
+
+    /// The request stays open as long as its answer is not read.
+    async fn answer(&self, request: Builder, headers: &[(&str, &str)]) -> Response {
+        self.respond(request, Some(&self.key), headers, Body::empty())
+            .await
+    }
+
+    async fn respond(
+        &self,
+        mut request: Builder,
+        key: Option<&str>,
+        headers: &[(&str, &str)],
+        body: Body,
+    ) -> Response {
         if !headers.iter().any(|(name, _)| *name == "authorization") {
             request = request.header("authorization", format!("Bearer {}", self.pass));
         }
@@ -104,10 +131,7 @@ impl Alice {
             .extension(Connection::new(key.map(str::to_owned), None, Lifeline::default()))
             .extension(Remote(remote));
         let router = router(self.issuance.app.clone(), Some(Arc::clone(&self.gateway)));
-        let answer = router.oneshot(request.body(body).unwrap()).await.unwrap();
-        let status = answer.status().as_u16();
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
-        (status, serde_json::from_slice(&body).unwrap_or_default())
+        router.oneshot(request.body(body).unwrap()).await.unwrap()
     }
 
     async fn sends(&self, headers: &[(&str, &str)]) -> (u16, Value) {
@@ -397,6 +421,14 @@ async fn nobody_acts_as_part_of_the_control_plane_or_as_nobody() {
         (&[("impersonate-uid", "1")], 400),
         (&[("impersonate-user", "bob"), ("impersonate-user", "eve")], 400),
         (
+            &[
+                ("impersonate-user", "bob"),
+                ("impersonate-uid", "1"),
+                ("impersonate-uid", "2"),
+            ],
+            400,
+        ),
+        (
             &[("impersonate-user", "bob"), ("impersonate-extra-scopes", "x")],
             400,
         ),
@@ -437,6 +469,7 @@ async fn what_a_service_account_may_do_is_asked_by_the_issuer_and_nobody_acts_as
                 .keys()
                 .any(|name| name.as_str().starts_with("impersonate-"))
         );
+        assert_eq!(review["kind"], "SubjectAccessReview");
         review["status"] = json!({"allowed": true});
         (StatusCode::CREATED, Json(review))
     };
@@ -479,6 +512,8 @@ async fn what_a_service_account_may_do_is_asked_by_the_issuer_and_nobody_acts_as
     for other in [
         "system:serviceaccount:other:runner",
         "system:serviceaccount:build",
+        "system:serviceaccount:build:",
+        "system:serviceaccount:build:a:b",
         "system:node:one",
     ] {
         let (status, body) = alice
@@ -536,6 +571,8 @@ async fn the_issuers_own_paths_stay_its_own() {
         ("/", true),
         ("/v1/cluster", true),
         ("/v1/nothing", true),
+        ("/ui", true),
+        ("/ui/people", true),
         ("/api", false),
         ("/version", false),
     ] {
@@ -598,4 +635,128 @@ async fn a_role_ends_with_its_own_session_and_with_the_everyday_one() {
             .await;
         assert_eq!(alice.sends(&[]).await.0, 403);
     }
+}
+
+#[tokio::test]
+async fn only_questions_about_a_service_account_are_answered_by_the_gateway_itself() {
+    let may = |resource: &Value| resource["verb"] != "impersonate" || resource["resource"] == "users";
+    let alice = Alice::before(|_| judging(may).route(REVIEWS, post(async || StatusCode::CREATED))).await;
+    let rules = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
+    let (status, sent) = alice
+        .post(rules, &[("impersonate-user", "bob")], &json!({}))
+        .await;
+    assert_eq!((status, &sent["impersonate-user"]), (200, &json!(["bob"])));
+    // With the narrower verbs, an API server takes no groups for an account.
+    let account = ("impersonate-user", "system:serviceaccount:build:runner");
+    for (headers, status) in [
+        (&[account][..], 201),
+        (&[account, ("impersonate-group", "dev")], 403),
+    ] {
+        assert_eq!(
+            alice.post(OWN_REVIEWS, headers, &json!({})).await.0,
+            status,
+            "{headers:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_client_is_told_to_try_again_only_if_its_request_has_done_nothing() {
+    let alice = Alice::before(|_| {
+        let breaks_off = async || -> () { panic!("the API server breaks off") };
+        let routes = Router::new().route("/api/v1/pods", get(breaks_off).post(breaks_off));
+        routes.route(OWN_REVIEWS, post(async || StatusCode::INTERNAL_SERVER_ERROR))
+    })
+    .await;
+    for (method, may_be_repeated) in [("GET", true), ("POST", false)] {
+        let answer = alice
+            .answer(Request::get("/api/v1/pods").method(method), &[])
+            .await;
+        let is_told = answer.headers().contains_key("retry-after");
+        assert_eq!(
+            (answer.status().as_u16(), is_told),
+            (503, may_be_repeated),
+            "{method}"
+        );
+    }
+    // An API server that cannot say who may act as whom has not said no.
+    assert_eq!(alice.sends(&[("impersonate-user", "bob")]).await.0, 503);
+}
+
+#[tokio::test]
+async fn what_an_answer_says_of_the_api_servers_connection_stays_behind() {
+    let answer = async || [("keep-alive", "timeout=5"), ("audit-id", "1")];
+    let alice = Alice::before(|_| Router::new().route("/api", get(answer))).await;
+    let answer = alice.answer(Request::get("/api"), &[]).await;
+    let arrives = ["keep-alive", "audit-id"].map(|name| answer.headers().contains_key(name));
+    assert_eq!(arrives, [false, true]);
+}
+
+#[tokio::test]
+async fn forbidden_offers_a_role_to_those_who_could_ask_for_one() {
+    let offer = async |alice: &Alice, headers: &[(&str, &str)]| {
+        let answer = alice.answer(Request::get("/api"), headers).await;
+        let warning = answer.headers().get("warning");
+        warning.map(|warning| warning.to_str().unwrap().to_owned())
+    };
+    let (alice, forbidden) = (Alice::before(|_| judging(|_| true)).await, ("x-answer", "403"));
+    assert!(
+        offer(&alice, &[forbidden])
+            .await
+            .unwrap()
+            .contains("sudo --role admin|root|debug|lax --reason")
+    );
+    assert_eq!(offer(&alice, &[]).await, None);
+    assert_eq!(
+        offer(&alice, &[forbidden, ("impersonate-user", "bob")]).await,
+        None
+    );
+    assert_eq!(offer(&lent::lent(alice).await, &[forbidden]).await, None);
+    let with_roles = async |roles| {
+        let issuer = Issuance::configured(|yaml| format!("{yaml}gateway: {{}}\nsudo: [{roles}]\n"));
+        offer(&Alice::at(issuer, |_| Router::new()).await, &[forbidden]).await
+    };
+    assert!(
+        with_roles("{role: only, for: [dev]}")
+            .await
+            .unwrap()
+            .contains("sudo --reason")
+    );
+    assert_eq!(with_roles("").await, None);
+}
+
+#[tokio::test]
+async fn a_browsers_pass_ends_though_nobody_proves_a_key_for_it() {
+    let alice = Alice::at(browser::issuer(), |_| Router::new()).await;
+    let pass = browser::log_in(&alice.issuance, "one", json!({}), None)
+        .await
+        .unwrap();
+    let mut headers = HeaderMap::new();
+    cookie::set_pass(&mut headers, &pass);
+    let cookie = headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+    let is_let_in = |seconds| {
+        alice.issuance.after(seconds);
+        let request = Request::get("/api").header("cookie", cookie);
+        let request = request.extension(Connection::new(None, None, Lifeline::default()));
+        let request = request.extension(Remote("192.0.2.1:1".parse().unwrap()));
+        let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
+        alice.gateway.admit(headers, extensions, Door::Cookie).is_ok()
+    };
+    assert_eq!([3599, 3600].map(is_let_in), [true, false]);
+}
+
+#[tokio::test]
+async fn a_connection_with_a_person_takes_one_of_the_gateways_slots() {
+    let alice = Alice::new().await;
+    let connection = || Connection::new(Some(alice.key.clone()), None, Lifeline::default());
+    let admit = |connection: &Connection| {
+        let request = Request::get("/api").header("authorization", format!("Bearer {}", alice.pass));
+        let request = request
+            .extension(connection.clone())
+            .extension(Remote("192.0.2.1:1".parse().unwrap()));
+        let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
+        alice.gateway.admit(headers, extensions, Door::Token).is_ok()
+    };
+    let (first, second) = (connection(), connection());
+    assert_eq!([&first, &first, &second].map(admit), [true, true, false]);
 }

@@ -478,3 +478,23 @@ async fn a_person_leaves_200_requests_a_day_at_most_and_each_for_30_days() {
         assert_eq!(issuer.objects.held().by_name.len(), left);
     }
 }
+
+#[tokio::test]
+async fn the_only_role_needs_no_name_and_a_reason_may_fill_its_limit() {
+    let issuer = issuer();
+    let wish = wish(json!({"role": null, "reason": "x".repeat(500)}));
+    person(&issuer, "dora", &["dba"])
+        .confirm(&wish)
+        .await
+        .is("granted");
+}
+
+#[tokio::test]
+async fn a_request_that_was_withdrawn_or_whose_asker_is_revoked_says_so() {
+    let issuer = issuer();
+    let (mut alice, mut bob) = alice_and_bob(&issuer);
+    let (withdrawn, waiting) = (alice.asks("admin").await, alice.asks("root").await);
+    alice.call(&json!({"deny": withdrawn})).await.is("withdrawn");
+    issuer.revoke(Target::User("idp:alice".into())).await;
+    bob.approves(&waiting).await.says("ended");
+}

@@ -31,6 +31,13 @@ async fn whoever_is_in_more_groups_than_kubectl_can_show_is_told_how_many() {
     let issued = issuance.ask(&ask(most)).await;
     let der = issued.is_issued()["certificate"].as_str().unwrap().len() / 4 * 3;
     assert!(der < 64 * 1024, "TLS takes no longer one: {der}");
+    let fill_it: Vec<_> = (0..limit::NAMES / 48)
+        .map(|number| format!("{number:036}"))
+        .collect();
+    issuance
+        .ask(&Post::with_claims(json!({"groups": fill_it})))
+        .await
+        .is_issued();
     for count in [most + 1, 800, 1900] {
         let answer = issuance.ask(&ask(count)).await;
         answer.is_refused(413, "too_large");
@@ -471,4 +478,19 @@ async fn freshness_is_per_provider() {
         .await
         .is_refused(401, "token_not_fresh");
     issuance.ask(&issued_at(NOW - 60)).await.is_issued();
+}
+
+#[tokio::test]
+async fn a_refusal_says_by_how_much_the_time_of_a_token_is_wrong() {
+    for (claims, words) in [
+        (json!({"exp": NOW - 100}), "expired 100 s ago"),
+        (json!({"nbf": NOW + 100}), "valid in 100 s"),
+    ] {
+        let answer = Issuance::new().ask(&Post::with_claims(claims)).await;
+        assert!(
+            answer.body["detail"].as_str().unwrap().contains(words),
+            "{}",
+            answer.body
+        );
+    }
 }

@@ -131,3 +131,14 @@ async fn clients_learn_the_flows_and_the_binding() {
         (&json!(["workload"]), &json!("off"))
     );
 }
+
+#[tokio::test]
+async fn each_token_without_a_nonce_is_a_session_of_its_own() {
+    let issuance = workloads("off");
+    let session = async |id| {
+        let mut ask = ask(|_| json!(CLIENT));
+        ask.claims["jti"] = json!(id);
+        issuance.ask(&ask).await.is_issued()["session"].clone()
+    };
+    assert_ne!(session("one").await, session("two").await);
+}

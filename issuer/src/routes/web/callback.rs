@@ -97,7 +97,7 @@ async fn issue(
     let login = BrowserLogin {
         token,
         nonce,
-        earlier: earlier.as_ref(),
+        earlier: earlier.as_deref(),
         csr,
     };
     let approved = browsers.decide(visit.cluster(), login, &app.revocations, authority, visit.now())?;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::visit::{Stop, Visit};
 use crate::audit::Event;
 use crate::headlamp::{Headlamp, media_type};
-use crate::routes::gateway::{Door, Refusal};
+use crate::routes::gateway::{Door, Rejection};
 use crate::routes::{cookie, replicas};
 
 /// The beginning of the API's paths.
@@ -147,7 +147,7 @@ fn refuse_other_pages(visit: &Visit) -> Result<(), Stop> {
         // WebSockets have no such headers.
         _ => visit.header("origin") == visit.cluster().url,
     };
-    let refusal = || Refusal::forbidden("Gatepass: only the dashboard's own page may call this");
+    let refusal = || Rejection::forbidden("Gatepass: only the dashboard's own page may call this");
     is_ours
         .then_some(())
         .ok_or_else(|| stopped(visit, refusal(), false))
@@ -169,7 +169,7 @@ async fn pass_for_call(visit: &Visit) -> Result<Arc<Pass>, Stop> {
 /// A reload would close a shell, at any replica.
 async fn has_shell(visit: &Visit) -> bool {
     let longest = visit.cluster().lifetimes.session.as_secs();
-    let is_recent = |pass: &Pass| {
+    let is_recent = |pass: &Arc<Pass>| {
         pass.session()
             .is_some_and(|marker| marker.login_time.abs_diff(visit.now()) < longest)
     };
@@ -183,7 +183,7 @@ async fn has_shell(visit: &Visit) -> bool {
         .any(|one| one.session == pass.session_id() && one.has_shell())
 }
 
-fn stopped(visit: &Visit, refusal: Refusal, reloads: bool) -> Stop {
+fn stopped(visit: &Visit, refusal: Rejection, reloads: bool) -> Stop {
     visit.app.metrics.stopped(refusal.is_failure());
     Stop(Box::new(
         (reloads.then_some(RELOAD), refusal.into_response(false)).into_response(),

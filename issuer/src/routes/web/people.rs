@@ -16,7 +16,7 @@ use gatepass_escape::argument;
 use serde_json::{Value, json};
 
 use super::visit::{Stop, Visit};
-use crate::routes::gateway::{Door, Refusal};
+use crate::routes::gateway::{Door, Rejection};
 use crate::routes::page::document;
 use crate::routes::replicas;
 
@@ -31,7 +31,7 @@ pub(super) async fn show(visit: Visit) -> Result<Response, Stop> {
     }
     let answer = match visit.admit(Door::Token) {
         Ok(pass) if pass.loan().is_some() => {
-            Refusal::forbidden("Gatepass: lent access does not show people").into_response(false)
+            Rejection::forbidden("Gatepass: lent access does not show people").into_response(false)
         }
         Ok(_) => ask_api_server(&visit, Door::Token, None).await,
         Err(refusal) => refusal.into_response(false),

@@ -15,7 +15,7 @@ use url::form_urlencoded;
 
 use crate::routes::App;
 use crate::routes::call::Call;
-use crate::routes::gateway::{Door, Gateway, Refusal};
+use crate::routes::gateway::{Door, Gateway, Rejection};
 use crate::routes::page::document;
 use crate::routes::problem::Problem;
 
@@ -85,13 +85,13 @@ impl Visit {
     }
 
     /// The pass, if the gateway lets it in.
-    pub(super) fn admit(&self, door: Door) -> Result<Arc<Pass>, Refusal> {
+    pub(super) fn admit(&self, door: Door) -> Result<Arc<Pass>, Rejection> {
         self.gateway
             .admit(&self.call.head.headers, &self.call.head.extensions, door)
     }
 
     /// The genuine pass in the cookie, even if it has ended or was revoked.
-    pub(super) fn last_pass(&self) -> Option<Pass> {
+    pub(super) fn last_pass(&self) -> Option<Arc<Pass>> {
         let Call { head, active, .. } = &self.call;
         Door::Cookie
             .pass(&head.headers, head.extensions.get()?, &active.cluster, self.now())

@@ -143,3 +143,10 @@ proptest! {
         any_key_set(json!({"keys": [jwk]}).to_string().as_bytes());
     }
 }
+
+#[test]
+fn a_modulus_that_lacks_one_bit_is_too_small() {
+    let of =
+        |first| set(&[json!({"kty": "RSA", "e": "AQAB", "n": b64([&[first][..], &[255; 255]].concat())})]);
+    assert_eq!([127, 128].map(|first| of(first).is_empty()), [true, false]);
+}

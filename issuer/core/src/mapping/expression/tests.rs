@@ -71,6 +71,14 @@ fn expressions_mean_what_they_mean_to_an_api_server() {
         ("{'a': 1, 'a': 2}['a'] == 2", truth(true)),
         ("claims.sub.replace('a', 'b')", text("blice")),
         ("claims.nothing == null", truth(true)),
+        ("'roles' in claims.realm_access", truth(true)),
+        ("claims.nothing in claims.realm_access", truth(false)),
+        ("claims.nothing in [null]", truth(true)),
+        (
+            "string(claims.sub) + string(true) + string(7)",
+            text("alicetrue7"),
+        ),
+        ("claims.unicode.matches('^(?:Zo|x)')", truth(true)),
     ] {
         assert_eq!(evaluate(expression, &claims()).ok(), expected, "{expression}");
     }
@@ -106,12 +114,13 @@ fn what_an_api_server_could_see_otherwise_is_refused_at_once() {
 #[test]
 fn an_expression_that_would_run_for_seconds_is_stopped_even_if_it_could_get_over_that() {
     let groups: Vec<String> = (0..3000).map(|number| format!("group-{number}")).collect();
-    let claims = json!({"groups": groups, "long": "x".repeat(60_000)});
+    let claims = json!({"groups": groups, "long": "x".repeat(60_000), "all": {"groups": groups}});
     for expression in [
         "claims.groups.map(a, claims.groups.filter(b, a == b).size())",
         "claims.groups.exists(a, claims.groups.all(b, b != 'x') && false) || true",
         "claims.groups.map(g, claims.long + g)",
         "claims.long.replace('x', claims.long)",
+        "claims.groups.all(g, claims.all != {})",
         "claims.groups.all(g, claims.long.matches('(x{9}){9}y') == false)",
         "claims.groups.all(g, !(g in claims.groups) || true)",
     ] {
@@ -163,6 +172,10 @@ fn the_beginning_of_all_names_can_be_read_off_an_expression() {
         ("['idp:a', 'idp:b'].filter(g, g in claims.groups)", Some("idp:")),
         ("claims.groups.filter(g, g.startsWith('idp:'))", Some("")),
         ("claims.?groups.orValue(['idp:'])", Some("")),
+        ("'idp:' + claims.a + claims.b", Some("idp:")),
+        ("(claims.a ? 'idp:a' : 'idp:b') + claims.sub", Some("idp:")),
+        ("claims.a ? 'idp:' : null", Some("idp:")),
+        ("claims.groups.map(g, ['idp:'].map(h, g))", Some("")),
         ("[]", None),
         ("['zoë', 'zoê']", Some("zo")),
     ] {
@@ -177,4 +190,11 @@ fn the_beginning_of_all_names_can_be_read_off_an_expression() {
         expression.expect("an expression").claims().collect::<Vec<_>>(),
         ["a", "b c", "d", "e"]
     );
+}
+
+#[test]
+fn a_reload_sees_whether_an_expression_has_changed() {
+    let [one, same, other] =
+        ["claims.a", "claims.a", "claims.b"].map(|text| Expression::new(text, "claims").unwrap());
+    assert!(one == same && one != other);
 }

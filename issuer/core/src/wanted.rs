@@ -1,14 +1,11 @@
 //! What a request wants, as the API server's authorizers see it (k8s.io/apiserver `endpoints/request/requestinfo.go`). If this read a
 //! URL in another way, somebody who may act as others for one verb could do so for another.
 
-use axum::extract::Request;
-use axum::http::Method;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
-use url::form_urlencoded;
 
 /// A verb, and what it is about.
-pub(super) struct Wanted {
+pub struct Wanted {
     verb: String,
     /// The resource's group, name and the like; `None` for other paths.
     resource: Option<Value>,
@@ -16,16 +13,16 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    pub(super) fn by(request: &Request) -> Self {
-        let method = request.method();
-        let path = percent_decode_str(request.uri().path()).decode_utf8_lossy();
+    /// Reads a request. `path` and `query` are as the client has sent them.
+    pub fn by(method: &str, path: &str, query: &str) -> Self {
+        let path = percent_decode_str(path).decode_utf8_lossy();
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         let (group, version, mut parts) = match &parts[..] {
             ["api", version, parts @ ..] if !parts.is_empty() => ("", *version, parts),
             ["apis", group, version, parts @ ..] if !parts.is_empty() => (*group, *version, parts),
             _ => {
                 return Self {
-                    verb: method.as_str().to_lowercase(),
+                    verb: method.to_lowercase(),
                     resource: None,
                     path: path.into_owned(),
                 };
@@ -44,7 +41,6 @@ impl Wanted {
             }
         }
         let part = |position: usize| parts.get(position).copied().unwrap_or_default();
-        let query = request.uri().query().unwrap_or_default();
         // Go ignores such pairs.
         let is_broken = |pair: &&str| {
             let mut escapes = pair.split('%').skip(1).map(|rest| rest.as_bytes().get(..2));
@@ -58,11 +54,11 @@ impl Wanted {
         let is_watch = watch.is_some_and(|(_, value)| !["0", "false"].contains(&&*value.to_lowercase()));
         let verb = match (method, part(1)) {
             _ if old_watch => "watch",
-            (&Method::POST, _) => "create",
-            (&Method::PUT, _) => "update",
-            (&Method::PATCH, _) => "patch",
-            (&Method::DELETE, "") => "deletecollection",
-            (&Method::DELETE, _) => "delete",
+            ("POST", _) => "create",
+            ("PUT", _) => "update",
+            ("PATCH", _) => "patch",
+            ("DELETE", "") => "deletecollection",
+            ("DELETE", _) => "delete",
             (_, "") if is_watch => "watch",
             (_, "") => "list",
             _ => "get",
@@ -79,7 +75,7 @@ impl Wanted {
     }
 
     /// The `spec` of an access review: may somebody do this while they act as somebody else? `mode` is one of KEP-5284.
-    pub(super) fn acting(&self, mode: &str) -> Value {
+    pub fn acting(&self, mode: &str) -> Value {
         let verb = format!("impersonate-on:{mode}:{}", self.verb);
         match &self.resource {
             Some(resource) => {
@@ -92,15 +88,13 @@ impl Wanted {
     }
 
     /// Whether the request only asks which kinds there are.
-    pub(super) fn is_discovery(&self) -> bool {
+    pub fn is_discovery(&self) -> bool {
         self.resource.is_none() && self.verb == "get"
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Body;
-
     use super::*;
 
     #[test]
@@ -180,12 +174,8 @@ mod tests {
                 ["apps", "v1", "a", "deployments", "b", ""],
             ),
         ] {
-            let request = Request::builder()
-                .method(method)
-                .uri(path)
-                .body(Body::empty())
-                .unwrap();
-            let wanted = Wanted::by(&request);
+            let (path, query) = path.split_once('?').unwrap_or((path, ""));
+            let wanted = Wanted::by(method, path, query);
             assert_eq!(wanted.verb, verb, "{method} {path}");
             let resource = wanted.resource.unwrap();
             let names = ["group", "version", "namespace", "resource", "name", "subresource"];
@@ -203,9 +193,9 @@ mod tests {
             "/version",
             "/openapi/v3/apis/apps/v1",
         ] {
-            let request = Request::get(path).body(Body::empty()).unwrap();
-            let wanted = Wanted::by(&request);
+            let wanted = Wanted::by("GET", path, "");
             assert!(wanted.is_discovery(), "{path}");
+            assert!(!Wanted::by("POST", path, "").is_discovery(), "{path}");
             let expected =
                 json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:user-info:get"}});
             assert_eq!(wanted.acting("user-info"), expected);

@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// Why a request gets no answer of the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::routes) struct Refusal {
+pub(in crate::routes) struct Rejection {
     pub(in crate::routes) status: StatusCode,
     reason: &'static str,
     pub(in crate::routes) message: String,
@@ -17,7 +17,7 @@ pub(in crate::routes) struct Refusal {
     may_be_repeated: bool,
 }
 
-impl Refusal {
+impl Rejection {
     fn new(status: StatusCode, reason: &'static str, message: impl Display) -> Self {
         let message = format!("Gatepass: {message}");
         Self {

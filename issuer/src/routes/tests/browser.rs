@@ -1,0 +1,79 @@
+//! A browser's login becomes a pass. `tests/tests/web.rs` has the pages around that, in a real browser.
+
+use gatepass_api::revocation::Target;
+use gatepass_core::browser::BrowserLogin;
+use gatepass_core::csr::VerifiedCsr;
+use gatepass_core::pass::Pass;
+use gatepass_core::refusal::Refusal;
+use gatepass_core::trail::Trail;
+
+use super::*;
+use crate::audit::Receipt;
+
+pub(super) fn issuer() -> Issuance {
+    Issuance::configured(|yaml| {
+        // `web` needs a certificate in a file. Any will do here.
+        let yaml = yaml.replace("authority: serving-ca.crt", "certificate: serving-ca.crt");
+        yaml + "gateway: {}\nweb: {clientId: browsers}\n"
+    })
+}
+
+/// The text of the pass for a login that began with `nonce`, and ended with a token that has these claims.
+pub(super) async fn log_in(
+    issuer: &Issuance,
+    nonce: &str,
+    changes: Value,
+    earlier: Option<&Pass>,
+) -> Result<String, Refusal> {
+    let mut claims = Post::with_claims(json!({"aud": "browsers", "nonce": nonce})).claims;
+    merge(&mut claims, &changes);
+    let active = issuer.app.current.load_full();
+    let browsers = active.cluster.browsers.as_ref().unwrap();
+    let (token, keys) = (IDP.sign("ES256", &claims), active.keys.snapshot());
+    let login = BrowserLogin {
+        token: browsers.verify(&token, &keys, NOW, &mut Trail::default())?,
+        nonce,
+        earlier,
+        csr: VerifiedCsr::verify(&CSR, &[]).unwrap(),
+    };
+    let authority = active.signer.authority().validity();
+    let approved = browsers.decide(&active.cluster, login, &issuer.app.revocations, authority, NOW)?;
+    Ok(active.signer.sign(&approved).await?.pass(&Receipt::FOR_TESTS))
+}
+
+async fn pass(issuer: &Issuance, nonce: &str, changes: Value, earlier: Option<&Pass>) -> Pass {
+    let text = log_in(issuer, nonce, changes, earlier).await.unwrap();
+    issuer.app.current.load().cluster.read_pass(&text).unwrap()
+}
+
+#[tokio::test]
+async fn a_login_gives_a_pass_for_an_hour_and_the_token_of_another_login_gives_none() {
+    let issuer = issuer();
+    let pass = pass(&issuer, "one", json!({}), None).await;
+    assert!(pass.is_for_browser());
+    assert_eq!(pass.session().unwrap().not_after, NOW + 3600);
+    assert!(
+        log_in(&issuer, "one", json!({"nonce": "two"}), None)
+            .await
+            .is_err()
+    );
+}
+
+#[tokio::test]
+async fn a_session_goes_on_with_the_next_login_unless_it_was_revoked_or_is_somebody_elses() {
+    let issuer = issuer();
+    let first = pass(&issuer, "one", json!({}), None).await;
+    let goes_on =
+        async |changes| pass(&issuer, "two", changes, Some(&first)).await.session_id() == first.session_id();
+    assert!(goes_on(json!({})).await);
+    assert!(!goes_on(json!({"sub": "bob"})).await);
+    issuer.revoke(Target::Session(first.session_id().into())).await;
+    assert!(!goes_on(json!({})).await);
+}
+
+#[tokio::test]
+async fn a_browser_asks_for_no_refresh_token() {
+    let active = issuer().app.current.load_full();
+    let scopes = active.cluster.browsers.as_ref().unwrap().scopes(None);
+    assert_eq!(scopes, ["openid", "profile"]);
+}

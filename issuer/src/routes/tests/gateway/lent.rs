@@ -1,0 +1,58 @@
+//! Alice has lent her access to a program.
+
+use super::*;
+
+const RULES: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
+
+fn loan() -> Post {
+    Post::with_members(json!({"purpose": {"by": "agent", "until": NOW + 300, "namespaces": ["a", "b"]}}))
+}
+
+pub(super) async fn lent(mut alice: Alice) -> Alice {
+    let answer = alice.issuance.ask(&loan()).await;
+    alice.pass = answer.is_issued()["pass"].as_str().unwrap().to_owned();
+    alice
+}
+
+#[tokio::test]
+async fn access_is_lent_only_at_a_gateway_and_the_record_says_to_whom() {
+    let refused = Issuance::new().ask(&loan()).await;
+    assert!(refused.body["detail"].as_str().unwrap().contains("gateway"));
+    let alice = lent(Alice::new().await).await;
+    assert_eq!(alice.issuance.memory.records().last().unwrap()["lentTo"], "agent");
+}
+
+#[tokio::test]
+async fn a_lent_pass_reads_and_opens_no_shell_and_acts_as_nobody_else() {
+    let alice = lent(Alice::before(|_| judging(|_| true)).await).await;
+    let pods = "/api/v1/namespaces/a/pods";
+    let (status, sent) = alice.send(pods, Some(&alice.key), &[]).await;
+    let lent = &sent["impersonate-extra-gatepass.dev%2flent"];
+    assert_eq!((status, lent), (200, &json!(["agent, for reading in a, b"])));
+    for (path, headers) in [
+        ("/api/v1/namespaces/a/secrets", &[][..]),
+        (pods, &[("upgrade", "websocket")]),
+        (pods, &[("impersonate-user", "bob")]),
+    ] {
+        let (status, body) = alice.send(path, Some(&alice.key), headers).await;
+        assert_eq!(status, 403, "{path} {headers:?}: {body}");
+    }
+}
+
+#[tokio::test]
+async fn a_program_that_asks_what_it_may_do_hears_no_more_than_the_loan_allows() {
+    let rules = async || Json(json!({"status": {"incomplete": false}}));
+    let alice = lent(Alice::before(|_| judging(|_| true).route(RULES, post(rules))).await).await;
+    for (resource, is_allowed) in [("pods", true), ("secrets", false)] {
+        let wish = json!({"verb": "get", "namespace": "a", "resource": resource});
+        let question = json!({"spec": {"resourceAttributes": wish}});
+        let (_, answer) = alice.post(OWN_REVIEWS, &[], &question).await;
+        assert_eq!(answer["status"]["allowed"], is_allowed, "{answer}");
+        assert!(answer["status"]["incomplete"].is_null(), "{answer}");
+    }
+    let (_, answer) = alice.post(RULES, &[], &json!({})).await;
+    assert_eq!(answer["status"]["incomplete"], true);
+    let other_question = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+    let (_, untouched) = alice.post(other_question, &[], &json!({})).await;
+    assert!(untouched["status"].is_null(), "{untouched}");
+}
