@@ -15,7 +15,7 @@ use crate::{
 
 /// The parts of a kubeconfig that this program reads.
 #[derive(Deserialize)]
-pub(crate) struct Config {
+pub struct Config {
     /// API servers.
     #[serde(default, deserialize_with = "list")]
     pub(crate) clusters: Vec<NamedCluster>,
@@ -133,7 +133,7 @@ impl Config {
 
     /// Whether some context lets kubectl run this program for an API server, or for the clusters of an issuer. A context that leads
     /// through the issuer does not count.
-    pub(crate) fn runs_us_for(&self, server: &str, issuer: Option<&str>) -> bool {
+    pub fn runs_us_for(&self, server: &str, issuer: Option<&str>) -> bool {
         let mut contexts = self
             .contexts
             .iter()
@@ -166,7 +166,7 @@ impl Config {
     }
 
     /// The issuer of the only context, if that runs this program.
-    pub(crate) fn only_issuer(&self) -> Option<String> {
+    pub fn only_issuer(&self) -> Option<String> {
         let (user, cluster) = self.parts(&self.contexts.first()?.context)?;
         user.runs_us().then(|| user.issuer(cluster))?.map(str::to_owned)
     }

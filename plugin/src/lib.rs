@@ -102,7 +102,7 @@ mod status;
 pub mod store;
 mod sudo;
 mod system;
-mod text;
+pub mod text;
 mod who;
 
 use std::{
@@ -122,6 +122,13 @@ use crate::{
     runtime::wait_for,
     settings::{ConfigFile, Environment, Settings},
     system::{HOME, work_as_owner},
+};
+
+// What else reads foreign bytes, for `tests/fuzz`.
+pub use crate::{
+    exec_credential::ExecInfo,
+    kubeconfig::Config as Kubeconfig,
+    oidc::{Provider, Redirect},
 };
 
 /// Runs the program: the command line in, an exit code out.

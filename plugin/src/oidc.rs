@@ -126,7 +126,7 @@ const TOKENS: &str = "token response";
 
 /// Metadata beyond openidconnect's own list.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Extra {
+pub struct Extra {
     /// RFC 9207 section 3.
     #[serde(default)]
     authorization_response_iss_parameter_supported: bool,
@@ -248,6 +248,12 @@ impl Provider {
             (_, status @ 500..) => transport.outage(format!("answers {status} when asked for its metadata")),
             (_, status) => unusable(&format!("it answers {status} when asked for its metadata")),
         })?;
+        Self::new(idp, http, metadata)
+    }
+
+    /// The provider that has published this metadata.
+    pub fn new(idp: &PinnedIdp, http: reqwest::Client, metadata: Metadata) -> Result<Self, OidcError> {
+        let unusable = |problem: &str| OidcError::new(idp, Fault::Metadata, problem);
         let token_endpoint = metadata
             .token_endpoint()
             .ok_or_else(|| unusable("it has no token endpoint"))?

@@ -7,6 +7,7 @@ use std::{
 };
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use serde_saphyr::UserMessageFormatter;
 
 /// The text of a file in UTF-8, or in UTF-16, which PowerShell writes with `>`.
@@ -23,7 +24,8 @@ pub fn read_if_there(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-fn decode(bytes: Vec<u8>) -> Option<String> {
+/// The text of such a file's bytes.
+pub fn decode(bytes: Vec<u8>) -> Option<String> {
     let unit: fn([u8; 2]) -> u16 = match bytes[..] {
         [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] | [0, ..] => u16::from_be_bytes,
@@ -61,6 +63,18 @@ pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
         "" | "." | "?" => problem(&error),
         key => format!("{key}: {}", problem(&error)),
     })
+}
+
+/// Reads all documents of a YAML file. Of a key that is there twice, the last counts, as for kubectl.
+pub fn documents(text: &str) -> io::Result<Vec<Value>> {
+    let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
+    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| io::Error::other(problem(&error)))
+}
+
+/// Writes such documents.
+pub fn to_yaml(documents: &[Value]) -> io::Result<String> {
+    let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+    serde_saphyr::to_string_multiple_with_options(documents, options).map_err(io::Error::other)
 }
 
 /// What is wrong with YAML. No line of it is shown, because a kubeconfig holds tokens and keys.

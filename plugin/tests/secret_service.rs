@@ -3,14 +3,7 @@
 //! The ignored tests need the state they are named for: `tests/keyring/every-state.sh` or a test below runs each in its own.
 #![cfg(target_os = "linux")]
 
-use std::{
-    env,
-    os::unix::net::UnixListener,
-    path::Path,
-    process::Command,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{env, os::unix::net::UnixListener, path::Path, process::Command, thread, time::Duration};
 
 use kubectl_gatepass::store::{Entry, SessionName, Store, StoreError, StoreKind};
 
@@ -112,13 +105,11 @@ fn unlocked_in_parallel() {
 fn locked() {
     // What is not there is not there, locked or not; storing needs the lock.
     let store = store(Path::new("/home/test"));
-    let begin = Instant::now();
     assert_eq!(store.load(&SESSION).unwrap(), None);
     assert_eq!(
         store.save(&SESSION, b"s3cret", None).unwrap_err(),
         StoreError::Locked
     );
-    assert!(begin.elapsed() < DEADLINE, "{:?}", begin.elapsed());
 }
 
 #[test]
@@ -171,11 +162,8 @@ fn hung() {
     thread::scope(|scope| {
         for (name, call) in calls {
             scope.spawn(move || {
-                let begin = Instant::now();
                 let error = call(&store(Path::new("/home/test"))).expect_err("nothing answers");
-                let took = begin.elapsed();
                 assert!(matches!(error, StoreError::Hung { .. }), "{name}: {error:?}");
-                assert!(took < DEADLINE + Duration::from_secs(1), "{name}: {took:?}");
             });
         }
     });

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the plugin's store on a Secret Service, unlocked and locked, each time in a keyring of its own. A test that fails runs
-# once more: gnome-keyring crashes now and then when several programs ask at once.
+# Runs the plugin's store on a Secret Service, unlocked and locked, each time in a keyring of its own. The test with several
+# programs may run twice: gnome-keyring crashes now and then when they ask at once.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 passes() { # state, test
@@ -13,7 +13,7 @@ passes() { # state, test
 }
 while read -r state test; do
   echo "keyring: $state: $test"
-  passes "$state" "$test" || { echo "Once more: $test" && passes "$state" "$test"; }
+  passes "$state" "$test" || { [ "$test" = unlocked_in_parallel ] && echo "Once more: $test" && passes "$state" "$test"; }
 done <<'X'
 unlocked unlocked
 unlocked unlocked_in_parallel

@@ -1,6 +1,7 @@
 //! A real control plane: etcd and kube-apiserver, without nodes.
 
 mod bundle;
+mod crowd;
 
 use std::collections::HashSet;
 use std::fs::Permissions;
@@ -261,7 +262,8 @@ impl Cluster {
         clients.len()
     }
 
-    fn port(&self) -> u16 {
+    /// The port of its URL.
+    pub fn port(&self) -> u16 {
         let port = self.url.rsplit(':').next().and_then(|port| port.parse().ok());
         port.expect("a port")
     }
@@ -364,32 +366,6 @@ impl Cluster {
     /// Runs kubectl as the administrator, who exists only in the test's own authority.
     pub fn admin(&self, args: &[&str]) -> Output {
         self.kubectl(&self.admin_kubeconfig(), args)
-    }
-
-    /// Adds ten thousand pods that nobody schedules, each with an annotation of that many bytes.
-    pub fn add_ten_thousand_pods(&self, annotation: usize) {
-        self.administer(&["create", "serviceaccount", "default"]);
-        let http = Http::showing(&self.ca, &self.administrator.certificate, &self.administrator.key);
-        let url = format!("{}/api/v1/namespaces/default/pods", self.url);
-        let annotation = "x".repeat(annotation);
-        std::thread::scope(|scope| {
-            for worker in 0..16 {
-                let (http, url, annotation) = (&http, &url, &annotation);
-                scope.spawn(move || {
-                    for number in (worker..10_000).step_by(16) {
-                        let pod = json!({
-                            "apiVersion": "v1", "kind": "Pod",
-                            "metadata": {"name": format!("p{number}"), "annotations": {"a": annotation}},
-                            "spec": {"schedulerName": "nobody", "automountServiceAccountToken": false, "containers": [{"name": "c", "image": "i"}]},
-                        });
-                        let headers = [("content-type", "application/json")];
-                        let answer = http.send("POST", url, &headers, pod.to_string().into_bytes());
-                        let answer = answer.expect("the API server answers");
-                        assert_eq!(answer.status, 201, "{}", String::from_utf8_lossy(&answer.body));
-                    }
-                });
-            }
-        });
     }
 
     /// Lets `group` get, list and watch pods in the default namespace, and waits until the API server has seen it.

@@ -23,18 +23,13 @@ pub fn roots(bundle: &str) -> RootCertStore {
     roots
 }
 
-/// The alert that ends a connection to `address`, `localhost:port`, of a client that shows `identity`, or nothing; `None` if the server
-/// ends it without one or waits for a request.
-///
-/// In TLS 1.3 a client is done before the server has looked at its certificate (RFC 8446, section 4.4.2.4), so the alert
-/// comes behind the handshake. Nothing is sent meanwhile: what a server leaves unread resets the connection, and the alert
-/// would be lost with it.
-pub fn alert(ca: &str, identity: Option<&Identity>, address: &str) -> Option<AlertDescription> {
+/// TLS for a client that trusts `ca` and shows `identity`, or nothing.
+pub fn client_config(ca: &str, identity: Option<&Identity>) -> ClientConfig {
     let config = ClientConfig::builder_with_provider(tls_provider())
         .with_safe_default_protocol_versions()
         .expect("the provider knows them")
         .with_root_certificates(roots(ca));
-    let config = match identity {
+    match identity {
         None => config.with_no_client_auth(),
         Some(identity) => {
             let chain: Result<_, _> =
@@ -44,7 +39,17 @@ pub fn alert(ca: &str, identity: Option<&Identity>, address: &str) -> Option<Ale
                 .with_client_auth_cert(chain.expect("PEM"), key)
                 .expect("a certificate and its key")
         }
-    };
+    }
+}
+
+/// The alert that ends a connection to `address`, `localhost:port`, of a client that shows `identity`, or nothing; `None` if the server
+/// ends it without one or waits for a request.
+///
+/// In TLS 1.3 a client is done before the server has looked at its certificate (RFC 8446, section 4.4.2.4), so the alert
+/// comes behind the handshake. Nothing is sent meanwhile: what a server leaves unread resets the connection, and the alert
+/// would be lost with it.
+pub fn alert(ca: &str, identity: Option<&Identity>, address: &str) -> Option<AlertDescription> {
+    let config = client_config(ca, identity);
     let name = ServerName::try_from("localhost").expect("a name");
     let mut tls = ClientConnection::new(Arc::new(config), name).expect("a usable configuration");
     let mut tcp = TcpStream::connect(address).expect("the server listens");

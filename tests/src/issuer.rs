@@ -36,6 +36,8 @@ pub struct Prepared {
 pub struct Replica {
     /// The address it listens on.
     pub upstream: String,
+    /// The port of that address.
+    pub port: u16,
     health: String,
     /// What an API server that asks this replica is started with.
     pub api_server_files: PathBuf,
@@ -363,6 +365,21 @@ impl Replica {
         self.serving.restart(append(&self.audit).into());
     }
 
+    /// Kills it, calls `meanwhile`, and starts it anew without waiting until it is ready.
+    pub fn crash(&mut self, meanwhile: impl FnOnce()) {
+        let serving = &mut self.serving;
+        serving.process.signal("KILL");
+        serving.process.end();
+        meanwhile();
+        let audit = append(&self.audit).into();
+        serving.process = Serving::spawn(&serving.program, &serving.name, &serving.variables, audit);
+    }
+
+    /// Its resident memory, in KB.
+    pub fn memory(&self) -> u32 {
+        self.serving.process.memory()
+    }
+
     /// Certificates it has issued so far, by its audit records.
     pub fn issued(&self) -> usize {
         issued(&self.audit)
@@ -512,6 +529,26 @@ impl Issuer {
 
     /// The same with another program, such as that of an earlier release.
     pub fn replica_of(&self, program: PathBuf, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
+        let mut variables = self.serving.variables.clone();
+        if program != self.serving.program {
+            // The first release does not start behind a proxy.
+            variables.push((PROXY.0, String::new()));
+        }
+        self.start_replica(program, name, variables, change)
+    }
+
+    /// Starts a replica with a clock of its own.
+    pub fn replica_at(&self, name: &str, clock: &Clock) -> Replica {
+        self.start_replica(binary("gatepass-issuer"), name, clock.variables().into(), |_| {})
+    }
+
+    fn start_replica(
+        &self,
+        program: PathBuf,
+        name: &str,
+        variables: Vec<(&'static str, String)>,
+        change: impl FnOnce(&mut Value),
+    ) -> Replica {
         let (listen, health, webhooks) = (free_port(), free_port(), free_port());
         let mut config = self.prepared.config();
         config["webhooks"]["address"] = format!("127.0.0.1:{webhooks}").into();
@@ -533,16 +570,12 @@ impl Issuer {
                 ),
             ],
         );
-        let mut variables = self.serving.variables.clone();
-        if program != self.serving.program {
-            // The first release does not start behind a proxy.
-            variables.push((PROXY.0, String::new()));
-        }
         let serving = Serving::start(program, path, health, variables, append(&audit).into());
         self.prepared.front.also(listen);
         let upstream = format!("https://localhost:{listen}");
         Replica {
             upstream,
+            port: listen,
             health: format!("http://127.0.0.1:{health}/readyz"),
             api_server_files,
             serving,

@@ -21,6 +21,7 @@ use crate::http::Http;
 use crate::idp::Provider;
 use crate::issuer::Issuer;
 use crate::parts::{binary, control_plane, program};
+use crate::pki::Identity;
 use crate::process::write_atomically;
 
 use desktop::{BROWSER_CAS, BROWSER_USER, Desktop, write_blind_browser, write_browser};
@@ -293,16 +294,22 @@ impl Machine {
 
     /// What kubectl sends to a gateway: the client, and its token as a header.
     pub fn credential_at_gateway(&self, issuer: &Issuer) -> (Http, String) {
+        let (Identity { certificate, key, .. }, token) = self.identity_at_gateway(issuer);
+        (Http::showing(&issuer.serving_ca, &certificate, &key), token)
+    }
+
+    /// The same with the certificate and key in place of a client.
+    pub fn identity_at_gateway(&self, issuer: &Issuer) -> (Identity, String) {
         let mut command = self.get_credential_command(issuer);
         let info = exec_info(&command).replace("https://localhost\"", &format!("{}\"", issuer.url));
         let printed = self.run(command.env(EXEC_INFO, info)).expect_ok().json();
         let text = |name: &str| printed["status"][name].as_str().expect("a text").to_owned();
-        let http = Http::showing(
-            &issuer.serving_ca,
-            &text("clientCertificateData"),
-            &text("clientKeyData"),
-        );
-        (http, format!("Bearer {}", text("token")))
+        let identity = Identity {
+            certificate: text("clientCertificateData"),
+            key: text("clientKeyData"),
+            pin: String::new(),
+        };
+        (identity, format!("Bearer {}", text("token")))
     }
 
     /// Deletes the credential from memory. The session stays.

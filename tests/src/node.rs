@@ -93,10 +93,14 @@ impl Node {
 
     /// A command that runs `program` within the node.
     fn inside(&self, program: &str) -> Command {
-        let pid = fs::read_to_string(self.dir.join("pid")).expect("the node runs");
         let mut command = Command::new("nsenter");
-        command.args(["--target", pid.trim(), "--all", program]);
+        command.args(["--target", &self.pid(), "--all", program]);
         command
+    }
+
+    fn pid(&self) -> String {
+        let pid = fs::read_to_string(self.dir.join("pid")).expect("the node runs");
+        pid.trim().to_owned()
     }
 
     /// Loads the issuer's image, as [`ISSUER_IMAGE`]. It trusts the authorities in a file for identity providers.
@@ -150,12 +154,17 @@ impl Node {
         );
     }
 
-    /// Ends the kubelet, which then starts again. That breaks the shells and logs of all tests on this node.
-    pub fn restart_kubelet(&self) {
-        succeed(
-            self.inside("sh")
-                .args(["-c", "kill $(cat /run/node/kubelet.pid)"]),
-        );
+    /// Ends a part of the node with a signal. It then starts again. All tests on this node notice that.
+    pub fn restart(&self, part: &str, signal: &str) {
+        let kill = format!("kill -s {signal} $(cat /run/node/{part}.pid)");
+        succeed(self.inside("sh").args(["-c", &kill]));
+    }
+
+    /// A directory on a disk of 64 MB, which goes with the node.
+    pub fn small_disk(&self) -> PathBuf {
+        let mount = "mkdir /run/disk && mount -t tmpfs -o size=64m tmpfs /run/disk";
+        succeed(self.inside("sh").args(["-c", mount]));
+        format!("/proc/{}/root/run/disk", self.pid()).into()
     }
 
     fn load_busybox(&self) {

@@ -13,19 +13,19 @@ use crate::cluster::Cluster;
 use crate::person::{Key, Person};
 use crate::pki::Authority;
 use crate::talk::Party;
-use crate::terminal::{Answer, Terminal};
+use crate::terminal::{Terminal, Typed};
 
 /// What a person answers to every question.
-pub const YES: (&str, Answer<'_>) = ("[yes/no]", Answer::Line("yes"));
+pub const YES: (&str, Typed<'_>) = ("[yes/no]", Typed::Line("yes"));
 
 /// Of each share file that has one.
 pub const PASSPHRASE: &str = "plausible dogmatic walnut";
 
 /// What its holder types, where it is chosen and where it is asked for.
-pub const TYPED: [(&str, Answer<'_>); 3] = [
-    ("characters or more): ", Answer::Secret(PASSPHRASE)),
-    ("the same passphrase again: ", Answer::Secret(PASSPHRASE)),
-    ("passphrase of the share file: ", Answer::Secret(PASSPHRASE)),
+pub const TYPED: [(&str, Typed<'_>); 3] = [
+    ("characters or more): ", Typed::Secret(PASSPHRASE)),
+    ("the same passphrase again: ", Typed::Secret(PASSPHRASE)),
+    ("passphrase of the share file: ", Typed::Secret(PASSPHRASE)),
 ];
 
 /// Where a person keeps their share, in their home.

@@ -31,7 +31,7 @@ pub struct Terminal {
 
 /// What is typed at a prompt.
 #[derive(Clone, Copy, Debug)]
-pub enum Answer<'a> {
+pub enum Typed<'a> {
     /// A line that everybody may see.
     Line(&'a str),
     /// Something that must not be shown.
@@ -169,17 +169,17 @@ impl Terminal {
 
     /// Answers each prompt by its rule, in any order and as often as it is shown, until the program has ended. A rule is a
     /// part of a prompt, and what is typed then.
-    pub fn answer(mut self, rules: &[(&str, Answer<'_>)]) -> Ended {
+    pub fn answer(mut self, rules: &[(&str, Typed<'_>)]) -> Ended {
         let prompts: Vec<_> = rules.iter().map(|(prompt, _)| *prompt).collect();
         while let Some((number, _)) = self.next(&prompts) {
             match rules[number].1 {
-                Answer::Line(line) => self.type_line(line),
-                Answer::Secret(secret) => self.type_secret(secret),
+                Typed::Line(line) => self.type_line(line),
+                Typed::Secret(secret) => self.type_secret(secret),
             }
         }
         let ended = self.finish();
         for (_, answer) in rules {
-            if let Answer::Secret(secret) = answer {
+            if let Typed::Secret(secret) = answer {
                 let shown = &ended.shown;
                 assert!(!shown.contains(secret), "a secret is on the screen:\n{shown}");
             }

@@ -4,7 +4,7 @@ use e2e::front::Counter;
 use e2e::idp::Idp;
 use e2e::issuer::{Issuer, Prepared, client};
 use e2e::machine::Machine;
-use e2e::terminal::{Answer, Terminal};
+use e2e::terminal::{Terminal, Typed};
 use e2e::world::{Site, World};
 use serde_json::{Value, json};
 use url::Url;
@@ -66,7 +66,7 @@ fn another_cluster_id_is_refused_until_a_person_accepts_it_in_setup() {
     script.args(["setup", &place.issuer.url, "--yes"]);
     place.alice.run(&mut script).expect_refused(&["another-cluster"]);
     assert_eq!(place.pins(), pinned);
-    let ended = Terminal::start(&setup).answer(&[("Accept this issuer", Answer::Line("yes"))]);
+    let ended = Terminal::start(&setup).answer(&[("Accept this issuer", Typed::Line("yes"))]);
     assert!(ended.expect_ok().shown.contains("WARNING"));
     assert_eq!(place.pins()["issuers"][0]["clusterId"], "another-cluster");
 }

@@ -15,7 +15,7 @@ use e2e::machine::Machine;
 use e2e::parts::{binary, control_plane, root};
 use e2e::pki::{Authority, key_pair};
 use e2e::process::{Farewell, Leashed, until};
-use e2e::terminal::{Answer, Ended, Terminal};
+use e2e::terminal::{Ended, Terminal, Typed};
 use e2e::world::Site;
 
 static SITE: Site = Site::new("afternoon");
@@ -34,12 +34,12 @@ fn blocks(document: &str, heading: &str) -> Vec<String> {
 }
 
 /// Somebody at a machine.
-struct Desk<'a> {
+struct PersonAtHost<'a> {
     host: &'a Host,
     person: Machine,
 }
 
-impl<'a> Desk<'a> {
+impl<'a> PersonAtHost<'a> {
     /// Whoever has no identity provider has no desktop either.
     fn new(host: &'a Host, user: Option<(&str, &Provider)>) -> Self {
         let person = match user {
@@ -93,7 +93,7 @@ impl<'a> Desk<'a> {
     /// Types a block, and says yes to whatever is asked.
     fn types(&self, block: &str, kubeconfig: Option<&str>) -> Ended {
         let terminal = Terminal::start(&self.shell(block, kubeconfig));
-        terminal.answer(&[("Accept this issuer", Answer::Line("yes"))])
+        terminal.answer(&[("Accept this issuer", Typed::Line("yes"))])
     }
 }
 
@@ -225,9 +225,9 @@ impl<'a> ControlPlane<'a> {
 
 /// Everybody, and what was typed and shown so far, which is in a file for those who want to see it.
 struct Office<'a> {
-    issuer: Desk<'a>,
-    alice: Desk<'a>,
-    bob: Desk<'a>,
+    issuer: PersonAtHost<'a>,
+    alice: PersonAtHost<'a>,
+    bob: PersonAtHost<'a>,
     control_plane: ControlPlane<'a>,
     serving: Option<Leashed>,
     shown: String,
@@ -303,15 +303,15 @@ fn what_the_documents_say_leads_from_nothing_to_get_pods_and_back() {
         host.trust(&idp.ca);
     }
     let (control_plane, admin) = ControlPlane::new(api_server);
-    let issuer = Desk::new(issuer, None);
+    let issuer = PersonAtHost::new(issuer, None);
     fs::write(issuer.host.dir.join("home/admin.kubeconfig"), admin).expect("our own directory");
     // There is no ssh between the machines.
     let there = api_server.path("").display().to_string();
     issuer.install("scp", &format!("cp -Rp \"$2\" \"{there}${{3#*:}}\""));
     let mut office = Office {
         issuer,
-        alice: Desk::new(alice, Some(("alice", &idp))),
-        bob: Desk::new(bob, Some(("bob", &idp))),
+        alice: PersonAtHost::new(alice, Some(("alice", &idp))),
+        bob: PersonAtHost::new(bob, Some(("bob", &idp))),
         control_plane,
         serving: None,
         shown: String::new(),

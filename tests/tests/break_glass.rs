@@ -13,7 +13,7 @@ use e2e::machine::Machine;
 use e2e::person::{Key, Person};
 use e2e::quorum::{OPEN, Quorum, SHARE, YES, keep, log_file, text, windows};
 use e2e::talk::Party;
-use e2e::terminal::Answer;
+use e2e::terminal::Typed;
 use e2e::world::Site;
 use gatepass_break_glass::lock::{Person as Asked, keys};
 use gatepass_break_glass::share::Share;
@@ -90,7 +90,7 @@ fn two_of_three_at_one_machine_let_one_in_until_the_window_ends_or_is_closed() {
         YES,
         (
             "Type passphrase for OpenSSH key ",
-            Answer::Secret("correct horse battery"),
+            Typed::Secret("correct horse battery"),
         ),
     ];
     let opened = alice.at_terminal(&open).answer(&rules).expect_ok();

@@ -4,7 +4,7 @@
 use e2e::person::{Key, Person};
 use e2e::plugin::{body, install_fake, install_pq};
 use e2e::quorum::{OPEN, Quorum, TYPED, YES, windows};
-use e2e::terminal::{Answer, Terminal};
+use e2e::terminal::{Terminal, Typed};
 use e2e::world::Site;
 
 static SITE: Site = Site::new("break_glass_plugins");
@@ -106,7 +106,7 @@ fn a_plugin_that_fails_ends_nothing_and_what_it_asks_moves_no_cursor() {
     ceremony.wait_for(&format!("{HARMLESS}: "));
     ceremony.type_secret(PIN);
     let opened = ceremony
-        .answer(&[("bob: do you agree", Answer::Line("yes"))])
+        .answer(&[("bob: do you agree", Typed::Line("yes"))])
         .expect_ok();
     for raw in [PIN, "\u{1b}[2J", "\u{202e}", "\u{9b}"] {
         assert!(

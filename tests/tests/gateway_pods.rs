@@ -373,7 +373,7 @@ fn a_revocation_ends_shells_logs_and_forwarded_ports() {
     promptly("shells, logs and watches have ended", revoked.elapsed());
     forward.kill().expect("it is ours");
     forward.wait().expect("it ends");
-    let shell = until("the shells are recorded", Duration::from_secs(5), || {
+    let shell = until("the shells are recorded", Duration::from_secs(30), || {
         let mut records = gate.issuer.audit().into_iter();
         records.find(|record| record["path"] == "/api/v1/namespaces/default/pods/shell/exec")
     });

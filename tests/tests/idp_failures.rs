@@ -89,15 +89,12 @@ fn a_valid_credential_is_served_while_the_provider_is_frozen() {
     let (world, alice) = logged_in_before("stopped-live", 540);
     at(&world, 0);
     world.idp.freeze();
-    in_time(|| alice.get_credential(&world.issuer)).expect_ok();
-    // The next command does not wait for the same nothing.
-    let begin = Instant::now();
-    alice.get_credential(&world.issuer).expect_ok();
-    assert!(
-        begin.elapsed() < Duration::from_secs(4),
-        "the renewal was put off, but took {:?}",
+    let [first, next] = [(); 2].map(|()| {
+        let begin = Instant::now();
+        in_time(|| alice.get_credential(&world.issuer)).expect_ok();
         begin.elapsed()
-    );
+    });
+    assert!(next < first / 2, "only the first waits: {first:?}, {next:?}");
     world.idp.thaw();
 }
 

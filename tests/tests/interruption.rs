@@ -22,10 +22,10 @@ fn interrupt(machine: &Machine, mut started: Started) {
         started.said()
     );
     started.press("\x03");
-    let status = until("Ctrl-C ends it", Duration::from_secs(5), || started.ended());
+    let status = until("Ctrl-C ends it", SOON, || started.ended());
     let run = started.finish(machine);
     assert_eq!(status.code(), Some(130), "{run:?}");
-    until("the plugin has ended, too", Duration::from_secs(5), || {
+    until("the plugin has ended, too", SOON, || {
         plugins(machine).is_empty().then_some(())
     });
 }
@@ -81,7 +81,7 @@ fn ctrl_c_while_the_browser_or_another_login_is_waited_for() {
     let pressed = {
         let mut second = second;
         second.press("\x03");
-        until("Ctrl-C ends it", Duration::from_secs(5), || second.ended())
+        until("Ctrl-C ends it", SOON, || second.ended())
     };
     assert_eq!(pressed.code(), Some(130));
     assert!(first.ended().is_none(), "the login goes on: {}", first.said());
@@ -166,7 +166,7 @@ fn ctrl_c_while_a_refresh_is_silent_or_waited_for() {
     let mut second = alice.start_kubectl(&WHOAMI);
     until_thread(&alice, "lock");
     second.press("\x03");
-    let status = until("Ctrl-C ends it", Duration::from_secs(5), || second.ended());
+    let status = until("Ctrl-C ends it", SOON, || second.ended());
     assert_eq!(status.code(), Some(130), "{}", second.said());
     assert!(first.ended().is_none(), "the refresh goes on: {}", first.said());
     interrupt(&alice, first);

@@ -12,9 +12,9 @@ use e2e::world::{Site, World};
 use serde_json::{Value, json};
 
 static SITE: Site = Site::new("keyring");
-/// Each call to a keyring ends within 6 s, and one that hung is not asked again by the same program. What is beside that
-/// is for a busy machine.
-const DEADLINE: Duration = Duration::from_secs(16);
+/// Each call to a keyring ends within 6 s, and one that hung is not asked again by the same program. D-Bus itself would
+/// wait for 25 s.
+const DEADLINE: Duration = Duration::from_secs(24);
 
 /// Another person at the same parts, whose keyring is in a state of its own.
 fn person(world: &World, name: &'static str, keyring: Keyring) -> Machine {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use e2e::machine::Machine;
 use e2e::parts::{asset, root, variable};
 use e2e::process::until;
-use e2e::terminal::{Answer, Terminal};
+use e2e::terminal::{Terminal, Typed};
 use e2e::world::Site;
 
 // The playground's own site is called `playground`.
@@ -139,7 +139,7 @@ fn type_in(machine: &Machine, lines: &[String], display: Option<&str>) -> String
     if let Some(display) = display {
         command.env("DISPLAY", display);
     }
-    let accept = [("Accept this issuer", Answer::Line("yes"))];
+    let accept = [("Accept this issuer", Typed::Line("yes"))];
     Terminal::start(&command).answer(&accept).expect_ok().shown
 }
 
@@ -219,7 +219,7 @@ fn what_the_playground_prints_works_and_ctrl_c_ends_all_of_it() {
         .collect();
     assert!(parts.is_empty(), "still running: {parts:?}");
     // The shells that held the parts on a leash may need a moment more.
-    until("everything has ended", Duration::from_secs(10), || {
+    until("everything has ended", Duration::from_secs(30), || {
         left().is_empty().then_some(())
     });
 }

@@ -78,7 +78,7 @@ fn two_pods_speak_mutual_tls_over_a_renewal_and_strangers_are_refused() {
         || Some(within("till", "openssl x509 -in /tls/me.pem")).filter(|said| said.contains("BEGIN CERT"));
     let own_first = own().expect("a certificate");
     // A kubelet that starts renews at once.
-    release.node.restart_kubelet();
+    release.node.restart("kubelet", "TERM");
     until("both have a new certificate", Duration::from_secs(180), || {
         (served()? != first && own()? != own_first).then_some(())
     });

@@ -6,7 +6,7 @@ use std::process::Command;
 use e2e::cluster::Cluster;
 use e2e::machine::{Context, Machine, Run};
 use e2e::parts::binary;
-use e2e::terminal::{Answer, Terminal};
+use e2e::terminal::{Terminal, Typed};
 use e2e::world::{Site, World};
 use serde_json::{Value, json};
 
@@ -64,7 +64,7 @@ fn a_kubeconfig_that_was_sent_asks_once_and_works_and_says_where_the_plugin_is()
 
     let mut kubectl = alice.command("kubectl");
     kubectl.args(["auth", "whoami"]);
-    let ended = Terminal::start(&kubectl).answer(&[("Accept this issuer?", Answer::Line("yes"))]);
+    let ended = Terminal::start(&kubectl).answer(&[("Accept this issuer?", Typed::Line("yes"))]);
     assert!(ended.expect_ok().shown.contains("alice"));
     assert_eq!(alice.browsed().len(), 1);
 

@@ -10,7 +10,7 @@ use e2e::lan::{Host, machines};
 use e2e::leaks::{in_files, in_text, pieces};
 use e2e::machine::{Machine, Run};
 use e2e::parts::{binary, control_plane, faketime, program, unix_time};
-use e2e::terminal::{Answer, Terminal};
+use e2e::terminal::{Terminal, Typed};
 use e2e::world::{Site, World};
 use serde_json::{Value, json};
 use x509_parser::pem::parse_x509_pem;
@@ -162,7 +162,7 @@ fn kubectl_on_a_host_works_without_a_login() {
     let bastion = Bastion::new("works-bastion", &alice, "");
 
     let twice = format!("{WHOAMI} && {WHOAMI} && exit 7");
-    let ended = Terminal::start(&bastion.ssh(&[], &[&twice])).answer(&[("[yes/no]", Answer::Line("yes"))]);
+    let ended = Terminal::start(&bastion.ssh(&[], &[&twice])).answer(&[("[yes/no]", Typed::Line("yes"))]);
     assert_eq!(ended.status.code(), Some(7), "ssh's own:\n{}", ended.shown);
     assert!(ended.shown.contains("I am aliceI am alice"), "{}", ended.shown);
     assert!(
@@ -197,7 +197,7 @@ fn a_cluster_that_was_not_allowed_is_refused_until_the_person_is_asked_again() {
     let alice = laptop(&world);
     let bastion = Bastion::new("refused-bastion", &alice, "");
     let connect = |options: &[&str], answer| {
-        Terminal::start(&bastion.ssh(options, &[WHOAMI])).answer(&[("[yes/no]", Answer::Line(answer))])
+        Terminal::start(&bastion.ssh(options, &[WHOAMI])).answer(&[("[yes/no]", Typed::Line(answer))])
     };
     let refused = connect(&[], "no");
     let words = "you have not allowed this host to use the cluster of";
@@ -227,7 +227,7 @@ fn on_the_host_status_shows_the_certificate_and_logout_deletes_it() {
     bastion.as_user(bastion.alice, &setup).expect_ok();
 
     let script = format!("{WHOAMI} && kubectl-gatepass status && kubectl-gatepass logout");
-    let ended = Terminal::start(&bastion.ssh(&[], &[&script])).answer(&[("[yes/no]", Answer::Line("yes"))]);
+    let ended = Terminal::start(&bastion.ssh(&[], &[&script])).answer(&[("[yes/no]", Typed::Line("yes"))]);
     let shown = ended.expect_ok().shown;
     assert!(shown.contains("credential     ends in"), "{shown}");
     let left = bastion.as_user(bastion.alice, "keyctl rlist @u").expect_ok();
@@ -444,7 +444,7 @@ fn a_socket_that_others_may_open_is_not_used() {
     let world = World::new(&SITE, "open");
     let alice = laptop(&world);
     let bastion = Bastion::new("open-bastion", &alice, "StreamLocalBindMask 0111");
-    let ended = Terminal::start(&bastion.ssh(&[], &[WHOAMI])).answer(&[("[yes/no]", Answer::Line("yes"))]);
+    let ended = Terminal::start(&bastion.ssh(&[], &[WHOAMI])).answer(&[("[yes/no]", Typed::Line("yes"))]);
     assert!(
         !ended.status.success() && ended.shown.contains("StreamLocalBindMask"),
         "{}",

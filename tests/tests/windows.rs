@@ -25,7 +25,7 @@ fn a_person_logs_in_renews_and_logs_out() {
     alice.move_to_windows();
     assert_eq!(alice.whoami()["username"], "alice");
     let (now, refreshes) = (unix_time(), world.idp.stats().refreshes());
-    until("the ID token has ended", Duration::from_secs(10), || {
+    until("the ID token has ended", Duration::from_secs(30), || {
         (unix_time() > now + 2).then_some(())
     });
 

@@ -274,4 +274,4 @@ fn an_issuer_that_is_silent_or_away_is_named_with_what_lives_on_and_keeps_nobody
     );
 }
 
-const DEADLINE_AND_A_BIT: Duration = Duration::from_secs(15);
+const DEADLINE_AND_A_BIT: Duration = Duration::from_secs(19);

@@ -29,12 +29,7 @@ impl YamlFile {
             source,
         };
         let text = text::read_if_there(path).map_err(error)?;
-        // Of a key that is there twice, the last counts for kubectl.
-        let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
-        let documents =
-            serde_saphyr::from_multiple_with_options(text.as_deref().unwrap_or_default(), options);
-        let mut documents: Vec<Value> =
-            documents.map_err(|problem| error(io::Error::other(text::problem(&problem))))?;
+        let mut documents = text::documents(text.as_deref().unwrap_or_default()).map_err(error)?;
         if documents.is_empty() {
             documents.push(Value::Null);
         }
@@ -66,9 +61,7 @@ impl YamlFile {
     fn new_file(&self) -> io::Result<Prepared> {
         // If the path is a link, write the file that it points to, and keep the link.
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
-        let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
-        let text = serde_saphyr::to_string_multiple_with_options(&self.documents, options);
-        let text = text.map_err(io::Error::other)?;
+        let text = text::to_yaml(&self.documents)?;
         let dir = path.parent().ok_or(io::ErrorKind::NotFound)?;
         fs::create_dir_all(dir)?;
         let write = || {

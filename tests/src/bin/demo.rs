@@ -8,7 +8,7 @@ use e2e::machine::{Machine, Run};
 use e2e::operator::Operator;
 use e2e::process::until;
 use e2e::stage::{Stage, indented, run, say, step, succeeded};
-use e2e::terminal::{Answer, Terminal};
+use e2e::terminal::{Terminal, Typed};
 use e2e::world::Site;
 
 static SITE: Site = Site::new("demo");
@@ -32,7 +32,7 @@ fn demo() -> Result<(), Box<dyn Error>> {
     say(format!("   $ {line}"))?;
     let mut setup = alice.command("kubectl");
     setup.args(line.split(' ').skip(1));
-    let accept = [("Accept this issuer", Answer::Line("yes"))];
+    let accept = [("Accept this issuer", Typed::Line("yes"))];
     let accepted = Terminal::start(&setup).answer(&accept).expect_ok();
     indented(&accepted.shown)?;
 

@@ -9,7 +9,7 @@ use e2e::machine::{Context, Machine};
 use e2e::person::{Key, Person};
 use e2e::quorum::{Quorum, SHARE, YES, hear, log_file, text};
 use e2e::stage::{indented, run, say, step, succeeded};
-use e2e::terminal::Answer;
+use e2e::terminal::Typed;
 use e2e::world::{Site, World};
 
 static SITE: Site = Site::new("drill");
@@ -160,9 +160,9 @@ fn drill() -> Result<(), Box<dyn Error>> {
     let answers = [
         (
             "Share file of a holder who is at this machine",
-            Answer::Line(&share),
+            Typed::Line(&share),
         ),
-        ("File with the key that opens", Answer::Line(&key)),
+        ("File with the key that opens", Typed::Line(&key)),
         YES,
     ];
     let open = alice.at_terminal(&["open", "--reason", "IdP down again"]);

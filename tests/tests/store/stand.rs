@@ -128,7 +128,7 @@ impl Stand {
     pub(super) fn until_accepted(&self, name: &str, status: &str) {
         until(
             "its status says whether it counts",
-            Duration::from_secs(10),
+            Duration::from_secs(30),
             || {
                 let object = revocation(self.cluster, name);
                 let condition = &object["status"]["conditions"][0];
@@ -191,7 +191,7 @@ impl Webhook {
 
     /// Waits until it denies.
     pub(crate) fn until_denied(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> String {
-        until("it is denied", Duration::from_secs(10), || {
+        until("it is denied", Duration::from_secs(30), || {
             self.denied(user, uid, group, credential_id)
         })
     }

@@ -1,0 +1,85 @@
+//! What API servers send to the issuer. People choose much of it: their names, URLs and headers.
+
+use gatepass_core::authorize::{self, BREAK_GLASS_GROUP, CREDENTIAL_ID, Review, SESSION, Verdict};
+use gatepass_core::detection::{EventList, Known, Rules, examine};
+use serde_json::{Value, json};
+
+use crate::cluster::{HERE, NOW};
+use crate::{Target, assert_plain, texts};
+
+/// Alice with her certificate, mallory, a node, and a break-glass holder: names, groups and `extra`.
+fn users() -> [(String, Value, Value); 5] {
+    let alice = HERE.ask(&HERE.body(&HERE.token)).expect("an honest request");
+    let (name, groups) = (alice.identity().username(), alice.identity().groups());
+    let with_marker = json!([groups, &[alice.marker().into(), "system:authenticated".into()]].concat());
+    let id = json!({CREDENTIAL_ID: [format!("X509SHA256={}", "0".repeat(64))]});
+    [
+        (name.into(), with_marker, id.clone()),
+        (name.into(), json!(groups), json!({SESSION: [alice.marker()]})),
+        ("mallory".into(), Value::Null, id.clone()),
+        ("system:node:a".into(), json!(["system:nodes"]), id.clone()),
+        ("break-glass:bob".into(), json!([BREAK_GLASS_GROUP]), id),
+    ]
+}
+
+pub(crate) const REVIEWS: Target = Target {
+    name: "reviews",
+    seeds: || {
+        texts(users().map(|(user, groups, extra)| {
+            let spec = json!({"user": user, "uid": "1", "groups": groups, "extra": extra});
+            json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec})
+        }))
+    },
+    read: |input| {
+        let Ok(review) = Review::parse(input) else { return };
+        let (asker, cluster) = (review.asker(), &HERE.cluster);
+        let judge = |view: &_| authorize::judge(&asker, &cluster.id, &cluster.markers, view, NOW);
+        match HERE.revocations.ask(NOW, judge).expect("they are known") {
+            Verdict::Deny(why) => assert_plain(&why.to_string()),
+            Verdict::NoOpinion => {
+                assert!(asker.user != "mallory" || asker.groups.contains(&BREAK_GLASS_GROUP))
+            }
+        }
+    },
+};
+
+/// A list of events. It is read while it arrives, and must mean the same wherever it is cut.
+pub(crate) const AUDIT_EVENTS: Target = Target {
+    name: "audit-events",
+    seeds: || {
+        let events = users().map(|(username, groups, extra)| {
+            json!({
+                "auditID": "1", "verb": "get", "requestURI": "/api?a=[\"],{\\", "sourceIPs": ["192.0.2.1"],
+                "user": {"username": username, "groups": groups, "extra": extra},
+                "requestReceivedTimestamp": "2026-09-21T14:13:20.000000Z",
+            })
+        });
+        texts([
+            json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events}),
+        ])
+    },
+    read: |input| {
+        thread_local!(static RULES: Rules = Rules::default());
+        let read = |rules: &Rules, at_once: usize| {
+            let known = Known {
+                rules,
+                cluster_id: &HERE.cluster.id,
+                markers: &HERE.cluster.markers,
+                revocations: &HERE.revocations,
+            };
+            let (mut list, mut findings) = (EventList::default(), Vec::new());
+            for part in input.chunks(at_once) {
+                list.take(part, &mut |event| {
+                    findings.push(event.and_then(|event| Some(examine(&event, &known, NOW)?.findings)));
+                });
+            }
+            (list.finish(), findings)
+        };
+        let (count, findings) = RULES.with(|rules| read(rules, usize::MAX));
+        assert_eq!(RULES.with(|rules| read(rules, 7)), (count, findings));
+        // No event of an accepted list is passed over.
+        if let (Ok(count), Ok(whole)) = (count, serde_json::from_slice::<Value>(input)) {
+            assert!(count >= whole["items"].as_array().map_or(0, Vec::len));
+        }
+    },
+};

@@ -1,0 +1,62 @@
+//! What break-glass holders paste from a chat, and their files.
+
+use std::sync::LazyLock;
+
+use data_encoding::BASE64;
+use gatepass_break_glass::approver::{HolderAnswer, RoundTwo};
+use gatepass_break_glass::armor;
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::record::Report;
+use gatepass_break_glass::request::Request;
+use serde_json::json;
+
+use crate::{Target, assert_plain, texts};
+
+const SHARE: &str = include_str!("../../../plugin/break-glass/src/tests/first/alice.share");
+const REQUEST: &str = include_str!("../../../plugin/break-glass/src/tests/first/request.txt");
+const ANSWER: &str = include_str!("../../../plugin/break-glass/src/tests/first/keys/answer.txt");
+
+static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
+
+/// A text as it is pasted, the JSON in one, the terms of a request, or a log.
+pub(crate) const TEXTS: Target = Target {
+    name: "break-glass-texts",
+    seeds: || {
+        let within = |text: &str| {
+            let lines = text
+                .lines()
+                .skip_while(|line| !line.starts_with("-----BEGIN"))
+                .skip(1);
+            let base64: String = lines.take_while(|line| !line.starts_with('-')).collect();
+            BASE64.decode(base64.as_bytes()).expect("base64")
+        };
+        let terms = String::from(armor::read::<Request>(REQUEST).expect("a request"));
+        let log = json!({"time": "2026-01-01T00:00:00Z", "event": {"asked": terms}}).to_string();
+        let pasted = [SHARE, REQUEST, ANSWER];
+        [texts(pasted), pasted.map(within).into(), texts([terms, log])].concat()
+    },
+    read: |input| {
+        let text = String::from_utf8_lossy(input).into_owned();
+        let mut requests = Vec::from_iter(Request::try_from(text.clone()));
+        for pasted in [&text, &BASE64.encode(input)] {
+            let _ = (
+                armor::read::<HolderAnswer>(pasted),
+                armor::read::<RoundTwo>(pasted),
+            );
+            requests.extend(armor::read::<Request>(pasted));
+            match Kit::parse(pasted) {
+                Ok(kit) => assert_eq!(kit.hash(), KIT.hash(), "nobody has signed another"),
+                Err(error) => assert_plain(&error.to_string()),
+            }
+        }
+        for request in requests {
+            let _ = request.message(&KIT);
+            for (_, shown) in request.describe(&KIT) {
+                assert!(!shown.contains(char::is_control), "{shown:?}");
+            }
+        }
+        let mut report = Report::default();
+        report.add("log", &text, std::slice::from_ref(&KIT));
+        assert_plain(&report.to_string());
+    },
+};

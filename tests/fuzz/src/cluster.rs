@@ -1,0 +1,154 @@
+//! The cluster of all targets, with alice's login and the revocation of mallory.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use fakes::{CsrKey, Idp, Login};
+use gatepass_api::{Binding, Flow, path};
+use gatepass_core::cluster::{Cluster, Lifetimes, Trust, Users};
+use gatepass_core::exchange::{Approved, Received, Validity};
+use gatepass_core::id_token::{KeySet, KeySets};
+use gatepass_core::idp::{Client, IdentityProvider};
+use gatepass_core::mapping::{Expression, Mapping, PrefixedClaim, Source};
+use gatepass_core::marker::{MarkerKey, MarkerKeys};
+use gatepass_core::refusal::Refusal;
+use gatepass_core::revocation::{Checked, Mode, Revocations};
+use gatepass_core::trail::Trail;
+use rcgen::{KeyPair, PublicKeyData as _};
+use serde_json::{Value, json};
+
+pub(crate) const NOW: i64 = 1_790_000_000;
+pub(crate) const IDP: &str = "https://idp.test";
+pub(crate) const URL: &str = "https://issuer.test";
+pub(crate) const LIFE: i64 = 600;
+
+pub(crate) static HERE: LazyLock<Here> = LazyLock::new(Here::new);
+
+pub(crate) struct Here {
+    pub(crate) cluster: Cluster,
+    pub(crate) authority: KeyPair,
+    pub(crate) idp: Idp,
+    pub(crate) keys: KeySets,
+    pub(crate) revocations: Revocations,
+    pub(crate) login: Login,
+    /// Alice's ID token, and her certificate request.
+    pub(crate) token: String,
+    pub(crate) csr: String,
+}
+
+/// Alice's claims.
+pub(crate) fn claims(nonce: &str) -> Value {
+    json!({
+        "iss": IDP, "aud": "gatepass", "sub": "1", "iat": NOW, "exp": NOW + 3600, "nonce": nonce, "auth_time": NOW,
+        "email": "alice@example.test", "email_verified": true, "groups": ["dev", "ops"], "roles": "a,b",
+    })
+}
+
+impl Here {
+    fn new() -> Self {
+        let (idp, login) = (Idp::new(IDP), Login::new(NOW.unsigned_abs()));
+        let authority = CsrKey::P256.generate();
+        let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).expect("keys");
+        let revocations = Revocations::new(Mode::Strict);
+        let spec = serde_json::from_value(json!({"target": {"user": "mallory"}, "blockIssuance": true}));
+        let spec = spec.expect("a revocation");
+        revocations.change(|view| view.put("mallory", &Checked::new(&spec, Some(NOW)).expect("it is valid")));
+        revocations.in_contact(NOW);
+        Self {
+            cluster: cluster(&authority),
+            token: idp.sign("ES256", &claims(&login.nonce())),
+            csr: fakes::csr(CsrKey::P256),
+            keys: vec![Some(keys.into())],
+            authority,
+            idp,
+            revocations,
+            login,
+        }
+    }
+
+    /// The body of a request for a certificate.
+    pub(crate) fn body(&self, token: &str) -> Vec<u8> {
+        json!({"idToken": token, "csr": self.csr}).to_string().into()
+    }
+
+    /// Alice's honest proof.
+    pub(crate) fn proof(&self, path: &str, body: &[u8]) -> String {
+        self.login
+            .proof(&format!("{URL}{path}"), &self.cluster.id, body, NOW)
+    }
+
+    /// Asks for a certificate, with an honest proof.
+    pub(crate) fn ask(&self, body: &[u8]) -> Result<Approved, Refusal> {
+        self.ask_with(&self.proof(path::CERTIFICATES, body), body)
+    }
+
+    pub(crate) fn ask_with(&self, proof: &str, body: &[u8]) -> Result<Approved, Refusal> {
+        let received = Received {
+            proofs: &[proof],
+            body,
+        };
+        let verified = self
+            .cluster
+            .verify(received, &self.keys, NOW, &mut Trail::default())?;
+        let always = Validity {
+            not_before: 0,
+            not_after: i64::MAX,
+        };
+        self.cluster
+            .decide(verified, None, None, &self.revocations, always, NOW)
+    }
+}
+
+fn cluster(authority: &KeyPair) -> Cluster {
+    let client = |id: &str, flow| Client {
+        id: id.into(),
+        public_secret: None,
+        scopes: None,
+        parameters: Default::default(),
+        redirect_port: None,
+        flows: vec![flow],
+        binding: Binding::Required,
+    };
+    let groups = Expression::new(
+        "claims.?groups.orValue([]) + claims.?roles.orValue('').split(',')",
+        "claims",
+    );
+    let users = Users {
+        idp: IdentityProvider {
+            issuer: IDP.into(),
+            clients: vec![client("gatepass", Flow::Browser), client("jobs", Flow::Workload)],
+            max_token_age: Duration::from_hours(1),
+            certificate_authority: None,
+        },
+        mapping: Mapping {
+            groups: Some(Source::Expression(groups.expect("an expression"))),
+            ..Mapping::new(Source::Claim(PrefixedClaim {
+                claim: "email".into(),
+                prefix: String::new(),
+            }))
+        },
+    };
+    Cluster {
+        id: "one".into(),
+        name: "one".into(),
+        url: URL.into(),
+        issuer_authority: None,
+        api_server: None,
+        has_gateway: true,
+        replicas: Vec::new(),
+        download: None,
+        users: vec![users],
+        browsers: None,
+        roles: Default::default(),
+        lifetimes: Lifetimes {
+            certificate: Duration::from_secs(LIFE.unsigned_abs()),
+            cap_at_token_expiry: true,
+            session: Duration::from_hours(12),
+        },
+        markers: MarkerKeys::new(MarkerKey::new(&[7; 32]).into_iter().collect()).expect("one key"),
+        trust: Trust {
+            authorities: vec![(authority.subject_public_key_info(), Trust::ALWAYS)],
+            texts: Trust::ALWAYS,
+        },
+    }
+}

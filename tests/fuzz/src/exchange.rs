@@ -1,0 +1,148 @@
+//! What people and identity providers send to the issuer.
+//!
+//! A fuzzer cannot sign. So an input is signed for it, and words in capitals stand for values that are new at each start.
+
+use fakes::{CsrKey, b64, sha256};
+use gatepass_api::path;
+use gatepass_core::csr::VerifiedCsr;
+use gatepass_core::exchange::Received;
+use gatepass_core::mapping::reserved;
+use gatepass_core::request;
+use gatepass_core::trail::Trail;
+use serde_json::{Value, json};
+
+use crate::cluster::{HERE, IDP, LIFE, NOW, URL, claims};
+use crate::{Target, assert_plain, texts};
+
+/// A header and claims, each on its line.
+pub(crate) const TOKENS: Target = Target {
+    name: "tokens",
+    seeds: || {
+        assert!(
+            HERE.ask(&HERE.body(&HERE.token)).is_ok(),
+            "honest input is accepted"
+        );
+        let (mut job, mut logout) = (claims("NONCE"), claims(""));
+        job["aud"] = json!(["jobs/NONCE"]);
+        logout["events"] = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
+        logout["jti"] = logout.as_object_mut().and_then(|all| all.remove("nonce")).into();
+        let header = json!({"alg": "ES256", "kid": "p256", "typ": "JWT"});
+        let signed = [claims("NONCE"), job, logout].map(|claims| format!("{header}\n{claims}"));
+        texts(signed.into_iter().chain([fakes::unsigned(&header, &claims(""))]))
+    },
+    read: |input| {
+        let text = String::from_utf8_lossy(input).replace("NONCE", &HERE.login.nonce());
+        let Some((header, claims)) = text.split_once('\n') else {
+            return assert!(HERE.ask(&HERE.body(&text)).is_err(), "nobody has signed it");
+        };
+        let token = HERE.idp.sign_text("ES256", header, claims);
+        let _ = HERE
+            .cluster
+            .subject_logged_out(&token, &HERE.keys, NOW, &mut Trail::default());
+        let approved = match HERE.ask(&HERE.body(&token)) {
+            Ok(approved) => approved,
+            Err(refusal) => return assert_plain(&refusal.to_string()),
+        };
+        let claims: Value = serde_json::from_str(claims).expect("it was accepted");
+        assert_eq!(claims["iss"], IDP);
+        assert!((NOW..=NOW + LIFE).contains(&approved.validity().not_after));
+        let (user, groups) = (approved.identity().username(), approved.identity().groups());
+        assert!(claims["email"] == user && user != "mallory");
+        for name in groups.iter().map(String::as_str).chain([user]) {
+            assert!(reserved(name).is_none() && !name.is_empty() && name == name.trim());
+            assert!(!name.contains(char::is_control));
+        }
+        let pass = HERE.cluster.read_pass(&HERE.cluster.write_pass(&approved, "id"));
+        assert!(pass.is_ok_and(|pass| pass.username == user && pass.groups == groups));
+    },
+};
+
+/// A header and claims, each on its line.
+pub(crate) const PROOFS: Target = Target {
+    name: "proofs",
+    seeds: || {
+        let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": "KEY-X", "y": "KEY-Y"}});
+        let url = format!("{URL}{}", path::CERTIFICATES);
+        let mut claims = HERE.login.proof_claims(&url, "one", b"", NOW);
+        (claims["salt"], claims["body"]) = ("SALT".into(), "BODY".into());
+        let honest = format!("{header}\n{claims}");
+        assert!(is_proof(&honest), "honest input is accepted");
+        texts([honest, fakes::unsigned(&header, &claims)])
+    },
+    read: |input| {
+        let text = String::from_utf8_lossy(input);
+        if is_proof(&text) {
+            let (header, claims) = text.split_once('\n').expect("it was signed");
+            let [header, claims]: [Value; 2] =
+                [header, claims].map(|json| serde_json::from_str(json).expect("JSON"));
+            assert!(header["alg"] == "ES256" && header["jwk"]["x"] == "KEY-X");
+            assert!(claims["htm"] == "POST" && claims["cluster"] == "one");
+            assert!(claims["salt"] == "SALT" && claims["body"] == "BODY");
+        }
+    },
+};
+
+fn is_proof(text: &str) -> bool {
+    let (key, body) = (&HERE.login.key, HERE.body(&HERE.token));
+    let jwk = key.jwk();
+    let text = text
+        .replace("KEY-X", jwk["x"].as_str().expect("a text"))
+        .replace("KEY-Y", jwk["y"].as_str().expect("a text"))
+        .replace("SALT", &b64(HERE.login.salt))
+        .replace("BODY", &b64(sha256(&body)));
+    let signed = text
+        .split_once('\n')
+        .map(|(header, claims)| key.proof_text(header, claims));
+    HERE.ask_with(signed.as_ref().unwrap_or(&text), &body).is_ok()
+}
+
+/// The body of any request.
+pub(crate) const REQUESTS: Target = Target {
+    name: "requests",
+    seeds: || {
+        let loan = json!({"by": "agent", "until": NOW + 300, "namespaces": ["shop"]});
+        let wish = json!({"role": "admin", "reason": "incident", "seconds": 600, "key": "k"});
+        texts([
+            json!({"idToken": "TOKEN", "loginToken": "TOKEN", "csr": "CSR", "purpose": loan}).to_string(),
+            json!({"idToken": "TOKEN", "csr": "CSR", "sudo": "id"}).to_string(),
+            json!({"idToken": "TOKEN", "action": {"ask": wish}, "confirmation": "TOKEN"}).to_string(),
+            json!({"token": "TOKEN", "lent": format!("{0}-{0}", "a".repeat(26))}).to_string(),
+            "logout_token=a.b.c&other=%20".into(),
+        ])
+    },
+    read: |input| {
+        let _ = (request::parse(input), request::logout_token(input));
+        let text = String::from_utf8_lossy(input).replace("TOKEN", &HERE.token);
+        let body = &text.replace("CSR", &HERE.csr.replace('\n', "\\n")).into_bytes();
+        match HERE.ask(body) {
+            Ok(approved) => {
+                assert_eq!(approved.identity().username(), "alice@example.test");
+                assert!((NOW..=NOW + LIFE).contains(&approved.validity().not_after));
+                approved.loan().inspect(|loan| assert_plain(&loan.by));
+            }
+            Err(refusal) => assert_plain(&refusal.to_string()),
+        }
+        let (cluster, keys, trail) = (&HERE.cluster, &HERE.keys, &mut Trail::default());
+        let proofs = &[&*HERE.proof(path::LOGOUT, body)];
+        let _ = cluster.log_out(Received { proofs, body }, keys, NOW, trail);
+        let proofs = &[&*HERE.proof(path::SUDO, body)];
+        let _ = cluster.verify_sudo(Received { proofs, body }, keys, &HERE.revocations, NOW, trail);
+    },
+};
+
+/// DER, or PEM.
+pub(crate) const CERTIFICATE_REQUESTS: Target = Target {
+    name: "certificate-requests",
+    seeds: || {
+        let keys = [CsrKey::P256, CsrKey::P384, CsrKey::Ed25519, CsrKey::Rsa2048];
+        let requests = keys.map(|key| fakes::csr_der(&key.generate()));
+        requests.into_iter().chain([HERE.csr.clone().into()]).collect()
+    },
+    read: |input| {
+        for pem in [fakes::pem(input), String::from_utf8_lossy(input).into()] {
+            if let Ok(request) = VerifiedCsr::verify(&pem, &[]) {
+                assert_eq!(request.key().subject_public_key.raw_bytes().len(), 65);
+            }
+        }
+    },
+};

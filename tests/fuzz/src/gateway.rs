@@ -1,0 +1,101 @@
+//! What clients send to the gateway.
+
+use std::sync::LazyLock;
+
+use fakes::{CsrKey, b64};
+use gatepass_api::Loan;
+use gatepass_core::loan;
+use gatepass_core::pass::{self, Pass};
+use gatepass_core::wanted::Wanted;
+use rcgen::{CertificateParams, CustomExtension, DnType, Issuer};
+use serde_json::json;
+use x509_cert::der::Encode as _;
+use x509_cert::der::asn1::Utf8StringRef;
+
+use crate::cluster::{HERE, NOW};
+use crate::{Target, texts};
+
+/// The only passes that were ever written: a text, and a lent certificate in DER.
+static GENUINE: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
+    let mut claims = crate::cluster::claims(&HERE.login.nonce());
+    // rcgen writes only one attribute of a kind, and that is the marker.
+    (claims["groups"], claims["roles"]) = (json!([]), json!(""));
+    let token = HERE.idp.sign("ES256", &claims);
+    let body = json!({"idToken": token, "csr": HERE.csr, "purpose": {"by": "agent", "until": NOW + 300}});
+    let lent = HERE.ask(body.to_string().as_bytes()).expect("an honest request");
+    let mut params = CertificateParams::default();
+    params
+        .distinguished_name
+        .push(DnType::CommonName, lent.identity().username());
+    params
+        .distinguished_name
+        .push(DnType::OrganizationName, lent.marker());
+    let proven = Utf8StringRef::new(&lent.proven().expect("a pass")).and_then(|text| text.to_der());
+    let id: Vec<_> = pass::EXTENSION.arcs().map(u64::from).collect();
+    params.custom_extensions = vec![CustomExtension::from_oid_content(&id, proven.expect("a text"))];
+    let authority = Issuer::new(CertificateParams::default(), &HERE.authority);
+    let certificate = params.signed_by(&CsrKey::P256.generate(), &authority);
+    let everyday = HERE.ask(&HERE.body(&HERE.token)).expect("an honest request");
+    (
+        HERE.cluster.write_pass(&everyday, "id"),
+        certificate.expect("a certificate").der().to_vec(),
+    )
+});
+static LENT: LazyLock<Pass> = LazyLock::new(|| HERE.cluster.read_pass(&b64(&GENUINE.1)).expect("a pass"));
+
+/// A text, or DER.
+pub(crate) const PASSES: Target = Target {
+    name: "passes",
+    seeds: || vec![GENUINE.0.clone().into(), GENUINE.1.clone()],
+    read: |input| {
+        let text = String::from_utf8_lossy(input);
+        if HERE.cluster.read_pass(&text).is_ok() {
+            assert_eq!(text, GENUINE.0);
+        }
+        if let Ok(pass) = HERE.cluster.read_pass(&b64(input)) {
+            assert_eq!(pass, *LENT);
+        }
+    },
+};
+
+/// A method and a URL. Whatever a loan lets pass must be harmless as the API server reads it.
+pub(crate) const URLS: Target = Target {
+    name: "urls",
+    seeds: || {
+        texts([
+            "GET /api/v1/namespaces/shop/pods/web/log?follow=1",
+            "GET /api/v1/namespaces/shop/secrets/key",
+            "HEAD /api/v1/watch/namespaces/shop/pods/web/exec",
+            "GET /apis/apps/v1/namespaces/shop/deployments?watch=true&a=%41",
+            "PUT /api/v1/namespaces/shop/finalize",
+            "GET /openapi/v3/apis/apps/v1",
+            "POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
+        ])
+    },
+    read: |input| {
+        let line = String::from_utf8_lossy(input);
+        let (method, url) = line.split_once(' ').unwrap_or(("GET", &line));
+        let (path, query) = url.split_once('?').unwrap_or((url, ""));
+        let wanted = Wanted::by(method, path, query).acting("");
+        let wanted = &wanted["resourceAttributes"];
+        let text = |key| wanted[key].as_str().expect("a text");
+        for namespaces in [vec![], vec!["shop".to_owned()]] {
+            let (by, until) = (String::new(), NOW);
+            let loan = Loan {
+                by,
+                until,
+                namespaces,
+            };
+            if !loan::allows(&loan, method, path)
+                || wanted.is_null()
+                || text("resource").starts_with("selfsubject")
+            {
+                continue;
+            }
+            assert!(["get", "list", "watch"].contains(&text("verb").trim_start_matches("impersonate-on::")));
+            assert!(text("resource") != "secrets");
+            assert!(["", "log", "status", "scale"].contains(&text("subresource")));
+            assert!(loan.namespaces.is_empty() || text("namespace") == "shop");
+        }
+    },
+};

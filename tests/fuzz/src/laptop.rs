@@ -1,0 +1,146 @@
+//! What the plugin reads from files, identity providers and SSH agents. The issuer reads the last two as well.
+
+use std::sync::LazyLock;
+
+use gatepass_core::id_token::KeySet;
+use kubectl_gatepass::{ExecInfo, Kubeconfig, Provider, Redirect, text};
+use serde_json::{from_value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixListener;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::cluster::{HERE, IDP, URL};
+use crate::{Target, assert_plain, texts};
+
+const KUBECONFIG: &str = "# mine
+apiVersion: v1
+clusters:
+- cluster: &here
+    server: https://api.test:6443
+    extensions:
+    - {name: client.authentication.k8s.io/exec, extension: {issuer: 'https://issuer.test', n: 0x10, on: yes}}
+  name: \"007\"
+contexts:
+- {name: prod, context: {cluster: '007', user: me}}
+users:
+- name: me
+  user:
+    <<: *here
+    token: |
+      two
+      lines
+    exec: {command: kubectl-gatepass, args: [get-credential, --profile=a], env: null, provideClusterInfo: true}
+---
+more: 1.50
+";
+
+/// A kubeconfig, or what kubectl says of one. `setup` writes the file again, and must change nothing else in it.
+pub(crate) const KUBECONFIGS: Target = Target {
+    name: "kubeconfigs",
+    seeds: || {
+        let cluster =
+            json!({"server": "https://api.test", "proxy-url": "socks5://a", "config": {"issuer": URL}});
+        let request = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
+        let utf16 = KUBECONFIG.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        vec![KUBECONFIG.into(), utf16, request.to_string().into()]
+    },
+    read: |input| {
+        let Some(text) = text::decode(input.into()) else {
+            return;
+        };
+        let _ = ExecInfo::parse(Some(&text), false);
+        let Ok(mut documents) = text::documents(&text) else {
+            return;
+        };
+        if let Some(Ok(config)) = documents.first().cloned().map(from_value::<Kubeconfig>) {
+            let _ = (
+                config.only_issuer(),
+                config.runs_us_for("api.test:6443", Some(URL)),
+            );
+        }
+        // Documents without content may get lost.
+        documents.retain(|document| !document.is_null());
+        if let Ok(written) = text::to_yaml(&documents) {
+            assert_eq!(text::documents(&written).ok(), Some(documents), "{written}");
+        }
+    },
+};
+
+/// An identity provider's metadata, its keys, or its redirect.
+pub(crate) const METADATA: Target = Target {
+    name: "metadata",
+    seeds: || {
+        let redirect = "state=s&error=access_denied&error_description=no&iss=x".to_owned();
+        let (metadata, keys) = (HERE.idp.metadata(&format!("{IDP}/keys")), HERE.idp.jwks());
+        texts([metadata.to_string(), keys.to_string(), redirect])
+    },
+    read: |input| {
+        static HTTP: LazyLock<reqwest::Client> = LazyLock::new(|| {
+            let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+            let never_used = reqwest::Client::builder().tls_certs_only([]).build();
+            never_used.expect("a client")
+        });
+        let _ = KeySet::parse(input);
+        if let Some(Err(reason)) =
+            Redirect::read(&String::from_utf8_lossy(input), "s").map(|read| read.outcome)
+        {
+            assert_plain(&reason);
+        }
+        let Ok(metadata) = serde_json::from_slice(input) else {
+            return;
+        };
+        let idp = json!({
+            "issuer": IDP, "clientId": "gatepass", "scopes": ["openid"], "maxTokenAgeSeconds": 600, "flows": [], "binding": "required",
+        });
+        let (pinned, asked) = (from_value(idp.clone()), from_value(idp));
+        if let Ok(provider) = Provider::new(&pinned.expect("a provider"), HTTP.clone(), metadata) {
+            let redirect = "http://127.0.0.1/callback".parse().expect("a URL");
+            let page = provider
+                .authorize(&redirect, "nonce", &asked.expect("a provider"))
+                .url;
+            // The browser opens it.
+            assert_eq!(page.scheme(), "https");
+        }
+    },
+};
+
+/// All that an SSH agent sends.
+pub(crate) const AGENT_ANSWERS: Target = Target {
+    name: "agent-answers",
+    seeds: || {
+        let string = |bytes: &[u8]| [&(bytes.len() as u32).to_be_bytes(), bytes].concat();
+        let strings =
+            |parts: &[&[u8]]| string(&parts.iter().flat_map(|part| string(part)).collect::<Vec<_>>());
+        let kind = b"ecdsa-sha2-nistp256";
+        let keys = [
+            vec![12, 0, 0, 0, 1],
+            strings(&[kind, b"nistp256", &[4; 65]]),
+            string(b"card"),
+        ];
+        let signature = [vec![14], strings(&[kind, &strings(&[&[1; 32], &[2; 31]])[4..]])];
+        vec![string(&keys.concat()), string(&signature.concat())]
+    },
+    read: |input| {
+        static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+            Builder::new_current_thread()
+                .enable_io()
+                .build()
+                .expect("a runtime")
+        });
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let socket = dir.path().join("agent");
+        RUNTIME.block_on(async {
+            let agent = UnixListener::bind(&socket).expect("it is new");
+            let answer = async || {
+                let (mut client, _) = agent.accept().await?;
+                client.write_all(input).await?;
+                client.shutdown().await?;
+                client.read_to_end(&mut Vec::new()).await
+            };
+            let (keys, _) = tokio::join!(gatepass_agent::keys(&socket), answer());
+            let mut points = keys.into_iter().flatten().filter_map(|key| key.point);
+            assert!(points.all(|point| point.len() == 65));
+            let _ = tokio::join!(gatepass_agent::sign(&socket, &[4; 65], b"message"), answer());
+        });
+    },
+};

@@ -1,0 +1,54 @@
+//! Part of `make bench`: what the gateway costs. `gateway-bench PART…` measures only some of [`PARTS`].
+
+mod beside;
+mod proxies;
+mod tenfold;
+mod way;
+
+use std::io;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use e2e::http::runtime;
+use e2e::stage::run;
+use e2e::world::{Site, World};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+type Part = fn(&World) -> io::Result<()>;
+
+/// Each has an API server and an issuer of its own.
+const PARTS: [(&str, Part); 7] = [
+    ("beside", beside::direct_access_and_proxies),
+    ("idle", beside::idle_watches),
+    ("pods", tenfold::pods),
+    ("watches", tenfold::watches),
+    ("revocations", tenfold::revocations),
+    ("groups", tenfold::groups),
+    ("kubectls", tenfold::kubectls),
+];
+const PODS: &str = "/api/v1/namespaces/default/pods";
+static SITE: Site = Site::new("gateway-bench");
+
+fn main() -> ExitCode {
+    let wanted: Vec<_> = std::env::args().skip(1).collect();
+    run(|| {
+        let _needed_by_open_answers = runtime().enter();
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        let current = maximum;
+        setrlimit(Resource::Nofile, Rlimit { current, maximum })?;
+        for (name, measure) in PARTS {
+            if wanted.is_empty() || wanted.iter().any(|wanted| wanted == name) {
+                let world = World::behind_gateway_with(&SITE, name, &[]);
+                world.cluster.let_group_list_pods("dev");
+                measure(&world)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+fn seconds(work: impl FnOnce()) -> f64 {
+    let start = Instant::now();
+    work();
+    start.elapsed().as_secs_f64()
+}

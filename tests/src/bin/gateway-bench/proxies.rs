@@ -1,0 +1,111 @@
+//! Other proxies in front of the same API server. They serve with the issuer's certificate.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use e2e::exchange::Login;
+use e2e::http::{Http, free_port};
+use e2e::idp::CLIENT_ID;
+use e2e::parts::variable;
+use e2e::process::{Farewell, Leashed, until, write_atomically};
+use e2e::world::World;
+
+use crate::PODS;
+use crate::way::Way;
+
+/// haproxy, which knows nothing of people: it reaches the API server with the certificate of `direct`.
+pub(crate) fn haproxy(world: &World, direct: &Way) -> (Leashed, Way) {
+    let at = |name: &str| world.dir.join(name);
+    let read = |name| std::fs::read_to_string(world.issuer.dir().join(name)).expect("the issuer has it");
+    write_atomically(&at("serving.pem"), &(read("serving.crt") + &read("serving.key")));
+    let client = format!("{}{}", direct.identity.certificate, direct.identity.key);
+    write_atomically(&at("client.pem"), &client);
+    let port = free_port();
+    let config = format!(
+        "defaults
+  mode http
+  timeout connect 5s
+  timeout client 1h
+  timeout server 1h
+listen api-server
+  bind 127.0.0.1:{port} ssl crt serving.pem alpn h2,http/1.1
+  http-reuse always
+  server one 127.0.0.1:{upstream} ssl crt client.pem ca-file {ca} verify required verifyhost localhost
+",
+        upstream = direct.port,
+        ca = world.cluster.ca_file().display(),
+    );
+    write_atomically(&at("haproxy.cfg"), &config);
+    let mut command = Command::new("/usr/sbin/haproxy");
+    command.args(["-f", "haproxy.cfg"]);
+    start(
+        world,
+        command,
+        Way {
+            port,
+            ..direct.clone()
+        },
+    )
+}
+
+/// The programs that `GATEWAYS` names, separated by colons.
+pub(crate) fn others() -> impl Iterator<Item = PathBuf> {
+    let programs = variable("GATEWAYS").map(|list| std::env::split_paths(&list).collect::<Vec<_>>());
+    programs.into_iter().flatten()
+}
+
+/// Runs `PROGRAM PORT IDENTITY-PROVIDER CLIENT-ID` in a directory with the files below. Requests show the certificate of `direct`, and
+/// an ID token.
+pub(crate) fn other(world: &World, direct: &Way, program: &Path) -> (Leashed, String, Way) {
+    for (name, file) in [
+        ("serving.crt", world.issuer.dir().join("serving.crt")),
+        ("serving.key", world.issuer.dir().join("serving.key")),
+        ("admin.kubeconfig", world.cluster.admin_kubeconfig()),
+        (
+            "client-ca.crt",
+            world.cluster.ca_file().with_file_name("client-ca.crt"),
+        ),
+        ("idp-ca.crt", world.idp.ca_file.clone()),
+    ] {
+        std::fs::copy(file, world.dir.join(name)).expect("it is there");
+    }
+    let port = free_port();
+    let token = format!("Bearer {}", Login::new(&world.idp, "alice").id_token);
+    let mut command = Command::new(program);
+    command.args([&port.to_string(), &world.idp.issuer, CLIENT_ID]);
+    let (process, way) = start(
+        world,
+        command,
+        Way {
+            port,
+            token,
+            ..direct.clone()
+        },
+    );
+    let name = program.file_name().expect("a program").display().to_string();
+    (process, name, way)
+}
+
+fn start(world: &World, mut command: Command, mut way: Way) -> (Leashed, Way) {
+    way.authority.clone_from(&world.issuer.serving_ca);
+    let log = world.dir.join("proxies.log");
+    let process = Leashed::spawn(
+        "a proxy",
+        command.current_dir(&world.dir),
+        &log,
+        None,
+        Farewell::Kill,
+    );
+    let http = Http::showing(&way.authority, &way.identity.certificate, &way.identity.key);
+    let url = format!("https://localhost:{}{PODS}/small", way.port);
+    until(
+        "the proxy serves (see proxies.log)",
+        Duration::from_secs(60),
+        || {
+            let answer = http.send("GET", &url, &[("authorization", &way.token)], Vec::new());
+            answer.ok().filter(|answer| answer.status == 200)
+        },
+    );
+    (process, way)
+}
