@@ -49,11 +49,14 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Connection(Arc<State>);
 
+/// The cluster that has read a pass, its text, and what it says.
+type LastPass = (Weak<Cluster>, String, Arc<Pass>);
+
 struct State {
     /// See [`Connection::key`].
     key: Option<String>,
     /// See [`Connection::pass`].
-    pass: Mutex<Option<(Weak<Cluster>, String, Arc<Pass>)>>,
+    pass: Mutex<Option<LastPass>>,
     /// Counts against the limit of connections, and against that of the person.
     slot: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
     lifeline: Lifeline,

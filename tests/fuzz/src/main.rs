@@ -37,7 +37,6 @@ const TARGETS: [Target; 12] = [
 
 #[expect(
     clippy::disallowed_methods,
-    clippy::exit,
     clippy::print_stdout,
     reason = "libFuzzer has the program's arguments and its main function"
 )]
