@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use time::Duration;
 
 use crate::{
+    clock::LARGEST_OFFSET,
     escape::Escaped,
-    issuer_client::LARGEST_OFFSET,
     settings::{IssuerUrl, Settings, SettingsError, read_pem},
     store::Entry,
 };

@@ -2,6 +2,9 @@
 
 use time::{Duration, OffsetDateTime};
 
+/// A larger offset means a broken clock.
+pub const LARGEST_OFFSET: Duration = Duration::days(366);
+
 /// Where the time comes from.
 pub trait Clock: Sync {
     /// The local time, which may be wrong.

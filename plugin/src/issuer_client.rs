@@ -18,7 +18,7 @@ use crate::{
     accepted::Accepted,
     advice,
     agent::{Agent, AgentError},
-    clock::Clock,
+    clock::{Clock, LARGEST_OFFSET},
     escape::Escaped,
     http::{self, HttpError, Route},
     keys::{KeyError, Private, random, sha256_base64url},
@@ -35,9 +35,6 @@ pub const PAUSES: [StdDuration; 3] = [
 ];
 /// No further try begins after this time, because a person is waiting.
 const PATIENCE: StdDuration = StdDuration::from_secs(10);
-
-/// A larger offset means a broken clock.
-pub const LARGEST_OFFSET: Duration = Duration::days(366);
 
 /// Why an issuer did not do what it was asked to.
 #[derive(Debug, thiserror::Error)]
