@@ -242,7 +242,8 @@ fn who_may_acts_as_somebody_else_and_the_records_name_both() {
 fn large_lists_arrive_unchanged_and_clients_that_never_read_or_only_watch_stop_nobody() {
     let world = World::asking(&SITE, "many", Prepared::become_gateway);
     world.cluster.let_group_list_pods("dev");
-    world.cluster.add_pods(0..10_000, 0);
+    // Their list is longer than all buffers on its way, so it stays open while nobody reads it.
+    world.cluster.add_pods(0..10_000, 1500);
     let alice = world.machine_at_gateway("alice");
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let admin = &world.cluster.administrator;
