@@ -16,8 +16,10 @@ use serde_json::{Value, json};
 
 pub(super) static SITE: Site = Site::new("web");
 
-/// The pod writes a log, and serves a hostile page that shows the cookies it gets.
-const TILL: &str = r#"mkdir -p /tmp/cgi-bin && cd /tmp && cat >cgi-bin/page <<'END' && chmod +x cgi-bin/page && httpd -p 8080
+/// The pod writes a log, and serves a hostile page that shows the cookies it gets. It has a `bash`, because Headlamp 0.14 now and
+/// then crashes when it tries one shell after the other.
+const TILL: &str = r#"printf '#!/bin/sh\nexec sh' >/bin/bash && chmod +x /bin/bash
+mkdir -p /tmp/cgi-bin && cd /tmp && cat >cgi-bin/page <<'END' && chmod +x cgi-bin/page && httpd -p 8080
 #!/bin/sh
 printf 'Content-Type: text/html\r\nSet-Cookie: __Host-gatepass-0=planted.; Path=/; Secure\r\n\r\n'
 echo "the pod got [$HTTP_COOKIE]<script>document.title = 'ran'</script>"
