@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Read as _;
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::gateway_pods::Client;
 use crate::store::stand::Webhook;
 
 static SITE: Site = Site::new("deploy");
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(60);
 
 /// A namespace of its own on the shared node.
 pub(crate) fn prepare(namespace: &'static str, port: u16) -> Release<'static> {
@@ -398,53 +398,46 @@ fn pods_run_where_only_restricted_ones_may_and_reach_nothing_that_they_do_not_ne
     let attacker =
         |command: &str| release.try_shell(&format!("kubectl --namespace pods exec attacker -- {command}"));
     let stranger = |command: &str| release.try_shell(&format!("kubectl exec deploy-stranger -- {command}"));
-    let connect = |host: &str, port: u16| format!("nc -w 3 {host} {port} -e true");
+    // The node's packet filter follows each change of any pod a moment later.
+    let connects = |who: &dyn Fn(&str) -> Output, host: &str, port: u16, expected: bool, what: &str| {
+        until(what, SOON, || {
+            let tried = who(&format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'"));
+            (tried.stdout == if expected { b"0\n" } else { b"1\n" }).then_some(())
+        });
+    };
+    let reaches = |who, host: &str, port, what| connects(who, host, port, true, what);
 
     let open = TcpListener::bind((&here[..], 0)).expect("a free port");
     let port = open.local_addr().expect("it is bound").port();
-    until("the policy is in force", SOON, || {
-        (!attacker(&connect(&here, port)).status.success()).then_some(())
-    });
-    assert!(stranger(&connect(&here, port)).status.success());
-    assert!(
-        attacker(&connect(&here, 443)).status.success(),
-        "the identity provider"
-    );
+    reaches(&stranger, &here, port, "others reach a server");
+    connects(&attacker, &here, port, false, "the attacker does not");
+    reaches(&attacker, &here, 443, "the identity provider answers");
     for (port, what) in [
-        (53, "a name server that is no pod"),
-        (5353, "OpenShift's name servers"),
-        (6443, "most API servers"),
-        (16443, "MicroK8s's API server"),
+        (53, "a name server that is no pod answers"),
+        (5353, "OpenShift's name servers answer"),
+        (6443, "most API servers answer"),
+        (16443, "MicroK8s's API server answers"),
     ] {
         // If nobody can listen there, somebody does.
         let _open = TcpListener::bind((&here[..], port));
-        assert!(attacker(&connect(&here, port)).status.success(), "{what}");
+        reaches(&attacker, &here, port, what);
     }
     release.shell("kubectl run deploy-ingress --image=busybox:1 -- nc -ll -p 8443 -e true");
     release.shell("kubectl expose pod deploy-ingress --port=443 --target-port=8443");
-    until(
-        "a provider behind this cluster's own load balancer answers",
-        SOON,
-        || {
-            attacker(&connect("deploy-ingress.default", 443))
-                .status
-                .success()
-                .then_some(())
-        },
+    let what = "a provider behind this cluster's own load balancer answers";
+    reaches(&attacker, "deploy-ingress.default", 443, what);
+    reaches(
+        &attacker,
+        "kubernetes.default",
+        443,
+        "the API server answers by its name",
     );
-    let api_server = attacker(&connect("kubernetes.default", 443));
-    assert!(
-        api_server.status.success(),
-        "the API server, by its name: {api_server:?}"
-    );
+    release.kubectl("wait pods --selector pod-template-hash '--for=jsonpath={.status.podIP}' --timeout=60s");
     let issuer =
         release.kubectl("get pods --selector pod-template-hash -o 'jsonpath={.items[0].status.podIP}'");
-    assert!(stranger(&connect(&issuer, 8443)).status.success());
-    assert!(attacker(&connect(&issuer, 8443)).status.success(), "its own URL");
-    assert!(
-        !stranger(&connect(&issuer, 8081)).status.success(),
-        "metrics are not for everybody"
-    );
+    reaches(&stranger, &issuer, 8443, "the issuer answers");
+    reaches(&attacker, &issuer, 8443, "it reaches its own URL");
+    connects(&stranger, &issuer, 8081, false, "metrics are not for everybody");
 
     let refused = said(&attacker("touch /bin/new"));
     assert!(refused.contains("Read-only file system"), "{refused}");
