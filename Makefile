@@ -91,10 +91,10 @@ bench: release ## today's figures beside their anchors
 	GATEPASS_BIN=$(dist) target/$(host)/release/gateway-bench
 	GATEPASS_TRAFFIC_SECONDS=600 cargo test --locked --workspace --test main -- --ignored ordinary_traffic
 
-storm: ## an hour of faults on a Kubernetes node, while people work and thieves try: MINUTES=60 (needs root)
+storm: release ## an hour of faults on a Kubernetes node, while people work and thieves try: MINUTES=60 (needs root)
 	tests/setup
-	cargo build --locked --workspace --bin storm --bin gatepass-issuer --bin kubectl-gatepass
-	target/debug/storm $(MINUTES)
+	cargo build --locked --workspace --bin storm
+	GATEPASS_BIN=$(CURDIR)/$(dist) target/debug/storm $(MINUTES)
 
 fuzz: ## odd inputs for all that reads foreign bytes, target after target: MINUTES=60 for each
 	tests/fuzz/run $$((60 * $(MINUTES)))
@@ -127,7 +127,12 @@ image: release ## a container image of the issuer by podman, buildah or docker: 
 clean: ## remove target/, with Kubernetes, which took a quarter of an hour to build
 	rm -rf target
 
+# conda-forge has it ready-made.
 $(deny):
+	if micromamba create --yes --quiet --prefix target/tools/conda --channel conda-forge 'cargo-deny>=0.19,<0.21' 2>/dev/null; then
+	  install -D target/tools/conda/bin/cargo-deny $@
+	  exit
+	fi
 	# As fast as with all optimizations, and built in a third of the time.
 	CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=256 \
 	  cargo install --locked --version '^0.20' --root target/tools --target-dir target/tools/build cargo-deny

@@ -20,7 +20,6 @@ jobs:
       with: {node-version: 22}
     - run: rustup component add clippy rustfmt
     - run: .ci/run
-      env: {CARGO_INCREMENTAL: 0} # half of the disk
 
   plugin:
     strategy:

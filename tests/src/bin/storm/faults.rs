@@ -32,7 +32,9 @@ impl Weather<'_> {
             let end = scene.began.elapsed().as_secs_f64() + LASTS + 10.0;
             self.fault(memory.len())?;
             pause((end - scene.began.elapsed().as_secs_f64()).max(0.0));
-            memory.push(scene.issuer.memory());
+            let now = scene.issuer.memory();
+            scene.note(&format!("  the issuer has {now} KB"));
+            memory.push(now);
         }
         Ok(memory)
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use e2e::cluster::revocation;
 use e2e::http::{Http, runtime};
 use e2e::machine::Machine;
+use e2e::pki::Identity;
 use e2e::process::{until, write_atomically};
 use serde_json::json;
 
@@ -18,7 +19,9 @@ const LONGEST_DELAY: Duration = Duration::from_secs(32);
 const PROMISED: Duration = Duration::from_secs(2);
 
 struct Loot {
-    with_key: Http,
+    key: Identity,
+    /// Connections on which the thief was let in. Only the newest thief keeps them, or the load would grow with the storm.
+    connected: Option<Http>,
     token: String,
     revoked: Instant,
     /// From the revocation to the last request that passed, or to the end of the shell.
@@ -41,7 +44,7 @@ pub(crate) fn steal(scene: &Scene, replicas: &[String]) -> Thefts {
         for number in (0..).take_while(|_| scene.goes_on()) {
             // No divisor of a minute, so that revocations meet every part of a fault.
             pause(17.0);
-            if let Some(loot) = rob(scene, &format!("robbed-{number}"), number % 2 == 0) {
+            if let Some(loot) = rob(scene, replicas, &format!("robbed-{number}"), number % 2 == 0) {
                 let _storm_is_over = stolen.send(loot);
             }
         }
@@ -50,7 +53,7 @@ pub(crate) fn steal(scene: &Scene, replicas: &[String]) -> Thefts {
 }
 
 /// `None` if a fault keeps the colleague from beginning.
-fn rob(scene: &Scene, name: &str, by_logout: bool) -> Option<Loot> {
+fn rob(scene: &Scene, replicas: &[String], name: &str, by_logout: bool) -> Option<Loot> {
     let machine = scene.person(name, None);
     let mut shell = machine.start_kubectl(&["exec", "-i", "shell", "--", "sh", "-c", "echo open >&2; cat"]);
     let is_open = until(
@@ -61,7 +64,12 @@ fn rob(scene: &Scene, name: &str, by_logout: bool) -> Option<Loot> {
             (is_open || shell.ended().is_some()).then_some(is_open)
         },
     );
-    let (with_key, token) = is_open.then(|| machine.credential_at_gateway(&scene.issuer))?;
+    let (key, token) = is_open.then(|| machine.identity_at_gateway(&scene.issuer))?;
+    let connected = client(scene, &key);
+    let let_in = replicas
+        .iter()
+        .filter(|replica| passes(&connected, replica, &token));
+    let worked = let_in.count() > 0;
     if !by_logout || !machine.gatepass(&["logout"]).ok {
         revoke(scene, name, &machine);
     }
@@ -69,8 +77,9 @@ fn rob(scene: &Scene, name: &str, by_logout: bool) -> Option<Loot> {
     until("the thief's shell has ended", Duration::from_secs(300), || {
         shell.ended()
     });
-    Some(Loot {
-        with_key,
+    worked.then(|| Loot {
+        key,
+        connected: Some(connected),
         token,
         revoked,
         lasted: revoked.elapsed(),
@@ -97,11 +106,15 @@ fn keep_trying(scene: &Scene, replicas: &[String], new: Receiver<Loot>) -> Theft
         let Some(newest) = thefts.loot.len().checked_sub(1) else {
             continue;
         };
+        for older in &mut thefts.loot[..newest] {
+            older.connected = None;
+        }
         for which in [newest, round % (newest + 1)] {
             let loot = &mut thefts.loot[which];
+            let with_key = loot.connected.clone().unwrap_or_else(|| client(scene, &loot.key));
             for replica in replicas {
                 let after = loot.revoked.elapsed();
-                if passes(&loot.with_key, replica, &loot.token) {
+                if passes(&with_key, replica, &loot.token) {
                     loot.lasted = loot.lasted.max(after);
                     if after > PROMISED {
                         scene.note(&format!("  a thief got in {after:.1?} after the revocation"));
@@ -113,6 +126,10 @@ fn keep_trying(scene: &Scene, replicas: &[String], new: Receiver<Loot>) -> Theft
         }
     }
     thefts
+}
+
+fn client(scene: &Scene, key: &Identity) -> Http {
+    Http::showing(&scene.issuer.serving_ca, &key.certificate, &key.key)
 }
 
 fn passes(http: &Http, replica: &str, token: &str) -> bool {
