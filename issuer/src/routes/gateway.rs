@@ -42,6 +42,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
 use tokio::sync::Semaphore;
+use tokio::time::{interval, timeout};
 
 use super::App;
 use crate::api_server::{ApiServer, Lasting, was_not_sent};
@@ -55,10 +56,12 @@ use streams::Streams;
 
 /// Seconds after which a gateway that hears nothing of revocations lets nobody in.
 const MAX_SILENCE: i64 = 30;
-/// How long the API server may take to say whom a person may act as.
-const OTHER_DEADLINE: Duration = Duration::from_secs(10);
+/// How long the API server may take to say what somebody may do.
+const QUESTION_DEADLINE: Duration = Duration::from_secs(10);
 /// How often open requests are judged again.
 const JUDGE_EVERY: Duration = Duration::from_millis(250);
+/// How often sessions that do nothing are forgotten.
+const FORGET_EVERY: Duration = Duration::from_secs(60);
 
 /// The gateway of a cluster.
 pub struct Gateway {
@@ -120,12 +123,8 @@ impl Gateway {
         if let Some(loan) = pass.loan() {
             lent::admit(loan, &request).inspect_err(|rejection| self.note(&pass, remote.0, rejection))?;
             if lent::is_question(&request) {
-                let answered = lent::answer(loan, &self.api_server, &pass, request);
-                let answered = tokio::time::timeout(OTHER_DEADLINE, answered);
                 self.app.metrics.passed(None);
-                return answered
-                    .await
-                    .map_err(|_| Rejection::unreachable().repeatable())?;
+                return in_time(lent::answer(loan, &self.api_server, &pass, request)).await;
             }
         }
         let (person, acting_as) = match SomebodyElse::named_in(request.headers())? {
@@ -138,20 +137,12 @@ impl Gateway {
                     true => headers::person(&pass)?,
                     false => headers::acting_as(&other.user, &other.uid, &other.groups, &pass)?,
                 };
-                let checked = other.check(&self.api_server, &pass, &wanted);
-                let checked = tokio::time::timeout(OTHER_DEADLINE, checked);
-                checked
-                    .await
-                    .map_err(|_| Rejection::unreachable().repeatable())??;
+                in_time(other.check(&self.api_server, &pass, &wanted)).await?;
                 // Each name took a question to the API server. A person who was revoked meanwhile goes no further.
                 self.admit(request.headers(), request.extensions(), door)?;
                 if is_question {
-                    let answered = other.answer(&self.api_server, &pass, request);
-                    let answered = tokio::time::timeout(OTHER_DEADLINE, answered);
                     self.app.metrics.passed(None);
-                    return answered
-                        .await
-                        .map_err(|_| Rejection::unreachable().repeatable())?;
+                    return in_time(other.answer(&self.api_server, &pass, request)).await;
                 }
                 (person, Some(other.user))
             }
@@ -248,18 +239,24 @@ impl Gateway {
 
     /// Ends what must not stay open. Never returns.
     pub async fn watch_over_streams(self: Arc<Self>) {
-        let mut pulse = tokio::time::interval(JUDGE_EVERY);
+        let (mut judging, mut forgetting) = (interval(JUDGE_EVERY), interval(FORGET_EVERY));
+        let Self { app, streams, .. } = &*self;
         loop {
-            pulse.tick().await;
-            let now = (self.app.clock)();
-            if now % 60 == 0 {
-                self.app.presence.forget_idle(&self.streams.lasting(), now);
+            tokio::select! {
+                _ = judging.tick() => {
+                    let (cluster, now) = (Arc::clone(&app.current.load().cluster), (app.clock)());
+                    streams.judge(now, |pass| judge(pass, &cluster, &app.revocations, now));
+                }
+                _ = forgetting.tick() => app.presence.forget_idle(&streams.lasting(), (app.clock)()),
             }
-            let cluster = Arc::clone(&self.app.current.load().cluster);
-            self.streams
-                .judge(now, |pass| judge(pass, &cluster, &self.app.revocations, now));
         }
     }
+}
+
+/// Waits for the gateway's own questions to the API server.
+async fn in_time<T>(asking: impl Future<Output = Result<T, Rejection>>) -> Result<T, Rejection> {
+    let answer = timeout(QUESTION_DEADLINE, asking).await;
+    answer.map_err(|_| Rejection::unreachable().repeatable())?
 }
 
 fn peer(extensions: &Extensions) -> Result<(Connection, Remote), Rejection> {

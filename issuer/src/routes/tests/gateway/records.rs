@@ -88,3 +88,25 @@ async fn operators_see_who_is_here_what_is_open_and_who_was_turned_away() {
         (0, "access was revoked: team closed")
     );
 }
+
+#[tokio::test]
+async fn a_session_that_does_nothing_is_forgotten_though_no_operator_looks() {
+    let alice = Alice::new().await;
+    alice.sends(&[]).await;
+    let remembered = || {
+        alice
+            .issuance
+            .app
+            .presence
+            .people([].into(), |_| true)
+            .sessions
+            .len()
+    };
+    tokio::time::pause();
+    for (idle, expected) in [(599, 1), (600, 0)] {
+        alice.issuance.clock.store(NOW + idle, Ordering::Relaxed);
+        let watching = Arc::clone(&alice.gateway).watch_over_streams();
+        let _never_returns = tokio::time::timeout(std::time::Duration::from_secs(61), watching).await;
+        assert_eq!(remembered(), expected);
+    }
+}
