@@ -242,6 +242,41 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_connection_takes_as_many_requests_as_the_api_server_allows_until_it_ends() {
+        let (ours, theirs) = tokio::io::duplex(1024);
+        let api_server = tokio::spawn(async {
+            let connection = h2::server::Builder::new()
+                .max_concurrent_streams(2)
+                .handshake(theirs);
+            let mut connection = connection.await.unwrap();
+            while let Some(Ok((_, mut answer))) = connection.accept().await {
+                let mut body = answer.send_response(Response::new(()), false).unwrap();
+                body.send_data(Bytes::from("last words"), true).unwrap();
+            }
+        });
+        let (sender, mut connection) = h2::client::handshake(ours).await.unwrap();
+        let (mut pings, connection) = (connection.ping_pong().unwrap(), tokio::spawn(connection));
+        pings.ping(Ping::opaque()).await.unwrap();
+        let clones = Arc::default();
+        let listed = Connection { sender, clones };
+
+        let first = listed.clone();
+        assert!(listed.has_room() && listed.takes_requests());
+        let _second = listed.clone();
+        assert!(!listed.has_room());
+        let answer = first
+            .send(Request::get("https://api.test/").body(()).unwrap())
+            .await;
+        let body = axum::body::to_bytes(answer.unwrap().into_body(), 100).await;
+        assert_eq!(body.unwrap(), "last words");
+        assert!(listed.has_room());
+
+        api_server.abort();
+        let _ended = connection.await;
+        assert!(!listed.takes_requests());
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_connection_on_which_nothing_comes_back_is_given_up_after_a_minute() {
         let (ours, _silent) = tokio::io::duplex(1024);

@@ -517,3 +517,14 @@ fn neither_quotes_in_a_url_nor_other_lists_change_what_counts_as_an_event() {
         (Ok(2), vec!["/\"]},{\\".to_owned(), String::new()])
     );
 }
+
+#[test]
+fn an_event_may_have_32_mib_and_no_byte_more() {
+    let list = |size: usize| {
+        let event = format!("{{{}}}", " ".repeat(size - 2));
+        format!(r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","items":[{event}]}}"#)
+    };
+    let read = |size| read_events(list(size).as_bytes(), &mut |_| {});
+    assert_eq!(read(32 << 20), Ok(1));
+    assert_eq!(read((32 << 20) + 1), Err(EventListError::TooLong));
+}

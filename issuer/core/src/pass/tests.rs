@@ -56,7 +56,16 @@ fn fixture() -> Fixture {
 
 /// A pass for alice that `by` signed, with these extensions, each critical or not.
 fn pass(by: &Fixture, marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) -> String {
+    sign(by, &certificate(marker_of, extensions))
+}
+
+fn sign(by: &Fixture, params: &CertificateParams) -> String {
     let key = KeyPair::generate().expect("a key");
+    let certificate = params.signed_by(&key, &by.authority).expect("a certificate");
+    BASE64URL_NOPAD.encode(certificate.der())
+}
+
+fn certificate(marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) -> CertificateParams {
     let marker = marker_of
         .markers
         .make(&marker_of.id, "alice", [], SESSION, NOW, NOW + 600);
@@ -71,8 +80,7 @@ fn pass(by: &Fixture, marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) 
         extension.set_criticality(*is_critical);
         params.custom_extensions.push(extension);
     }
-    let certificate = params.signed_by(&key, &by.authority).expect("a certificate");
-    BASE64URL_NOPAD.encode(certificate.der())
+    params
 }
 
 const OURS: &[u64] = &[1, 3, 6, 1, 4, 1, 32473, 1];
@@ -115,6 +123,8 @@ fn what_no_issuer_of_this_cluster_signed_or_nobody_understands_is_no_pass() {
         ..fixture().cluster
     };
     let good = pass(&here, &here.cluster, &ours);
+    let mut with_country = certificate(&here.cluster, &ours);
+    with_country.distinguished_name.push(DnType::CountryName, "NL");
     for (text, why) in [
         (pass(&other, &here.cluster, &ours), "another authority signed it"),
         (pass(&here, &elsewhere, &ours), "it is for another cluster"),
@@ -133,6 +143,10 @@ fn what_no_issuer_of_this_cluster_signed_or_nobody_understands_is_no_pass() {
         (
             pass(&here, &here.cluster, &[(OURS, "{}", false)]),
             "what it says is incomplete",
+        ),
+        (
+            sign(&here, &with_country),
+            "its name has a part that no issuer writes",
         ),
         (format!("{good}AAAA"), "something follows it"),
         (good[..good.len() - 8].to_owned(), "it is cut"),

@@ -80,3 +80,9 @@ proptest! {
         any_proof(&signed(&header.to_string(), &claims.to_string()));
     }
 }
+
+#[test]
+fn a_proof_may_fill_its_limit() {
+    let is_too_large = |size| matches!(UnverifiedProof::parse(&"a".repeat(size)), Err(Error::TooLarge));
+    assert!(!is_too_large(limit::PROOF) && is_too_large(limit::PROOF + 1));
+}

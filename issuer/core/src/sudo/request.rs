@@ -259,4 +259,10 @@ mod tests {
         assert_eq!(open("one").unwrap().seal(&keys), object);
         assert_eq!(open("two"), None);
     }
+
+    #[test]
+    fn an_id_can_name_no_other_object() {
+        assert!(is_id("abcd2345"));
+        assert!(!is_id("../pods/") && !is_id("abcd23456") && !is_id(""));
+    }
 }

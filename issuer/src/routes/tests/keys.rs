@@ -180,3 +180,14 @@ async fn known_keys_serve_through_an_outage_and_unknown_ones_are_not_guessed_abo
         .await
         .is_refused(503, "idp_unavailable");
 }
+
+#[tokio::test]
+async fn a_refusal_that_no_key_could_mend_makes_the_issuer_fetch_none() {
+    let provider = Provider::start().await;
+    let issuance = trusting(&provider);
+    issuance.ask(&from(&provider)).await.is_issued();
+    wait(Duration::from_secs(11)).await;
+    issuance.after(86_400);
+    assert_eq!(issuance.ask(&from(&provider)).await.status, 401);
+    assert_eq!(provider.times_asked(), 1);
+}

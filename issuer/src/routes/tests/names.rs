@@ -333,3 +333,18 @@ async fn a_providers_key_does_not_sign_for_another_provider() {
     ask.token = Some(IDP.sign("ES256", &ask.claims));
     issuance.ask(&ask).await.is_refused(401, "bad_signature");
 }
+
+#[tokio::test]
+async fn whois_says_what_each_rule_says_and_names_the_uid_that_a_login_gets() {
+    let rule = "    claimValidationRules: [{expression: \"claims.sub != ''\"}]\n    claimMappings:";
+    let issuance = Issuance::configured(|yaml| yaml.replacen("    claimMappings:", rule, 1));
+    let post = Post::new();
+    let issued = issuance.ask(&post).await;
+    let users = &issuance.app.current.load().cluster.users;
+    let (said, _) = crate::whois::whois(users, post.claims.as_object().unwrap()).unwrap();
+    assert!(said.contains("yes  claims.sub != ''"), "{said}");
+    assert!(
+        said.contains(issued.is_issued()["uid"].as_str().unwrap()),
+        "{said}"
+    );
+}

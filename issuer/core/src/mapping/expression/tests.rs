@@ -104,6 +104,7 @@ fn what_an_api_server_could_see_otherwise_is_refused_at_once() {
         ("claims.sub.matches(claims.email)", "must stand there as a text"),
         ("claims.sub.matches('[')", "the pattern \"[\" cannot be used"),
         ("claims.sub.matches('(a{99}){99}{99}')", "cannot be used"),
+        (&"[".repeat(200), "too many of its parts are inside of each other"),
         ("b'a'", "no text, number, truth, list or map"),
     ] {
         let problem = evaluate(expression, &claims()).unwrap_err();
@@ -121,6 +122,7 @@ fn an_expression_that_would_run_for_seconds_is_stopped_even_if_it_could_get_over
         "claims.groups.map(g, claims.long + g)",
         "claims.long.replace('x', claims.long)",
         "claims.groups.all(g, claims.all != {})",
+        "[claims.?long].all(long, claims.groups.all(g, long != g))",
         "claims.groups.all(g, claims.long.matches('(x{9}){9}y') == false)",
         "claims.groups.all(g, !(g in claims.groups) || true)",
     ] {
@@ -130,6 +132,9 @@ fn an_expression_that_would_run_for_seconds_is_stopped_even_if_it_could_get_over
             "{expression}"
         );
     }
+    // The list that grows is not counted again at each step.
+    let each = "claims.groups.map(g, 'idp:' + g).size() == 3000";
+    assert_eq!(evaluate(each, &claims), Ok(Value::Bool(true)));
     let few = "claims.groups.filter(g, g.endsWith('7')).exists(a, claims.groups.exists(b, a == b))";
     assert_eq!(evaluate(few, &claims), Ok(Value::Bool(true)));
 }
@@ -146,7 +151,8 @@ fn no_expression_takes_more_stack_than_a_thread_has() {
         (format!("{}1", "true ? 1 : ".repeat(300)), false),
         ("x".repeat(5000), false),
         (vec!["claims.sub == 'a'"; 150].join(" || "), true),
-        (vec!["claims.sub"; 30].join(" + "), true),
+        (vec!["claims.sub"; 63].join(" + "), true),
+        (vec!["claims.sub"; 64].join(" + "), false),
         (format!("{}claims.sub{}", "(".repeat(40), ")".repeat(40)), true),
     ] {
         assert_eq!(evaluate(&text, &claims()).is_ok(), is_short, "{}", &text[..60]);
