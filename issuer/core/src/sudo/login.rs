@@ -102,3 +102,20 @@ impl LoginRule {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_age_that_is_too_small_to_ask_for_forces_a_login() {
+        for (age, is_forced) in [(119, true), (120, false)] {
+            let (acr, max_age) = (None, Some(age));
+            let asked = LoginRule { acr, max_age }.parameters("https://idp.test");
+            assert_eq!(
+                (&*asked["max_age"], asked.contains_key("prompt")),
+                ("120", is_forced)
+            );
+        }
+    }
+}

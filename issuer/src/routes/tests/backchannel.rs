@@ -288,5 +288,10 @@ async fn both_ends_are_recorded() {
 #[tokio::test]
 async fn a_token_for_the_client_of_browsers_counts_too() {
     let token = signed(&changed(&json!({"aud": "browsers"})));
-    assert_eq!(post(&browser::issuer(), &token).await.0, 200);
+    let issuance = browser::issuer();
+    assert_eq!(post(&issuance, &token).await.0, 200);
+    // A record that is waited for comes after all that were not.
+    let colleague = Post::with_claims(json!({"sub": "subject-2"}));
+    issuance.ask(&colleague).await.is_issued();
+    assert_eq!(issuance.memory.records()[0]["client"], "browsers");
 }

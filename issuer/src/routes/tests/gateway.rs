@@ -640,12 +640,23 @@ async fn a_role_ends_with_its_own_session_and_with_the_everyday_one() {
 #[tokio::test]
 async fn only_questions_about_a_service_account_are_answered_by_the_gateway_itself() {
     let may = |resource: &Value| resource["verb"] != "impersonate" || resource["resource"] == "users";
-    let alice = Alice::before(|_| judging(may).route(REVIEWS, post(async || StatusCode::CREATED))).await;
+    let review = async |Json(review): Json<Value>| match review["kind"] == "SubjectAccessReview" {
+        true => StatusCode::CREATED,
+        false => StatusCode::BAD_REQUEST,
+    };
+    let alice = Alice::before(|_| judging(may).route(REVIEWS, post(review))).await;
     let rules = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
-    let (status, sent) = alice
-        .post(rules, &[("impersonate-user", "bob")], &json!({}))
-        .await;
+    let as_user = async |user| alice.post(rules, &[("impersonate-user", user)], &json!({})).await;
+    let (status, sent) = as_user("bob").await;
     assert_eq!((status, &sent["impersonate-user"]), (200, &json!(["bob"])));
+    assert_eq!(as_user("system:serviceaccount:a:b").await.0, 400);
+    for no_account in [
+        "system:serviceaccount::b",
+        "system:serviceaccount:a:",
+        "system:serviceaccount:a:b:c",
+    ] {
+        assert_eq!(as_user(no_account).await.0, 403, "{no_account}");
+    }
     // With the narrower verbs, an API server takes no groups for an account.
     let account = ("impersonate-user", "system:serviceaccount:build:runner");
     for (headers, status) in [

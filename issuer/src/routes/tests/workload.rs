@@ -4,8 +4,13 @@ use super::*;
 
 /// An issuer whose client is for workloads of `example`.
 fn workloads(binding: &str) -> Issuance {
+    workloads_with(binding, "")
+}
+
+fn workloads_with(binding: &str, more: &str) -> Issuance {
     Issuance::configured(|yaml| {
-        yaml.replace("flows: [browser]", "flows: [workload]")
+        (yaml + more)
+            .replace("flows: [browser]", "flows: [workload]")
             .replace("binding: required", &format!("binding: {binding}"))
             .replace(
                 "    claimMappings:",
@@ -141,4 +146,21 @@ async fn each_token_without_a_nonce_is_a_session_of_its_own() {
         issuance.ask(&ask).await.is_issued()["session"].clone()
     };
     assert_ne!(session("one").await, session("two").await);
+}
+
+#[tokio::test]
+async fn a_pass_says_that_it_is_a_workloads() {
+    let issuance = workloads_with("required", "\ngateway: {}\n");
+    let answer = issuance.ask(&bound()).await;
+    let pass = answer.is_issued()["pass"].as_str().unwrap();
+    assert!(
+        issuance
+            .app
+            .current
+            .load()
+            .cluster
+            .read_pass(pass)
+            .unwrap()
+            .is_workload
+    );
 }

@@ -79,6 +79,8 @@ fn expressions_mean_what_they_mean_to_an_api_server() {
             text("alicetrue7"),
         ),
         ("claims.unicode.matches('^(?:Zo|x)')", truth(true)),
+        ("claims.unicode.matches('i|Z')", truth(true)),
+        ("claims.sub.matches('(?i)alicé')", None),
     ] {
         assert_eq!(evaluate(expression, &claims()).ok(), expected, "{expression}");
     }

@@ -56,3 +56,15 @@ async fn a_program_that_asks_what_it_may_do_hears_no_more_than_the_loan_allows()
     let (_, untouched) = alice.post(other_question, &[], &json!({})).await;
     assert!(untouched["status"].is_null(), "{untouched}");
 }
+
+#[tokio::test]
+async fn the_certificate_beside_a_lent_pass_names_nobody() {
+    let alice = Alice::new().await;
+    for (post, names_her) in [(Post::new(), true), (loan(), false)] {
+        let answer = alice.issuance.ask(&post).await;
+        let certificate = answer.is_issued()["certificate"].as_str().unwrap();
+        let (_, pem) = parse_x509_pem(certificate.as_bytes()).unwrap();
+        let subject = pem.parse_x509().unwrap().subject().to_string();
+        assert_eq!(subject.contains("alice"), names_her, "{subject}");
+    }
+}
