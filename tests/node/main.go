@@ -1,5 +1,6 @@
-// node is all programs of a Kubernetes node, and kubectl and helm, in one binary. The name it is called under chooses one. One link
-// step and one shared set of packages make it a fraction of the size and build time of the programs by themselves.
+// node is all programs of a Kubernetes node, and helm, in one binary. The name it is called under chooses one. One link step and one
+// shared set of packages make it a fraction of the size and build time of the programs by themselves. kubectl is not among them:
+// tests start it thousands of times, and this binary needs twice as long to start.
 package main
 
 import (
@@ -13,7 +14,6 @@ import (
 	_ "k8s.io/component-base/logs/json/register"
 	_ "k8s.io/component-base/metrics/prometheus/clientgo"
 	_ "k8s.io/component-base/metrics/prometheus/version"
-	kubectl "k8s.io/kubectl/pkg/cmd"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 )
 
@@ -21,12 +21,6 @@ import (
 var programs = map[string]func() int{
 	"etcd":           func() int { etcdmain.Main(os.Args); return 0 },
 	"kube-apiserver": func() int { return cli.Run(apiserver.NewAPIServerCommand()) },
-	"kubectl": func() int {
-		if cli.RunNoErrOutput(kubectl.NewDefaultKubectlCommand()) != nil {
-			return 1
-		}
-		return 0
-	},
 }
 
 func main() {
