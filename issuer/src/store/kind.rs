@@ -4,7 +4,8 @@ use futures_util::{AsyncBufReadExt as _, Stream, StreamExt as _};
 use gatepass_api::revocation::{GROUP, VERSION};
 use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchParams};
-use kube::core::{GroupVersionKind, Request};
+use kube::core::{GroupVersionKind, ObjectList, Request};
+use serde_json::value::RawValue;
 
 /// Greatest number of objects in one answer to a list.
 const PAGE: u32 = 1000;
@@ -43,8 +44,13 @@ impl Kind {
     ) -> Result<String, kube::Error> {
         let mut page = which.limit(PAGE);
         loop {
-            let list = self.api.list(&page).await?;
-            list.items.into_iter().for_each(&mut take);
+            let request = Request::new(self.api.resource_url()).list(&page);
+            // As text: parsed all at once, a page would take ten times the memory.
+            let list = self.client.request(request.map_err(kube::Error::BuildRequest)?);
+            let list: ObjectList<Box<RawValue>> = list.await?;
+            for object in list.items {
+                take(serde_json::from_str(object.get()).map_err(kube::Error::SerdeError)?);
+            }
             match list.metadata.continue_.filter(|token| !token.is_empty()) {
                 Some(token) => page = page.continue_token(&token),
                 None => return Ok(list.metadata.resource_version.unwrap_or_default()),
