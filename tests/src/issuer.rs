@@ -375,7 +375,7 @@ impl Replica {
         serving.process = Serving::spawn(&serving.program, &serving.name, &serving.variables, audit);
     }
 
-    /// Its resident memory, in KB.
+    /// The memory that it has taken, in KB.
     pub fn memory(&self) -> u32 {
         self.serving.process.memory()
     }
@@ -595,7 +595,7 @@ impl Issuer {
         self.prepared.serve()
     }
 
-    /// Its resident memory, in KB.
+    /// The memory that it has taken, in KB.
     pub fn memory(&self) -> u32 {
         self.serving.process.memory()
     }

@@ -99,11 +99,11 @@ impl Leashed {
         assert!(kill.status().expect("kill runs").success(), "{} ended", self.name);
     }
 
-    /// The program's resident memory, in KB.
+    /// The memory that the program has taken, in KB. Its code does not count: the kernel drops and loads that as it likes.
     pub fn memory(&self) -> u32 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.program()));
         let status = status.expect("the program runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
         let number = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
         number.expect("Linux says it in KB")
     }
