@@ -217,9 +217,10 @@ fn who_may_acts_as_somebody_else_and_the_records_name_both() {
     alice
         .kubectl(&["create", "configmap", "x", "--as=carol"])
         .expect_refused(&["carol"]);
-    let records = world.issuer.audit();
-    let record = records.iter().find(|record| record["event"] == "gateway.passed");
-    let record = record.expect("a request that would have changed something");
+    let record = until("the request is on record", Duration::from_secs(20), || {
+        let mut records = world.issuer.audit().into_iter();
+        records.find(|record| record["event"] == "gateway.passed")
+    });
     assert_eq!(
         (
             &record["username"],
