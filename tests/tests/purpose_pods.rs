@@ -39,7 +39,7 @@ fn a_container_with_only_the_folder_finds_nothing_else_and_only_reads() {
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "agent", "namespace": "lent"},
         "spec": {
             "automountServiceAccountToken": false,
-            "volumes": [{"name": "folder", "hostPath": {"path": folder}}, {"name": "kubectl", "hostPath": {"path": "/run/programs/node"}}],
+            "volumes": [{"name": "folder", "hostPath": {"path": folder}}, {"name": "kubectl", "hostPath": {"path": "/run/programs/kubectl"}}],
             "containers": [{
                 "name": "agent", "image": "busybox:1", "env": [{"name": "KUBECONFIG", "value": "/k8s/config"}],
                 "volumeMounts": [
