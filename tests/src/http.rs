@@ -145,13 +145,10 @@ impl Http {
 
     /// POSTs JSON and reads JSON; anything but 200 fails the test.
     pub fn call(&self, url: &str, body: &serde_json::Value) -> serde_json::Value {
+        // Node closes a connection that was idle for five seconds, also when a request is on its way.
+        let headers = [("content-type", "application/json"), ("connection", "close")];
         let answer = self
-            .send(
-                "POST",
-                url,
-                &[("content-type", "application/json")],
-                body.to_string().into_bytes(),
-            )
+            .send("POST", url, &headers, body.to_string().into_bytes())
             .unwrap_or_else(|error| panic!("{url}: {error}"));
         assert_eq!(
             answer.status,
