@@ -25,8 +25,9 @@ fn a_person_logs_in_renews_and_logs_out() {
     alice.move_to_windows();
     assert_eq!(alice.whoami()["username"], "alice");
     let (now, refreshes) = (unix_time(), world.idp.stats().refreshes());
+    // The plugin goes by the issuer's clock, which on a busy machine it knows only to some seconds.
     until("the ID token has ended", Duration::from_secs(30), || {
-        (unix_time() > now + 2).then_some(())
+        (unix_time() > now + 12).then_some(())
     });
 
     // The API server gets another authority, beside the old one: the credential that alice has is for the old one alone.
