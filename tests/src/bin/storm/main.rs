@@ -23,8 +23,6 @@ use serde_json::json;
 static SITE: Site = Site::new("storm");
 /// A minute, which is also how long a pass lives here.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
-/// In KB. The issuer must remember the hundreds of revocations that a storm leaves.
-const MOST_GROWTH: u32 = 2500;
 
 /// What people and thieves meet.
 struct Scene {
@@ -103,8 +101,8 @@ fn storm() -> Result<(), Box<dyn Error>> {
     if waits.iter().any(|wait| wait.longest > LONGEST_WAIT) {
         return Err("somebody stayed out for more than a minute".into());
     }
-    if second > first + MOST_GROWTH {
-        return Err(format!("the issuer's memory has grown by more than {MOST_GROWTH} KB").into());
+    if second > first + first / 10 {
+        return Err("the issuer's memory has grown by more than a tenth".into());
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ const PROMISED: Duration = Duration::from_secs(2);
 
 struct Loot {
     key: Identity,
-    /// Connections on which the thief was let in. Only the newest thief keeps them, or the load would grow with the storm.
+    /// Connections from before the revocation. Only the newest thief keeps them, or the load would grow with the storm.
     connected: Option<Http>,
     token: String,
     revoked: Instant,
@@ -66,10 +66,9 @@ fn rob(scene: &Scene, replicas: &[String], name: &str, by_logout: bool) -> Optio
     );
     let (key, token) = is_open.then(|| machine.identity_at_gateway(&scene.issuer))?;
     let connected = client(scene, &key);
-    let let_in = replicas
-        .iter()
-        .filter(|replica| passes(&connected, replica, &token));
-    let worked = let_in.count() > 0;
+    for replica in replicas {
+        let _may_be_down = passes(&connected, replica, &token);
+    }
     if !by_logout || !machine.gatepass(&["logout"]).ok {
         revoke(scene, name, &machine);
     }
@@ -77,7 +76,7 @@ fn rob(scene: &Scene, replicas: &[String], name: &str, by_logout: bool) -> Optio
     until("the thief's shell has ended", Duration::from_secs(300), || {
         shell.ended()
     });
-    worked.then(|| Loot {
+    Some(Loot {
         key,
         connected: Some(connected),
         token,
