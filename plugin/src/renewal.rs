@@ -53,8 +53,8 @@ pub enum Wanted<'a> {
 
 /// Takes the lock for getting this cluster's certificate.
 pub async fn lock_credential(run: &Run<'_>) -> Result<Guard, LockError> {
-    let entry = run.credential_entry();
-    run.locks().acquire(&entry, Purpose::Issue, ISSUE_PATIENCE).await
+    let (entry, patience) = (run.credential_entry(), ISSUE_PATIENCE + extra_time(run.settings));
+    run.locks().acquire(&entry, Purpose::Issue, patience).await
 }
 
 /// Takes the lock for refreshing or changing the stored session.
@@ -65,23 +65,25 @@ pub async fn lock_session(run: &Run<'_>, accepted: &Accepted) -> Result<Guard, L
         .await
 }
 
-/// Renews, as the only program that does so for this cluster.
-pub async fn renew(run: &Run<'_>, accepted: &Accepted) -> Result<Renewed, Error> {
+/// What came of another program's renewal, for one that has waited since `started`.
+pub fn of_another(run: &Run<'_>, started: OffsetDateTime) -> Option<Result<Credential, Error>> {
+    let failure = || run.attempts().failed_since(&run.credential_entry(), started);
+    run.fresh_credential().map(Ok).or_else(|| failure().map(Err))
+}
+
+/// Renews, as the only program that does so for this cluster. `held` is the lock of [`lock_credential`], if the caller has it.
+pub async fn renew(run: &Run<'_>, accepted: &Accepted, held: Option<Guard>) -> Result<Renewed, Error> {
     let (entry, started) = (run.credential_entry(), run.clock.now());
     // Read before the lock, too: if the keyring hangs, all programs wait for it at once, not one after the other.
     if run.session(accepted)?.is_none() {
         return Ok(Renewed::LoginNeeded(NO_SESSION.into()));
     }
-    let locks = run.locks();
-    let _alone = locks
-        .acquire(&entry, Purpose::Issue, ISSUE_PATIENCE + extra_time(run.settings))
-        .await?;
-    // The program that held the lock before may have renewed the credential, replaced the session, or failed.
-    if let Some(credential) = run.fresh_credential() {
-        return Ok(Renewed::Credential(Box::new(credential)));
-    }
-    if let Some(error) = run.attempts().failed_since(&entry, started) {
-        return Err(error);
+    let _alone = match held {
+        Some(held) => held,
+        None => lock_credential(run).await?,
+    };
+    if let Some(outcome) = of_another(run, started) {
+        return Ok(Renewed::Credential(Box::new(outcome?)));
     }
     let get = async |session: &Session| certificate(run, accepted, session).await;
     let renewed = exchange(run, accepted, started, get, |credential| run.keep(credential)).await;

@@ -37,7 +37,7 @@ pub use key::{Entry, SessionName};
 #[serde(rename_all = "kebab-case")]
 pub enum StoreKind {
     /// Credentials in the kernel's keyring if that is allowed and has room, else in memory; all other secrets in the desktop's keyring.
-    /// Where one of the two is missing, the other takes its place.
+    /// Without a desktop, these go where credentials go.
     #[default]
     Keyring,
     /// Everything in the kernel's keyring, or in what takes its place. This needs no desktop, and a restart deletes everything.
@@ -53,7 +53,7 @@ pub const DEADLINE: Duration = Duration::from_secs(6);
 #[derive(Debug)]
 pub struct Store {
     state_dir: PathBuf,
-    /// Outlives a restart: the desktop's keyring, or files. The first choice for sessions, and the last for credentials.
+    /// Outlives a restart: the desktop's keyring, or files. The first choice for sessions.
     lasting: Option<Arc<dyn Place>>,
     /// Places that a restart empties, first choice first.
     fleeting: Vec<Arc<dyn Place>>,
@@ -165,8 +165,7 @@ impl Store {
 
     /// Like [`Store::load`], and also returns the place.
     ///
-    /// Reads the second place only if the first has no such entry: a credential in the kernel's keyring needs no call to the
-    /// desktop's.
+    /// Reads the second place only if the first has no such entry.
     pub fn find(&self, entry: &Entry<'_>) -> Result<Option<Found>, StoreError> {
         self.found(entry).next().transpose()
     }
@@ -274,6 +273,8 @@ impl Store {
     fn places(&self, entry: &Entry<'_>) -> impl Iterator<Item = (&dyn Place, impl Fn(&StoreError) -> bool)> {
         let (lasting, fleeting) = (self.lasting.iter(), self.fleeting.iter());
         let (places, begins_lasting): (Vec<_>, _) = match entry {
+            // Every kubectl asks for it, and hundreds at once are too many for a desktop's keyring.
+            Entry::Credential { .. } if !self.fleeting.is_empty() => (fleeting.collect(), false),
             // Both end within an hour.
             Entry::Credential { .. } | Entry::BreakGlass { .. } => (fleeting.chain(lasting).collect(), false),
             Entry::Session { .. } | Entry::Trial => {

@@ -6,7 +6,7 @@ use crate::{
     error::{Error, with_hint},
     lock::Purpose,
     login::{self, WorkloadError},
-    renewal::{Renewed, renew},
+    renewal::{Renewed, lock_credential, of_another, renew},
     run::Run,
 };
 
@@ -21,15 +21,21 @@ pub(super) async fn obtain(run: &Run<'_>) -> Result<Credential, Error> {
         return Ok(credential);
     }
     let accepted = login::accepted(run).await?;
-    let entry = run.credential_entry();
-    if let Some(kept) = kept
-        && run.locks().try_acquire(&entry, Purpose::Issue).is_none()
-    {
+    let started = run.clock.now();
+    let held = run.locks().try_acquire(&run.credential_entry(), Purpose::Issue);
+    if held.is_none() {
         // Another program is renewing the credential. The stored one is still valid until that is done.
-        return Ok(kept);
+        if let Some(kept) = kept {
+            return Ok(kept);
+        }
+        // Wait before the session is read: a desktop's keyring fails when hundreds of programs ask at once.
+        drop(lock_credential(run).await?);
+        if let Some(outcome) = of_another(run, started) {
+            return outcome;
+        }
     }
     let before = login::session_id(run, &accepted);
-    let error = match renew(run, &accepted).await {
+    let error = match renew(run, &accepted, held).await {
         Ok(Renewed::Credential(credential)) => return Ok(*credential),
         Ok(Renewed::LoginNeeded(why)) => run.login_required(why),
         Err(error) => error,

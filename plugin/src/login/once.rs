@@ -27,7 +27,7 @@ pub async fn log_in_once(
         return Ok(credential);
     }
     if session_id(run, accepted) != before
-        && let Renewed::Credential(credential) = renew(run, accepted).await?
+        && let Renewed::Credential(credential) = renew(run, accepted, None).await?
     {
         return Ok(*credential);
     }

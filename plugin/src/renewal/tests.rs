@@ -55,7 +55,7 @@ impl Revoked {
     }
 
     async fn renew(&self) -> Result<Renewed, Error> {
-        renew(&self.home.run(), &self.accepted).await
+        renew(&self.home.run(), &self.accepted, None).await
     }
 
     /// Neither the session nor the note that the issuer saw it goes; the credential does.
@@ -106,7 +106,7 @@ async fn that_an_issuer_sees_a_session_is_noted_even_if_no_answer_comes() {
     let home = Home::new(URL, false);
     let (run, accepted, session) = (home.run(), home.accept(|_| {}), session(0));
     home.keep_session(&accepted, &session);
-    assert!(renew(&run, &accepted).await.is_err());
+    assert!(renew(&run, &accepted, None).await.is_err());
     let noted = run.accepted_file().all().unwrap().remove(0);
     assert_eq!(noted.shown.get("default"), Some(&session.fingerprint()));
 }
@@ -124,7 +124,7 @@ async fn an_expired_id_token_is_not_sent_if_it_cannot_be_refreshed() {
     session.refreshed(Some(expired), None);
     home.keep_session(&accepted, &session);
     assert!(matches!(
-        renew(&home.run(), &accepted).await,
+        renew(&home.run(), &accepted, None).await,
         Ok(Renewed::LoginNeeded(_))
     ));
 }
@@ -134,7 +134,7 @@ async fn a_clock_correction_of_ages_ends_in_an_error_and_not_in_a_panic() {
     let home = Home::new(URL, false);
     let accepted = home.accept(|accepted| accepted.clock_offset_seconds = 251_607_066_673);
     home.keep_session(&accepted, &session(0));
-    let outcome = renew(&home.run(), &accepted).await;
+    let outcome = renew(&home.run(), &accepted, None).await;
     assert!(
         matches!(outcome, Err(Error::Issuer(_))),
         "the issuer is asked for the time, and is not there"

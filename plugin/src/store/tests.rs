@@ -9,6 +9,7 @@ const CREDENTIAL: Entry<'_> = Entry::Credential {
     issuer: "https://issuer.example.com",
     profile: "",
 };
+const WINDOW: Entry<'_> = Entry::BreakGlass { credential: "1" };
 const SESSION: Entry<'_> = Entry::Session {
     idp: "https://idp.example.com",
     client_id: "gatepass",
@@ -122,9 +123,10 @@ fn over(kernel: impl Place + 'static, desktop: &Memory) -> Store {
 }
 
 #[test]
-fn a_credential_in_the_first_place_is_read_there_alone() {
+fn the_desktops_keyring_is_never_asked_for_a_credential() {
     let (kernel, desktop) = (Memory::default(), Memory::default());
     let store = over(kernel.clone(), &desktop);
+    assert_eq!(load(&store, &CREDENTIAL), None);
     store.save(&CREDENTIAL, b"c", None).unwrap();
     assert_eq!(load(&store, &CREDENTIAL).unwrap(), b"c");
     assert_eq!(desktop.calls(), 0);
@@ -271,7 +273,7 @@ fn without_a_desktop_the_kernel_keyring_decides_what_is_said() {
 }
 
 #[test]
-fn where_the_kernel_cannot_the_desktop_keeps_the_credential() {
+fn where_the_kernel_cannot_the_desktop_keeps_the_key_of_a_window() {
     for fault in [
         StoreError::Denied { store: "kernel" },
         StoreError::Full { store: "kernel" },
@@ -283,15 +285,15 @@ fn where_the_kernel_cannot_the_desktop_keeps_the_credential() {
     ] {
         let (kernel, desktop) = (Memory::faulty(fault), Memory::default());
         let store = over(kernel.clone(), &desktop);
-        store.save(&CREDENTIAL, b"c", None).unwrap();
-        assert_eq!(load(&store, &CREDENTIAL).unwrap(), b"c");
-        assert!(store.delete(&CREDENTIAL).unwrap());
-        assert_eq!(load(&store, &CREDENTIAL), None);
+        store.save(&WINDOW, b"c", None).unwrap();
+        assert_eq!(load(&store, &WINDOW).unwrap(), b"c");
+        assert!(store.delete(&WINDOW).unwrap());
+        assert_eq!(load(&store, &WINDOW), None);
     }
 }
 
 #[test]
-fn a_full_kernel_keyring_keeps_no_older_credential() {
+fn a_full_kernel_keyring_keeps_no_older_secret() {
     /// Refuses what is new, and still holds what is old.
     #[derive(Debug)]
     struct Full(Memory);
@@ -314,25 +316,25 @@ fn a_full_kernel_keyring_keeps_no_older_credential() {
     }
     let (kernel, desktop) = (Memory::default(), Memory::default());
     over(kernel.clone(), &desktop)
-        .save(&CREDENTIAL, b"old", None)
+        .save(&WINDOW, b"old", None)
         .unwrap();
     let store = over(Full(kernel.clone()), &desktop);
     store
-        .save(&CREDENTIAL, b"new", Some(Duration::from_secs(600)))
+        .save(&WINDOW, b"new", Some(Duration::from_secs(600)))
         .unwrap();
     assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
-    assert_eq!(load(&store, &CREDENTIAL).unwrap(), b"new");
+    assert_eq!(load(&store, &WINDOW).unwrap(), b"new");
 }
 
 #[test]
 fn what_the_last_place_says_is_reported() {
     let (kernel, desktop) = (Memory::default(), Memory::faulty(StoreError::Locked));
     let store = over(kernel.clone(), &desktop);
-    assert_eq!(store.load(&CREDENTIAL).unwrap_err(), StoreError::Locked);
+    assert_eq!(store.load(&WINDOW).unwrap_err(), StoreError::Locked);
     assert_eq!(store.save(&SESSION, b"s", None).unwrap_err(), StoreError::Locked);
-    store.save(&CREDENTIAL, b"c", None).unwrap();
-    assert_eq!(load(&store, &CREDENTIAL).unwrap(), b"c");
-    // The credential is gone from where it was, and the other place could not be looked at.
-    assert_eq!(store.delete(&CREDENTIAL).unwrap_err(), StoreError::Locked);
+    store.save(&WINDOW, b"c", None).unwrap();
+    assert_eq!(load(&store, &WINDOW).unwrap(), b"c");
+    // The key is gone from where it was, and the other place could not be looked at.
+    assert_eq!(store.delete(&WINDOW).unwrap_err(), StoreError::Locked);
     assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
 }

@@ -62,14 +62,35 @@ async fn a_credential_of_a_cluster_that_was_built_anew_is_not_served_while_anoth
     let mut run = home.run();
     run.keep(&due("alice").obtained_for(Some("old"), None));
     let locks = run.locks();
-    let _renewing = locks.try_acquire(&run.credential_entry(), Purpose::Issue);
+    let renewing = locks.try_acquire(&run.credential_entry(), Purpose::Issue);
     run.cluster_ca = Some("old");
     assert_eq!(obtain(&run).await.unwrap().username, "alice");
     assert!(home.ui.told.lock().unwrap().is_empty());
     run.cluster_ca = Some("new");
     // There is no session to renew it with.
-    obtain(&run).await.unwrap();
+    let (obtained, ()) = tokio::join!(obtain(&run), async { drop(renewing) });
+    obtained.unwrap();
     assert!(home.ui.told.lock().unwrap()[0].contains("could not be renewed"));
+}
+
+#[tokio::test]
+async fn whoever_comes_during_a_renewal_takes_its_result_and_does_not_look_for_a_session() {
+    let home = Home::new(URL, false);
+    home.accept(|_| {});
+    let run = home.run();
+    let while_another_renews = async |end: &dyn Fn()| {
+        let renewing = run.locks().try_acquire(&run.credential_entry(), Purpose::Issue);
+        let another = async {
+            end();
+            drop(renewing);
+        };
+        tokio::join!(obtain(&run), another).0
+    };
+    let fail = || run.attempts().failed(&run.credential_entry(), &FAILURE, false);
+    let failed = while_another_renews(&fail).await;
+    assert!(matches!(failed, Err(Error::FailedBefore { .. })));
+    let renewed = while_another_renews(&|| run.keep(&credential_of("alice"))).await;
+    assert_eq!(renewed.unwrap().username, "alice");
 }
 
 #[tokio::test]

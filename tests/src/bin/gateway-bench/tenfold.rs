@@ -1,6 +1,7 @@
 //! The usual load, and ten times as much. Time and memory should grow no faster than the load.
 
 use std::io;
+use std::process::Stdio;
 use std::time::Duration;
 
 use e2e::cluster::revocation;
@@ -160,15 +161,15 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
     compare("kubectls at one expiry", 50, names, |count| {
         alice.forget_credential();
         let before = world.issuer.issued();
-        // The first one waits for its certificate while the others start.
-        world.issuer.signal("STOP");
+        // Each waits for the end of its input, so that all begin at once.
+        let mut kubectl = alice.command("sh");
+        kubectl.args(["-c", "read _; exec kubectl get --raw=/api >/dev/null"]);
+        kubectl.stdin(Stdio::piped());
+        let mut all: Vec<_> = (0..count).map(|_| kubectl.spawn().expect("sh runs")).collect();
         let took = seconds(|| {
-            let running: Vec<_> = (0..count)
-                .map(|_| alice.start_kubectl(&["get", "--raw=/api"]))
-                .collect();
-            world.issuer.signal("CONT");
-            for kubectl in running {
-                kubectl.finish(&alice).expect_ok();
+            all.iter_mut().for_each(|one| drop(one.stdin.take()));
+            for mut one in all {
+                assert!(one.wait().is_ok_and(|status| status.success()));
             }
         });
         [took, (world.issuer.issued() - before) as f64]
