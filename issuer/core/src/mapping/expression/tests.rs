@@ -141,6 +141,14 @@ fn an_expression_that_would_run_for_seconds_is_stopped_even_if_it_could_get_over
     assert_eq!(evaluate(few, &claims), Ok(Value::Bool(true)));
 }
 
+/// Our own `+` would copy the whole list for each element, and the budget does not count that.
+#[test]
+fn map_and_filter_add_to_their_list_in_place() {
+    let copies = |text| format!("{:?}", read::read(text, "claims").unwrap().tree).contains(functions::ADD);
+    assert!(copies("claims.groups + ['a']"));
+    assert!(!copies("claims.groups.map(g, g).filter(g, true)"));
+}
+
 #[test]
 fn no_expression_takes_more_stack_than_a_thread_has() {
     for (text, is_short) in [
