@@ -1,7 +1,7 @@
 // A real OpenID Provider (the certified oidc-provider package) on loopback, for the end-to-end tests.
 //
 //   node idp.mjs     IDP_MODULES  directory whose node_modules holds oidc-provider
-//                    IDP_PKI      directory with tls.crt and tls.key
+//                    IDP_PKI      directory with tls.crt, tls.key and signing.key (RSA)
 //                    IDP_CONFIG   JSON of `ctl` below (optional)
 //                    IDP_URL      its https URL, of a name or address of this machine; else it listens on loopback
 //
@@ -110,7 +110,7 @@ async function endGrants(sub, ends = () => true) {
 const secrets = new Set();
 
 // ---- the signing key ---------------------------------------------------------------------------
-const { privateKey: signingKey } = crypto.generateKeyPairSync('rsa', { modulusLength: 2048 });
+const signingKey = crypto.createPrivateKey(fs.readFileSync(path.join(pki, 'signing.key')));
 const jwk = { ...signingKey.export({ format: 'jwk' }), use: 'sig', kid: crypto.randomUUID() };
 
 const merge = (to, from) => { for (const [k, v] of Object.entries(from)) { if (v === null) delete to[k]; else to[k] = v; } };

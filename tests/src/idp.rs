@@ -3,13 +3,15 @@
 
 mod nano;
 
+use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
+use fakes::CsrKey;
 use serde_json::{Map, Value, json};
 
 use crate::clock::Clock;
@@ -18,7 +20,7 @@ use crate::lan::{Host, IDP};
 use crate::node::this_machine;
 use crate::parts::{asset, node_modules, program};
 use crate::pki::Authority;
-use crate::process::{Farewell, Leashed, append};
+use crate::process::{Farewell, Leashed, append, write_secret};
 
 pub use nano::NanoIdp;
 
@@ -131,6 +133,8 @@ impl Idp {
     }
 
     fn run(dir: &Path, node: &Command) -> Self {
+        std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+        write_secret(&dir.join("signing.key"), &signing_key());
         let (provider, process, ready) = Provider::start(dir, node);
         Self {
             provider,
@@ -204,6 +208,18 @@ impl Idp {
             .map(|value| value.as_str().expect("text").to_owned())
             .collect()
     }
+}
+
+/// A new RSA key costs a third of a provider's start. So the first providers of all tests share one, the second ones another, and so on.
+fn signing_key() -> String {
+    static KEYS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    thread_local!(static STARTED: Cell<usize> = const { Cell::new(0) });
+    let number = STARTED.replace(STARTED.get() + 1);
+    let mut keys = KEYS.lock().expect("no thread panics while it holds this");
+    if keys.len() == number {
+        keys.push(CsrKey::Rsa2048.generate().serialize_pem());
+    }
+    keys[number].clone()
 }
 
 fn node(dir: &Path) -> Command {
