@@ -38,6 +38,8 @@ test: ## everything, on real parts; installs and builds what it needs
 	@tests/setup & setup=$$!
 	cargo build --locked --workspace --all-targets
 	wait $$setup || echo "Tests that need what is missing will fail." >&2
+	# The plugin for Windows and macOS is built in the time that the tests leave, and without caches ten minutes longer.
+	chrt --idle 0 tests/other-systems build >target/other-systems.log 2>&1 & elsewhere=$$!
 	# The store on a real Secret Service, unlocked and locked; then everything else. Always the whole workspace, because a
 	# part of it would have other features and be compiled again. End-to-end tests wait more than they compute, so more of
 	# them run side by side than there are cores.
@@ -45,8 +47,6 @@ test: ## everything, on real parts; installs and builds what it needs
 	# Fifty kubectls at once have the machine for themselves, as on a laptop: beside other tests a keyring would be too slow.
 	# And the test of services restarts the kubelet.
 	RUST_TEST_THREADS=1 tests/twice --test main -- parallel:: services::
-	# The plugin for Windows and macOS is built in the time that the other tests leave, and without caches ten minutes longer.
-	chrt --idle 0 tests/other-systems build >target/other-systems.log 2>&1 & elsewhere=$$!
 	# Those that wait nearly all of their time, minutes each, run beside all else.
 	RUST_TEST_THREADS=2 tests/twice --test main -- --ignored & waiting=$$!
 	RUST_TEST_THREADS=4 tests/twice -- --skip parallel:: --skip services:: --skip windows::
@@ -79,16 +79,16 @@ advisories: $(deny) ## known vulnerabilities; says when the database cannot be r
 	$(deny) --locked check --disable-fetch advisories
 
 bench: release ## today's figures beside their anchors
-	cargo bench --locked -p gatepass-issuer
+	cargo bench --locked --workspace --bench issuance --bench webhook
 	tests/setup
 	cargo build --locked --quiet --workspace --bin hot-path
 	GATEPASS_BIN=$(dist) target/debug/hot-path
 	GATEPASS_BIN=$(CURDIR)/$(dist) cargo test --locked --workspace --test main -- --nocapture --test-threads=1 \
 	  revocation::the_first_denial gateway::a_revocation_and sudo::forbidden_says signers::each_signer
 	test -x /usr/sbin/haproxy || { apt-get update && apt-get install -y --no-install-recommends haproxy; } >target/apt.log
-	# Optimized, or it would be busier than what it measures; with the flags of `make release` most of it is built already.
-	RUSTFLAGS="$(static)" cargo build --locked --release --target $(host) -p e2e --bin gateway-bench
-	GATEPASS_BIN=$(dist) target/$(host)/release/gateway-bench
+	# Optimized, or it would be busier than what it measures.
+	cargo build --locked --workspace --profile bench --bin gateway-bench
+	GATEPASS_BIN=$(dist) target/release/gateway-bench
 	GATEPASS_TRAFFIC_SECONDS=600 cargo test --locked --workspace --test main -- --ignored ordinary_traffic
 
 storm: release ## an hour of faults on a Kubernetes node, while people work and thieves try: MINUTES=60 (needs root)
