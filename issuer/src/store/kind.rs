@@ -7,8 +7,8 @@ use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchPa
 use kube::core::{GroupVersionKind, ObjectList, Request};
 use serde_json::value::RawValue;
 
-/// Greatest number of objects in one answer to a list.
-const PAGE: u32 = 1000;
+/// Greatest number of objects in one answer to a list. The allocator keeps the memory of the largest page, several KB for each object.
+const PAGE: u32 = 200;
 
 /// The objects of one kind, in the whole cluster.
 pub(crate) struct Kind {
