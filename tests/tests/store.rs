@@ -11,7 +11,7 @@ use e2e::process::until;
 use e2e::promise::{NO_TIMER, promptly};
 use serde_json::{Value, json};
 
-use stand::{SITE, Stand, apply, definition, delete, refused, revocation};
+use stand::{SITE, Stand, apply, define, definition, delete, refused, revocation};
 
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
 
@@ -273,6 +273,20 @@ fn an_issuer_that_starts_knows_what_was_revoked_before_and_says_so_in_the_status
     assert_eq!(version(), first, "nobody wrote it again");
     delete(cluster, "before");
     delete(cluster, "after");
+}
+
+#[test]
+fn an_issuer_that_starts_reads_every_page_of_a_long_list_before_it_answers() {
+    let cluster = &Cluster::start(&SITE.dir("pages-cluster"));
+    define(cluster);
+    let names = (0..450).map(|number| format!("left-{number:03}"));
+    let objects = names.map(|name| e2e::cluster::revocation(&name, &json!({"target": {"user": name}})));
+    let path = "/apis/gatepass.dev/v1alpha1/revocations";
+    cluster.restore("gatepass.dev/revocations", path, objects);
+    let stand = Stand::new("pages", cluster, |_| {});
+    for name in ["left-000", "left-200", "left-449"] {
+        assert!(stand.webhook.denied(name, "", "", "").is_some(), "{name}");
+    }
 }
 
 #[test]

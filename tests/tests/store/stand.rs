@@ -77,20 +77,16 @@ pub(crate) struct Webhook {
     url: String,
 }
 
-pub(super) struct Stand {
-    pub(super) cluster: &'static Cluster,
+pub(super) struct Stand<'a> {
+    pub(super) cluster: &'a Cluster,
     pub(super) issuer: Issuer,
     pub(super) webhook: Webhook,
     replicas: std::sync::Mutex<Vec<Replica>>,
     _idp: Idp,
 }
 
-impl Stand {
-    pub(super) fn new(
-        name: &'static str,
-        cluster: &'static Cluster,
-        change: impl FnOnce(&mut Value),
-    ) -> Self {
+impl<'a> Stand<'a> {
+    pub(super) fn new(name: &'static str, cluster: &'a Cluster, change: impl FnOnce(&mut Value)) -> Self {
         let dir = SITE.dir(name);
         let idp = Idp::start(&dir.join("idp"));
         let prepared = Prepared::init(&dir.join("issuer"), name, &idp).for_cluster(cluster);
