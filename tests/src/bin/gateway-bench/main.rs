@@ -13,6 +13,7 @@ use e2e::http::runtime;
 use e2e::stage::run;
 use e2e::world::{Site, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::json;
 
 type Part = fn(&World) -> io::Result<()>;
 
@@ -38,7 +39,13 @@ fn main() -> ExitCode {
         setrlimit(Resource::Nofile, Rlimit { current, maximum })?;
         for (name, measure) in PARTS {
             if wanted.is_empty() || wanted.iter().any(|wanted| wanted == name) {
-                let world = World::behind_gateway_with(&SITE, name, &[]);
+                let mut world = World::behind_gateway_with(&SITE, name, &[]);
+                // A part uses one pass, and may take longer than its usual ten minutes.
+                world.idp.set(&json!({"ttl": {"IdToken": 3600}}));
+                world
+                    .issuer
+                    .edit(|config| config["certificate"]["ttl"] = "1h".into());
+                world.issuer.restart();
                 world.cluster.let_group_list_pods("dev");
                 measure(&world)?;
             }
