@@ -7,8 +7,11 @@ use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchPa
 use kube::core::{GroupVersionKind, ObjectList, Request};
 use serde_json::value::RawValue;
 
-/// Greatest number of objects in one answer to a list. The allocator keeps the memory of the largest page, several KB for each object.
-const PAGE: u32 = 200;
+/// How many objects to ask for after `read` of them. The allocator keeps the memory of the largest page, several KB for each object,
+/// so pages begin small. They grow with the list, because the API server takes longer for each page of a long one.
+fn page_after(read: u32) -> u32 {
+    (read / 10).clamp(200, 1000)
+}
 
 /// The objects of one kind, in the whole cluster.
 pub(crate) struct Kind {
@@ -42,13 +45,15 @@ impl Kind {
         which: ListParams,
         mut take: impl FnMut(DynamicObject),
     ) -> Result<String, kube::Error> {
-        let mut page = which.limit(PAGE);
+        let (mut page, mut read) = (which, 0);
         loop {
+            page = page.limit(page_after(read));
             let request = Request::new(self.api.resource_url()).list(&page);
             // As text: parsed all at once, a page would take ten times the memory.
             let list = self.client.request(request.map_err(kube::Error::BuildRequest)?);
             let list: ObjectList<Box<RawValue>> = list.await?;
             for object in list.items {
+                read += 1;
                 take(serde_json::from_str(object.get()).map_err(kube::Error::SerdeError)?);
             }
             match list.metadata.continue_.filter(|token| !token.is_empty()) {
