@@ -157,7 +157,7 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
     let alice = world.machine_at_gateway("alice");
     alice.configure(|config| config["log"] = "warn".into());
     alice.whoami();
-    let names = ["until all have their answer, s", "certificates issued", "failed"];
+    let names = ["until all have their answer, s", "certificates issued"];
     compare("kubectls at one expiry", 50, names, |count| {
         alice.forget_credential();
         let before = world.issuer.issued();
@@ -166,13 +166,12 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
         kubectl.args(["-c", "read _; exec kubectl get --raw=/api >/dev/null"]);
         kubectl.stdin(Stdio::piped());
         let mut all: Vec<_> = (0..count).map(|_| kubectl.spawn().expect("sh runs")).collect();
-        let mut failed = 0;
         let took = seconds(|| {
             all.iter_mut().for_each(|one| drop(one.stdin.take()));
             for mut one in all {
-                failed += u32::from(!one.wait().is_ok_and(|status| status.success()));
+                assert!(one.wait().is_ok_and(|status| status.success()));
             }
         });
-        [took, (world.issuer.issued() - before) as f64, failed.into()]
+        [took, (world.issuer.issued() - before) as f64]
     })
 }
