@@ -7,11 +7,11 @@ use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchPa
 use kube::core::{GroupVersionKind, ObjectList, Request};
 use serde_json::value::RawValue;
 
-/// How many objects to ask for after `read` of them. The allocator keeps the memory of the largest page, several KB for each object,
-/// so pages begin small. They grow with the list, because the API server takes longer for each page of a long one.
-fn page_after(read: u32) -> u32 {
-    (read / 10).clamp(200, 1000)
-}
+/// Objects on a page. The allocator keeps the memory of the largest page, several KB for each object.
+const SMALL_PAGE: u32 = 200;
+/// The same in a long list, where the API server takes longer for each page.
+const LARGE_PAGE: u32 = 1000;
+const LONG_LIST: i64 = 2000;
 
 /// The objects of one kind, in the whole cluster.
 pub(crate) struct Kind {
@@ -45,15 +45,19 @@ impl Kind {
         which: ListParams,
         mut take: impl FnMut(DynamicObject),
     ) -> Result<String, kube::Error> {
-        let (mut page, mut read) = (which, 0);
+        let mut page = which.limit(SMALL_PAGE);
         loop {
-            page = page.limit(page_after(read));
             let request = Request::new(self.api.resource_url()).list(&page);
             // As text: parsed all at once, a page would take ten times the memory.
             let list = self.client.request(request.map_err(kube::Error::BuildRequest)?);
             let list: ObjectList<Box<RawValue>> = list.await?;
+            let is_long = list.metadata.remaining_item_count > Some(LONG_LIST);
+            if is_long && page.limit == Some(SMALL_PAGE) && page.continue_token.is_none() {
+                // From the beginning: Kubernetes wants the same parameters for all pages of a list.
+                page = page.limit(LARGE_PAGE);
+                continue;
+            }
             for object in list.items {
-                read += 1;
                 take(serde_json::from_str(object.get()).map_err(kube::Error::SerdeError)?);
             }
             match list.metadata.continue_.filter(|token| !token.is_empty()) {
