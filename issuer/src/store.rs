@@ -54,10 +54,12 @@ const NEWEST: Duration = Duration::from_secs(3);
 const LAG: Duration = Duration::from_millis(500);
 /// Longest silence on a connection. It is longer than [`WATCH`], because a watch may have no events.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest pause before the issuer asks again. It is short, because a refused request costs the API server little.
+/// Longest pause before the issuer asks again. It is short: an API server that has just started refuses watches for a while, but
+/// stores revocations and lets people in. The issuer then learns of them only by reading all again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The same if the API server lists all revocations and then fails. The pause doubles up to this: lists are expensive.
-const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+/// The same after a list of more than [`MANY`] revocations, which is much work for the API server.
+const LONG_PAUSE: Duration = Duration::from_secs(4);
+const MANY: usize = 2000;
 /// How long the API server must refuse for the same reason until that is logged. While it starts or learns a new kind, it refuses
 /// everybody for a moment.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -194,7 +196,9 @@ impl Store {
             );
         }
         past.newest = read;
-        past.pause = (past.pause * 2).min(LONGEST_PAUSE);
+        if self.revocations.count() > MANY {
+            past.pause = LONG_PAUSE;
+        }
         loop {
             let asked = (self.clock)();
             let mut reading = pin!(self.read_newest());

@@ -7,6 +7,7 @@ pub(crate) mod stand;
 use std::time::{Duration, Instant};
 
 use e2e::cluster::Cluster;
+use e2e::http::Http;
 use e2e::process::until;
 use e2e::promise::{NO_TIMER, promptly};
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use stand::{SITE, Stand, apply, define, definition, delete, refused, revocation};
 
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
+const REVOCATIONS: &str = "/apis/gatepass.dev/v1alpha1/revocations";
 
 #[test]
 fn the_definition_applies_without_a_warning_and_refuses_with_words_what_revokes_nothing_or_too_much() {
@@ -279,13 +281,40 @@ fn an_issuer_that_starts_knows_what_was_revoked_before_and_says_so_in_the_status
 fn an_issuer_that_starts_reads_every_page_of_a_long_list_before_it_answers() {
     let cluster = &Cluster::start(&SITE.dir("pages-cluster"));
     define(cluster);
-    let names = (0..450).map(|number| format!("left-{number:03}"));
-    let objects = names.map(|name| e2e::cluster::revocation(&name, &json!({"target": {"user": name}})));
-    let path = "/apis/gatepass.dev/v1alpha1/revocations";
-    cluster.restore("gatepass.dev/revocations", path, objects);
-    let stand = Stand::new("pages", cluster, |_| {});
-    for name in ["left-000", "left-200", "left-449"] {
-        assert!(stand.webhook.denied(name, "", "", "").is_some(), "{name}");
+    let name = |number| format!("left-{number:04}");
+    // The longer list is read in larger pages.
+    for (world, numbers) in [("small-pages", 0..450), ("large-pages", 450..2450)] {
+        let names = numbers.clone().map(name);
+        let objects = names.map(|name| e2e::cluster::revocation(&name, &json!({"target": {"user": name}})));
+        cluster.restore("gatepass.dev/revocations", REVOCATIONS, objects);
+        let stand = Stand::new(world, cluster, |_| {});
+        for user in (0..numbers.end).rev().step_by(149).map(name) {
+            assert!(stand.webhook.denied(&user, "", "", "").is_some(), "{user}");
+        }
+    }
+}
+
+#[test]
+fn what_an_api_server_stores_first_after_its_restart_is_soon_in_force() {
+    let cluster = &Cluster::start(&SITE.dir("restarted-cluster"));
+    define(cluster);
+    let stand = Stand::new("restarted", cluster, |_| {});
+    let administrator = &cluster.administrator;
+    let http = Http::showing(&cluster.ca, &administrator.certificate, &administrator.key);
+    let (url, json) = (
+        format!("{}{REVOCATIONS}", cluster.url),
+        [("content-type", "application/json")],
+    );
+    cluster.without_api_server(|| {});
+    for name in ["first", "second", "third"] {
+        let object = e2e::cluster::revocation(name, &json!({"target": {"user": name}}));
+        until("the API server has stored it", Duration::from_secs(120), || {
+            let answer = http.send("POST", &url, &json, object.to_string().into_bytes());
+            [201, 409].contains(&answer.ok()?.status).then_some(())
+        });
+        let stored = Instant::now();
+        stand.webhook.until_denied(name, "", "", "");
+        promptly("a revocation just after a restart", stored.elapsed());
     }
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct Held {
     pub(crate) rival: usize,
     /// Every answer is an error.
     pub(crate) broken: bool,
-    /// The kind was just installed.
+    /// The API server has just started, or the kind was just installed. Its cache is not ready, so it refuses watches and selectors.
     pub(crate) initializing: bool,
     /// The API server does not reach etcd: it answers watches and nothing else.
     pub(crate) without_etcd: bool,
@@ -105,15 +105,8 @@ impl Held {
     }
 
     fn answer(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
-        let refused = |code: u16, reason: &str| {
-            let status = json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
-            (code, status)
-        };
         if self.broken || self.without_etcd {
             return refused(500, "revocations are broken");
-        }
-        if self.initializing {
-            return refused(429, "storage is (re)initializing");
         }
         let name = path.rsplit('/').next().unwrap().to_owned();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -162,6 +155,12 @@ impl Held {
     }
 }
 
+fn refused(code: u16, reason: &str) -> (u16, Value) {
+    let status =
+        json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
+    (code, status)
+}
+
 impl Objects {
     /// A store that talks to this fake API server.
     pub(crate) fn store(&self, revocations: &Arc<Revocations>, clock: Clock) -> Store {
@@ -176,7 +175,13 @@ impl Objects {
             async move {
                 let (head, body) = request.into_parts();
                 let query = head.uri.query().unwrap_or_default();
-                if query.contains("watch=true") {
+                let is_watch = query.contains("watch=true");
+                if objects.held().initializing && (is_watch || query.contains("Selector=")) {
+                    let (code, status) = refused(429, "storage is (re)initializing");
+                    let body = Frames([Ok(status.to_string().into())].into());
+                    return Ok(Response::builder().status(code).body(body).unwrap());
+                }
+                if is_watch {
                     tokio::time::sleep(Duration::from_secs(WATCH.into())).await;
                     let body = objects.held().watched(query);
                     return Ok::<_, Infallible>(Response::new(body));

@@ -188,6 +188,9 @@ async fn an_api_server_that_answers_watches_only_proves_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_breaks_off_proves_nothing_and_all_is_read_anew() {
     let stand = Stand::new();
+    for number in 0..=MANY {
+        stand.keep(&number.to_string(), json!({"target": {"user": "a"}}));
+    }
     let following = tokio::spawn(Arc::clone(&stand.store).follow());
     stand.wait(10).await;
     let lists = |stand: &Stand| {
@@ -197,7 +200,8 @@ async fn a_watch_that_breaks_off_proves_nothing_and_all_is_read_anew() {
     lists(&stand);
     stand.objects.held().cuts_watches = true;
     stand.wait(30).await;
-    // Two in each round: the newest state beside the watch, and all of it after the failure. The rounds become longer.
+    // Two in each round: the newest state beside the watch, and all of it after the failure. So long a list is
+    // followed by a long pause.
     let lists = lists(&stand);
     assert!((9..=17).contains(&lists), "{lists}");
     {
@@ -227,6 +231,19 @@ async fn an_api_server_that_is_back_is_noticed_within_two_seconds() {
         assert!(stand.age().unwrap() <= 2, "{outage}: {:?}", stand.age());
         following.abort();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_an_api_server_refuses_watches_after_its_start_a_revocation_is_known_within_two_seconds() {
+    let stand = Stand::new();
+    stand.objects.held().initializing = true;
+    let following = tokio::spawn(Arc::clone(&stand.store).follow());
+    for revoked in 1..20 {
+        stand.keep(&revoked.to_string(), json!({"target": {"user": "a"}}));
+        stand.wait(2).await;
+        assert_eq!(stand.revocations.count(), revoked);
+    }
+    following.abort();
 }
 
 #[tokio::test(start_paused = true)]
