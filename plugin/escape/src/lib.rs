@@ -102,6 +102,10 @@ pub fn plainly(text: &str) -> impl Iterator<Item = (char, bool)> {
 /// Whether a character may be shown unchanged. Refused are those of [`is_control`], invisible and blank characters, and private ones,
 /// which each font draws differently.
 pub fn is_plain(c: char) -> bool {
+    // The tables are slow for a person with a thousand groups.
+    if c.is_ascii() {
+        return !c.is_ascii_control();
+    }
     !is_control(c)
         && general_category(c) != GeneralCategory::PrivateUse
         && !is_blank(c)
@@ -144,6 +148,11 @@ mod tests {
                 .to_string(),
             "a\\u{1b}[2J\\u{a}\\u{202e}ü \\u{34f} \\u{fe01}⚠\u{fe0f} 1\u{fe0f}\u{20e3} 1\\u{fe0f}"
         );
+    }
+
+    #[test]
+    fn of_ascii_only_the_space_and_what_has_a_shape_is_plain() {
+        assert!(('\0'..='\u{7f}').filter(|c| is_plain(*c)).eq(' '..='~'));
     }
 
     #[test]
