@@ -79,16 +79,16 @@ advisories: $(deny) ## known vulnerabilities; says when the database cannot be r
 	$(deny) --locked check --disable-fetch advisories
 
 bench: release ## today's figures beside their anchors
-	cargo bench --locked -p gatepass-issuer
 	tests/setup
-	cargo build --locked --quiet --workspace --bin hot-path
+	test -x /usr/sbin/haproxy || { apt-get update && apt-get install -y --no-install-recommends haproxy; } >target/apt.log
+	cargo build --locked --workspace --test main --bin hot-path
+	# Optimized, or they would be busier than what they measure.
+	cargo build --locked --workspace --profile bench --bench '*' --bin gateway-bench
+	cargo bench --locked --workspace --bench '*'
 	GATEPASS_BIN=$(dist) target/debug/hot-path
 	GATEPASS_BIN=$(CURDIR)/$(dist) cargo test --locked --workspace --test main -- --nocapture --test-threads=1 \
-	  revocation::the_first_denial gateway::a_revocation_and sudo::forbidden_says signers::each_signer
-	test -x /usr/sbin/haproxy || { apt-get update && apt-get install -y --no-install-recommends haproxy; } >target/apt.log
-	# Optimized, or it would be busier than what it measures.
-	cargo build --locked --workspace --profile client --bin gateway-bench
-	GATEPASS_BIN=$(dist) target/client/gateway-bench
+	  revocation::the_first_denial gateway::a_revocation_and sudo::forbidden_says signers::each_signer store::what_an_api_server
+	GATEPASS_BIN=$(dist) target/release/gateway-bench
 	GATEPASS_TRAFFIC_SECONDS=600 cargo test --locked --workspace --test main -- --ignored ordinary_traffic
 
 storm: release ## an hour of faults on a Kubernetes node, while people work and thieves try: MINUTES=60 (needs root)
