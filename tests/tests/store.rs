@@ -288,7 +288,7 @@ fn an_issuer_that_starts_reads_every_page_of_a_long_list_before_it_answers() {
         let objects = names.map(|name| e2e::cluster::revocation(&name, &json!({"target": {"user": name}})));
         cluster.restore("gatepass.dev/revocations", REVOCATIONS, objects);
         let stand = Stand::new(world, cluster, |_| {});
-        for user in (0..numbers.end).step_by(200).chain([numbers.end - 1]).map(name) {
+        for user in (0..numbers.end).step_by(100).chain([numbers.end - 1]).map(name) {
             assert!(stand.webhook.denied(&user, "", "", "").is_some(), "{user}");
         }
     }

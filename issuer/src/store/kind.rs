@@ -1,14 +1,14 @@
 //! Lists and watches the objects of any kind.
 
-use futures_util::{AsyncBufReadExt as _, Stream, StreamExt as _};
+use futures_util::{AsyncBufReadExt as _, AsyncReadExt as _, Stream, StreamExt as _};
 use gatepass_api::revocation::{GROUP, VERSION};
 use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchParams};
 use kube::core::{GroupVersionKind, ObjectList, Request};
 use serde_json::value::RawValue;
 
-/// Objects on a page. The allocator keeps the memory of the largest page, several KB for each object.
-const SMALL_PAGE: u32 = 200;
+/// Objects on a page. The allocator keeps the memory of the largest page, once for each thread.
+const SMALL_PAGE: u32 = 100;
 /// The same in a long list, where the API server takes longer for each page.
 const LARGE_PAGE: u32 = 1000;
 const LONG_LIST: i64 = 2000;
@@ -45,12 +45,17 @@ impl Kind {
         which: ListParams,
         mut take: impl FnMut(DynamicObject),
     ) -> Result<String, kube::Error> {
-        let mut page = which.limit(SMALL_PAGE);
+        let (mut page, mut text) = (which.limit(SMALL_PAGE), Vec::new());
         loop {
             let request = Request::new(self.api.resource_url()).list(&page);
-            // As text: parsed all at once, a page would take ten times the memory.
-            let list = self.client.request(request.map_err(kube::Error::BuildRequest)?);
-            let list: ObjectList<Box<RawValue>> = list.await?;
+            let request = request.map_err(kube::Error::BuildRequest)?;
+            // One copy of the text: kube's own list makes three, and all objects parsed at once take ten times the memory.
+            let mut body = Box::pin(self.client.request_stream(request).await?);
+            text.clear();
+            let read = body.read_to_end(&mut text).await;
+            read.map_err(kube::Error::ReadEvents)?;
+            let list: ObjectList<&RawValue> =
+                serde_json::from_slice(&text).map_err(kube::Error::SerdeError)?;
             let is_long = list.metadata.remaining_item_count > Some(LONG_LIST);
             if is_long && page.limit == Some(SMALL_PAGE) && page.continue_token.is_none() {
                 // From the beginning: Kubernetes wants the same parameters for all pages of a list.
