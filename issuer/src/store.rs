@@ -175,6 +175,7 @@ impl Store {
             };
             loop {
                 if let Err(error) = self.follow_until_lost(&statuses, &mut past).await {
+                    self.revocations.lose_contact();
                     past.tell(&error);
                     // Random, because all replicas lose the API server at the same moment.
                     let part = HasherRng::new().next_f64().midpoint(1.0);

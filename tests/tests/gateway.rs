@@ -1,5 +1,6 @@
 //! The issuer as the way to a real API server. What needs pods is in `gateway_pods.rs`.
 
+use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use e2e::http::{Http, runtime};
@@ -13,12 +14,17 @@ use serde_json::json;
 static SITE: Site = Site::new("gateway");
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
+/// The value of a metric without labels.
+pub(crate) fn metric<T: FromStr>(metrics: &str, name: &str) -> T {
+    let mut values = metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    values.next().and_then(|value| value.parse().ok()).expect(name)
+}
+
 /// Requests that are open at a gateway, by its metrics.
 pub(crate) fn open_requests(metrics: &str) -> usize {
-    let line = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("gatepass_gateway_open_requests "));
-    line.and_then(|count| count.parse().ok()).expect("a number")
+    metric(metrics, "gatepass_gateway_open_requests")
 }
 
 /// Starts watches, and waits until each is open.
@@ -352,6 +358,37 @@ fn a_replica_that_hears_nothing_of_revocations_lets_nobody_in_until_it_does() {
     });
     promptly("nothing is open", revoked.elapsed());
     drop(watch);
+}
+
+#[test]
+fn an_api_server_that_answers_people_but_lists_no_revocations_soon_gets_no_new_requests() {
+    let world = World::asking(&SITE, "unlisted", Prepared::become_gateway);
+    world.cluster.let_group_list_pods("dev");
+    let (http, token) = world.machine("alice").credential_at_gateway(&world.issuer);
+    let (pods, token) = (
+        format!("{}{PODS}", world.issuer.url),
+        [("authorization", &*token)],
+    );
+    let gets = |status| (http.send("GET", &pods, &token, Vec::new()).ok()?.status == status).then_some(());
+    let issuer_may = |verbs: &[&str]| {
+        let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
+        let patch = format!("--patch={patch}");
+        world
+            .cluster
+            .administer(&["patch", "clusterrole/gatepass-issuer", "--type=json", &patch]);
+    };
+    let _needed_where_answers_are_dropped = runtime().enter();
+    let _watch = http.open(&format!("{pods}?watch=true"), &token);
+
+    issuer_may(&["create"]);
+    until("new requests are refused", Duration::from_secs(60), || gets(503));
+    let metrics = world.issuer.metrics();
+    let age: f64 = metric(&metrics, "gatepass_revocation_view_age_seconds");
+    assert!(age < 30.0, "it has waited until it ends what is open: {age} s");
+    assert_eq!(open_requests(&metrics), 1, "the watch goes on");
+
+    issuer_may(&["list", "watch"]);
+    until("it lets people in again", Duration::from_secs(60), || gets(200));
 }
 
 #[test]

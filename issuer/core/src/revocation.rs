@@ -128,6 +128,7 @@ struct Known {
     view: View,
     /// When the view was last up to date, in Unix seconds; `None` before the first read.
     contact: Option<i64>,
+    is_lost: bool,
     problems: usize,
 }
 
@@ -201,7 +202,19 @@ impl Revocations {
 
     /// Records that the view was up to date at `now`, in Unix seconds.
     pub fn in_contact(&self, now: i64) {
-        self.known_mut().contact = Some(now);
+        let mut known = self.known_mut();
+        (known.contact, known.is_lost) = (Some(now), false);
+    }
+
+    /// Records that no new revocation arrives until the next contact.
+    pub fn lose_contact(&self) {
+        self.known_mut().is_lost = true;
+    }
+
+    /// Whether the view is stale and no new revocation arrives. A view that is only stale may still get them.
+    pub fn is_cut_off(&self, now: i64) -> bool {
+        let known = self.known();
+        known.is_lost && known.age(now).is_none_or(|age| age > MAX_AGE)
     }
 
     fn known(&self) -> RwLockReadGuard<'_, Known> {

@@ -54,7 +54,7 @@ use record::{OpenRequest, RequestFacts};
 pub(super) use rejection::Rejection;
 use streams::Streams;
 
-/// Seconds after which a gateway that hears nothing of revocations lets nobody in.
+/// Seconds after which a gateway that hears nothing of revocations ends what is open, and lets nobody in.
 const MAX_SILENCE: i64 = 30;
 /// How long the API server may take to say what somebody may do.
 const QUESTION_DEADLINE: Duration = Duration::from_secs(10);
@@ -205,6 +205,10 @@ impl Gateway {
         let pass = door.pass(headers, &connection, &cluster, now)?;
         judge(&pass, &cluster, &self.app.revocations, now)
             .inspect_err(|rejection| self.note(&pass, from, rejection))?;
+        // An API server that has just started may store revocations, and answer people, before it lists them.
+        if self.app.revocations.is_cut_off(now) {
+            return Err(Rejection::revocations_unknown());
+        }
         if door == Door::Cookie {
             // After the revocations: a revoked person reads why, and is not logged in again.
             pass.check_time(now).map_err(Rejection::unauthorized)?;

@@ -211,6 +211,7 @@ async fn a_watch_that_breaks_off_proves_nothing_and_all_is_read_anew() {
     }
     stand.wait(30).await;
     assert!(stand.age().unwrap() >= 28, "{:?}", stand.age());
+    assert!(stand.store.revocations.is_cut_off((stand.store.clock)()));
     following.abort();
 }
 

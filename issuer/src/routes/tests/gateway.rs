@@ -318,6 +318,20 @@ async fn who_is_revoked_and_everybody_while_nobody_knows_who_is_gets_words() {
 }
 
 #[tokio::test]
+async fn ten_seconds_without_a_watch_of_revocations_stop_new_requests_until_the_next_contact() {
+    let alice = Alice::new().await;
+    let Issuance { app, clock, .. } = &alice.issuance;
+    app.revocations.lose_contact();
+    clock.store(NOW + 10, Ordering::Relaxed);
+    assert_eq!(alice.sends(&[]).await.0, 200);
+    clock.store(NOW + 11, Ordering::Relaxed);
+    assert_eq!(alice.sends(&[]).await.0, 503);
+    // The list was slow, so the view is still stale. But the watch brings what was revoked since.
+    app.revocations.in_contact(NOW);
+    assert_eq!(alice.sends(&[]).await.0, 200);
+}
+
+#[tokio::test]
 async fn what_the_api_server_says_of_the_issuers_own_account_is_no_reason_to_log_in() {
     let refuses_all = |_: &App| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
     let (status, body) = Alice::before(refuses_all)
