@@ -113,7 +113,7 @@ fn one_command_installs_the_issuer_and_one_line_gives_a_colleague_kubectl() {
     until("the old replicas are gone", Duration::from_secs(90), || {
         (release.kubectl("get pods -o name").lines().count() == 2).then_some(())
     });
-    assert_eq!(colleagues.lines(), [""; 0]);
+    colleagues.expect_no_failure();
 }
 
 #[test]

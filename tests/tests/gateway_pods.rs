@@ -18,6 +18,8 @@ use e2e::promise::promptly;
 use e2e::world::Site;
 use serde_json::{Value, json};
 
+use crate::gateway::metric;
+
 static SITE: Site = Site::new("gateway_pods");
 
 /// An issuer that is the gateway of the node, and its identity provider.
@@ -417,10 +419,18 @@ impl Client {
     }
 
     /// What it has printed. It still works.
-    pub(crate) fn lines(&mut self) -> Vec<String> {
+    fn lines(&mut self) -> Vec<String> {
         let ended = self.child.try_wait().expect("a child");
         assert!(ended.is_none(), "{ended:?}");
         self.lines.try_iter().collect()
+    }
+
+    /// Names the first failure alone: fifty people make a message so long that logs leave it out.
+    #[track_caller]
+    pub(crate) fn expect_no_failure(&mut self) {
+        if let failures @ [first, ..] = &self.lines()[..] {
+            panic!("{} requests failed. The first {first}", failures.len());
+        }
     }
 }
 
@@ -489,12 +499,7 @@ fn fifty_people_who_work_while_replicas_restart_notice_nothing() {
     alice.whoami();
     let mut other = gate.issuer.replica("other");
     let mut client = Client::start(&alice, &["50"]);
-    let answered = |metrics: String| -> usize {
-        let count = metrics
-            .lines()
-            .find_map(|line| line.strip_prefix("gatepass_gateway_seconds_count "));
-        count.and_then(|count| count.parse().ok()).expect("a number")
-    };
+    let answered = |metrics: String| -> usize { metric(&metrics, "gatepass_gateway_seconds_count") };
     for _ in 0..2 {
         let before = answered(other.metrics());
         gate.issuer.restart();
@@ -506,5 +511,5 @@ fn fifty_people_who_work_while_replicas_restart_notice_nothing() {
             (answered(gate.issuer.metrics()) > 500).then_some(())
         });
     }
-    assert_eq!(client.lines(), [""; 0]);
+    client.expect_no_failure();
 }

@@ -130,7 +130,7 @@ fn the_key_moves_to_a_service_without_a_lost_request_and_then_the_secret_lets_no
             .then_some(())
     });
     wait_for_new_pods(&release);
-    assert_eq!(colleagues.lines(), [""; 0]);
+    colleagues.expect_no_failure();
     drop(colleagues);
 
     let upgrade = |option: &str, thief| {
