@@ -177,7 +177,7 @@ impl Accepting {
 }
 
 /// Waits until the value is true.
-async fn stopped(mut stopping: watch::Receiver<bool>) {
+pub(crate) async fn stopped(mut stopping: watch::Receiver<bool>) {
     // An error means that the sender was dropped: then the server has ended, too.
     let _guard_is_not_kept = stopping.wait_for(|stop| *stop).await.is_ok();
 }

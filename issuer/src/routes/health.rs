@@ -71,11 +71,6 @@ impl Revocation {
             stale: age.is_none_or(|age| age > MAX_AGE),
         }
     }
-
-    /// Whether [`Revocations::ask`] answers. If it does not, this replica can neither issue certificates nor answer API servers.
-    fn lets_decide(&self) -> bool {
-        self.age_seconds.is_some() && !(self.stale && self.mode == "strict")
-    }
 }
 
 /// `/livez`, `/readyz` and `/metrics`, which have their own listener.
@@ -93,14 +88,14 @@ pub fn health_router(health: Health) -> Router {
 /// work on. Only a new installation waits for its providers, so that `helm install --wait` fails if they cannot be reached. The issuer
 /// also stays ready if a new configuration is refused: the old one is still in force.
 async fn ready(State(health): State<Health>) -> Response {
-    let revocation = Revocation::of(&health);
+    let can_decide = health.revocations.ask((health.clock)(), |_| ()).is_ok();
     let active = health.current.load();
     let without_keys = active.keys.without_keys();
     if without_keys.is_empty() {
         health.is_new.store(false, Ordering::Relaxed);
     }
     let is_new = health.is_new.load(Ordering::Relaxed);
-    let ready = health.readiness.is_ready() && revocation.lets_decide() && !is_new;
+    let ready = health.readiness.is_ready() && can_decide && !is_new;
     let status = if ready {
         StatusCode::OK
     } else {
@@ -110,7 +105,7 @@ async fn ready(State(health): State<Health>) -> Response {
         ready,
         identity_providers_without_keys: without_keys,
         configuration: &health.configuration.load(),
-        revocation,
+        revocation: Revocation::of(&health),
     };
     (status, Json(body)).into_response()
 }

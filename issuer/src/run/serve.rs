@@ -34,7 +34,7 @@ use crate::metrics::Metrics;
 use crate::pods::PodSigner;
 use crate::reload::{ConfigurationStatus, Reloader, Running};
 use crate::routes::{self, App, Gateway, Health};
-use crate::server::{self, Limits, Readiness};
+use crate::server::{self, Limits, Readiness, stopped};
 use crate::store::{self, ConnectError, Store};
 
 /// How long a client may take for each of these: a TLS handshake, a request's header, and its body.
@@ -269,10 +269,6 @@ fn open_audit(configuration: &Configuration) -> io::Result<(AuditLog, JoinHandle
     let path = configuration.directory().join(path);
     let mut options = OpenOptions::new();
     AuditLog::start(options.append(true).create(true).mode(0o600).open(path)?)
-}
-
-async fn stopped(mut stopping: watch::Receiver<bool>) {
-    let _sender_gone = stopping.wait_for(|stop| *stop).await;
 }
 
 struct Listeners {
