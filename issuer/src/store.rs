@@ -175,7 +175,7 @@ impl Store {
             };
             loop {
                 if let Err(error) = self.follow_until_lost(&statuses, &mut past).await {
-                    self.revocations.lose_contact();
+                    self.revocations.lose_contact(cause(&error));
                     past.tell(&error);
                     // Random, because all replicas lose the API server at the same moment.
                     let part = HasherRng::new().next_f64().midpoint(1.0);
@@ -397,6 +397,17 @@ fn remedy(error: &kube::Error) -> &'static str {
         }
         404 => "install the kind Revocation: kubectl apply -f deploy/chart/crds",
         _ => "check that the API server and etcd run, and that the issuer reaches the API server",
+    }
+}
+
+/// What people read of an error at the gateway.
+fn cause(error: &kube::Error) -> &'static str {
+    match error {
+        kube::Error::Api(status) if status.code == 401 => {
+            "the API server does not accept the issuer's own account"
+        }
+        kube::Error::Api(_) => "the API server refuses to list revocations",
+        _ => "the API server does not answer",
     }
 }
 

@@ -128,7 +128,7 @@ struct Known {
     view: View,
     /// When the view was last up to date, in Unix seconds; `None` before the first read.
     contact: Option<i64>,
-    is_lost: bool,
+    lost: Option<&'static str>,
     problems: usize,
 }
 
@@ -203,18 +203,20 @@ impl Revocations {
     /// Records that the view was up to date at `now`, in Unix seconds.
     pub fn in_contact(&self, now: i64) {
         let mut known = self.known_mut();
-        (known.contact, known.is_lost) = (Some(now), false);
+        (known.contact, known.lost) = (Some(now), None);
     }
 
-    /// Records that no new revocation arrives until the next contact.
-    pub fn lose_contact(&self) {
-        self.known_mut().is_lost = true;
+    /// Records why no new revocation arrives until the next contact.
+    pub fn lose_contact(&self, why: &'static str) {
+        self.known_mut().lost = Some(why);
     }
 
-    /// Whether the view is stale and no new revocation arrives. A view that is only stale may still get them.
-    pub fn is_cut_off(&self, now: i64) -> bool {
+    /// Why no new revocation arrives, once the view is stale. A view that is only stale may still get them.
+    pub fn cut_off(&self, now: i64) -> Option<&'static str> {
         let known = self.known();
-        known.is_lost && known.age(now).is_none_or(|age| age > MAX_AGE)
+        known
+            .lost
+            .filter(|_| known.age(now).is_none_or(|age| age > MAX_AGE))
     }
 
     fn known(&self) -> RwLockReadGuard<'_, Known> {

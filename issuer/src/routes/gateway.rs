@@ -203,12 +203,12 @@ impl Gateway {
         let (cluster, now) = (Arc::clone(&self.app.current.load().cluster), (self.app.clock)());
         let (connection, Remote(from)) = peer(extensions)?;
         let pass = door.pass(headers, &connection, &cluster, now)?;
+        // An API server that has just started may store revocations, and answer people, before it lists them.
+        if let Some(why) = self.app.revocations.cut_off(now) {
+            return Err(Rejection::revocations_unknown(why));
+        }
         judge(&pass, &cluster, &self.app.revocations, now)
             .inspect_err(|rejection| self.note(&pass, from, rejection))?;
-        // An API server that has just started may store revocations, and answer people, before it lists them.
-        if self.app.revocations.is_cut_off(now) {
-            return Err(Rejection::revocations_unknown());
-        }
         if door == Door::Cookie {
             // After the revocations: a revoked person reads why, and is not logged in again.
             pass.check_time(now).map_err(Rejection::unauthorized)?;
@@ -305,11 +305,10 @@ fn hand_back(mut response: Response, open: OpenRequest) -> Response {
 /// Whether a person may go on: nobody revoked them, their identity provider still counts, and their session has not ended.
 fn judge(pass: &Pass, cluster: &Cluster, revocations: &Revocations, now: i64) -> Result<(), Rejection> {
     // Under `best-effort`, `ask` would go on with old revocations for ever.
-    if revocations.age(now).is_none_or(|age| age > MAX_SILENCE) {
-        return Err(Rejection::revocations_unknown());
-    }
-    let denied = revocations.ask(now, |view| pass.denied(view, now));
-    if let Some(why) = denied.map_err(|_| Rejection::revocations_unknown())? {
+    let is_recent = revocations.age(now).is_some_and(|age| age <= MAX_SILENCE);
+    let denied = revocations.ask(now, |view| pass.denied(view, now)).ok();
+    let unknown = || Rejection::revocations_unknown("nothing new comes from the API server");
+    if let Some(why) = denied.filter(|_| is_recent).ok_or_else(unknown)? {
         return Err(Rejection::forbidden(why));
     }
     pass.check_purpose(now).map_err(Rejection::unauthorized)?;

@@ -211,7 +211,8 @@ async fn a_watch_that_breaks_off_proves_nothing_and_all_is_read_anew() {
     }
     stand.wait(30).await;
     assert!(stand.age().unwrap() >= 28, "{:?}", stand.age());
-    assert!(stand.store.revocations.is_cut_off((stand.store.clock)()));
+    let why = stand.store.revocations.cut_off((stand.store.clock)());
+    assert_eq!(why, Some("the API server refuses to list revocations"));
     following.abort();
 }
 

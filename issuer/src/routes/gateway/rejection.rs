@@ -67,9 +67,9 @@ impl Rejection {
     }
 
     /// The issuer does not know who is revoked.
-    pub(super) fn revocations_unknown() -> Self {
-        Self::unavailable("the issuer cannot read from the API server who is revoked, so it lets nobody in")
-            .repeatable()
+    pub(super) fn revocations_unknown(why: &str) -> Self {
+        let why = format!("the issuer cannot read who is revoked, so it lets nobody in: {why}");
+        Self::unavailable(&why).repeatable()
     }
 
     /// The API server did not answer.

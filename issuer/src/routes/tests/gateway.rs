@@ -321,11 +321,13 @@ async fn who_is_revoked_and_everybody_while_nobody_knows_who_is_gets_words() {
 async fn ten_seconds_without_a_watch_of_revocations_stop_new_requests_until_the_next_contact() {
     let alice = Alice::new().await;
     let Issuance { app, clock, .. } = &alice.issuance;
-    app.revocations.lose_contact();
+    app.revocations.lose_contact("the API server does not answer");
     clock.store(NOW + 10, Ordering::Relaxed);
     assert_eq!(alice.sends(&[]).await.0, 200);
     clock.store(NOW + 11, Ordering::Relaxed);
-    assert_eq!(alice.sends(&[]).await.0, 503);
+    let (status, body) = alice.sends(&[]).await;
+    let why = "Gatepass: the issuer cannot read who is revoked, so it lets nobody in: the API server does not answer";
+    assert_eq!((status, &body["message"]), (503, &json!(why)));
     // The list was slow, so the view is still stale. But the watch brings what was revoked since.
     app.revocations.in_contact(NOW);
     assert_eq!(alice.sends(&[]).await.0, 200);
