@@ -1,6 +1,6 @@
 //! The gateway in front of a Kubernetes node: all that kubectl does with pods, and programs that use client-go.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::symlink;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -339,16 +339,23 @@ fn a_revocation_ends_shells_logs_and_forwarded_ports() {
             .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", protocol)
             .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", protocol)
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .stderr(Stdio::null());
         command.spawn().expect("kubectl runs")
+    };
+    // If a connection ends while kubectl still makes its streams of SPDY, kubectl waits 30 s for them.
+    let shell = |protocol| {
+        let mut shell = start(&["exec", "-i", "shell", "--", "sh", "-c", "echo; cat"], protocol);
+        let output = shell.stdout.as_mut().expect("a pipe");
+        output.read_exact(&mut [0]).expect("the shell works");
+        shell
     };
     let port = format!("{}:8080", free_port());
     let mut open = vec![
         start(&["get", "pods", "--watch"], "true"),
         start(&["logs", "-f", "shell"], "true"),
-        start(&["exec", "-i", "shell", "--", "cat"], "true"),
-        start(&["exec", "-i", "shell", "--", "cat"], "false"),
+        shell("true"),
+        shell("false"),
         start(&["attach", "-i", "shell"], "true"),
     ];
     let mut forward = start(&["port-forward", "shell", &port], "true");
