@@ -128,6 +128,7 @@ struct Known {
     view: View,
     /// When the view was last up to date, in Unix seconds; `None` before the first read.
     contact: Option<i64>,
+    /// Why the watch is lost; `None` while it brings new revocations.
     lost: Option<&'static str>,
     problems: usize,
 }
@@ -206,12 +207,12 @@ impl Revocations {
         (known.contact, known.lost) = (Some(now), None);
     }
 
-    /// Records why no new revocation arrives until the next contact.
+    /// Records why the watch is lost. The next contact clears that.
     pub fn lose_contact(&self, why: &'static str) {
         self.known_mut().lost = Some(why);
     }
 
-    /// Why no new revocation arrives, once the view is stale. A view that is only stale may still get them.
+    /// Says why the watch is lost, if the view is stale, too. While the watch works, even a stale view gets new revocations.
     pub fn cut_off(&self, now: i64) -> Option<&'static str> {
         let known = self.known();
         known
