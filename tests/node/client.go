@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"strconv"
+	"sync"
 	"time"
 
 	authentication "k8s.io/api/authentication/v1"
@@ -26,10 +27,13 @@ func init() {
 
 // client uses client-go as k9s, IDEs and controllers do, until its standard input ends. So many people, each with connections of
 // their own, send small requests all the time. If a pod is named, one of them also has an informer of pods and follows that pod's log;
-// if the name is empty, it has the informer alone. It prints a line for each watch that begins, for each request that fails, and when the log ends or says nothing for long.
+// if the name is empty, it has the informer alone. It prints a line for each watch that begins, for each request that fails, and when
+// the log ends or says nothing for long. At its end it waits for the requests that are under way: they may still fail.
 func client(kubeconfig, people string, pods []string) {
 	count, err := strconv.Atoi(people)
 	check(err)
+	var working sync.WaitGroup
+	input, end := context.WithCancel(context.Background())
 	for person := range count {
 		config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 		check(err)
@@ -45,10 +49,12 @@ func client(kubeconfig, people string, pods []string) {
 				go follow(clients, pods[0])
 			}
 		}
-		go work(clients)
+		working.Go(func() { work(input, clients) })
 	}
 	_, err = io.Copy(io.Discard, os.Stdin)
 	check(err)
+	end()
+	working.Wait()
 }
 
 type watches struct{ next http.RoundTripper }
@@ -60,6 +66,8 @@ func (w watches) RoundTrip(request *http.Request) (*http.Response, error) {
 	return w.next.RoundTrip(request)
 }
 
+// silence is how long an answer or a line of the log may take. It must stay below 45 s: then client-go gives up a dead connection by
+// itself, and sends a GET again without a word.
 const silence = 30 * time.Second
 
 // heard puts the alarm off whenever something is written.
@@ -80,9 +88,9 @@ func follow(clients kubernetes.Interface, pod string) {
 }
 
 // work reads and writes in turn: after a broken connection, client-go sends only some requests again.
-func work(clients kubernetes.Interface) {
-	for {
-		patience, stop := context.WithTimeout(context.Background(), 10*time.Second)
+func work(input context.Context, clients kubernetes.Interface) {
+	for began := time.Now(); input.Err() == nil; {
+		patience, stop := context.WithTimeout(context.Background(), silence)
 		_, err := clients.CoreV1().Pods("default").List(patience, meta.ListOptions{Limit: 1})
 		if err == nil {
 			review := &authentication.SelfSubjectReview{}
@@ -90,7 +98,7 @@ func work(clients kubernetes.Interface) {
 		}
 		stop()
 		if err != nil {
-			fmt.Println("failed:", err)
+			fmt.Printf("failed in second %.0f: %v\n", time.Since(began).Seconds(), err)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}

@@ -107,7 +107,7 @@ fn one_command_installs_the_issuer_and_one_line_gives_a_colleague_kubectl() {
     });
 
     // Fifty colleagues work on while both replicas are replaced, as an upgrade does.
-    let mut colleagues = Client::start(&alice, &["50"]);
+    let colleagues = Client::start(&alice, &["50"]);
     release.kubectl("rollout restart deployment gatepass");
     release.kubectl("rollout status deployment gatepass --timeout=120s");
     until("the old replicas are gone", Duration::from_secs(90), || {

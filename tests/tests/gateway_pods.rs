@@ -432,11 +432,14 @@ impl Client {
         self.lines.try_iter().collect()
     }
 
-    /// Names the first failure alone: fifty people make a message so long that logs leave it out.
+    /// Ends it. Names two failures at most: fifty people make a message so long that logs leave it out.
     #[track_caller]
-    pub(crate) fn expect_no_failure(&mut self) {
-        if let failures @ [first, ..] = &self.lines()[..] {
-            panic!("{} requests failed. The first {first}", failures.len());
+    pub(crate) fn expect_no_failure(mut self) {
+        let mut failures = self.lines();
+        assert!(self.child.wait().expect("a child").success());
+        failures.extend(&self.lines);
+        if let Some((first, last)) = failures.first().zip(failures.last()) {
+            panic!("{} failures.\nThe first {first}\nThe last {last}", failures.len());
         }
     }
 }
@@ -505,7 +508,7 @@ fn fifty_people_who_work_while_replicas_restart_notice_nothing() {
     let alice = gate.administrator("alice");
     alice.whoami();
     let mut other = gate.issuer.replica("other");
-    let mut client = Client::start(&alice, &["50"]);
+    let client = Client::start(&alice, &["50"]);
     let answered = |metrics: String| -> usize { metric(&metrics, "gatepass_gateway_seconds_count") };
     for _ in 0..2 {
         let before = answered(other.metrics());

@@ -118,7 +118,7 @@ fn the_key_moves_to_a_service_without_a_lost_request_and_then_the_secret_lets_no
     let switch = blocks("deploy/keys.md", "sh")[1]
         .replace("--values signer.yaml", &option)
         .replace("--namespace gatepass", "--namespace moving");
-    let mut colleagues = Client::start(&kim, &["10"]);
+    let colleagues = Client::start(&kim, &["10"]);
     release.shell(&switch);
     // New passes, too, count at old and new replicas.
     until("the rollout ends", SLOWLY, || {
@@ -131,7 +131,6 @@ fn the_key_moves_to_a_service_without_a_lost_request_and_then_the_secret_lets_no
     });
     wait_for_new_pods(&release);
     colleagues.expect_no_failure();
-    drop(colleagues);
 
     let upgrade = |option: &str, thief| {
         release.helm("upgrade", option);
