@@ -214,7 +214,7 @@ impl Gateway {
             pass.check_time(now).map_err(Rejection::unauthorized)?;
         }
         self.app.presence.saw(&pass, from.ip(), now);
-        if !connection.is_kept() {
+        if !connection.lifeline().is_kept() {
             let person = self.streams.connect(&pass)?;
             let slot = Arc::clone(&self.slots).try_acquire_owned();
             connection.keep(slot.map_err(|_| Rejection::full())?, person);

@@ -2,13 +2,13 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
 use axum::http::header::COOKIE;
-use axum::http::{Request, Response, StatusCode};
+use axum::http::{Request, StatusCode};
+use axum::response::IntoResponse as _;
 use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use gatepass_core::cluster::Cluster;
@@ -87,7 +87,8 @@ impl Lifeline {
         self.cut.send_replace(true);
     }
 
-    fn is_kept(&self) -> bool {
+    /// Whether [`Connection::keep`] was called.
+    pub fn is_kept(&self) -> bool {
         self.is_kept.load(Ordering::Acquire)
     }
 
@@ -149,11 +150,6 @@ impl Connection {
         &self.0.lifeline
     }
 
-    /// Whether [`Connection::keep`] was called.
-    pub fn is_kept(&self) -> bool {
-        self.0.lifeline.is_kept()
-    }
-
     /// Lifts the limit of the connection's life: it lasts while it is [used](Lifeline::used). From now on it counts against the limit
     /// that `slot` is from. It holds `person` to its end.
     pub fn keep(&self, slot: OwnedSemaphorePermit, person: Arc<()>) {
@@ -170,15 +166,11 @@ impl Connection {
 
     /// Runs `tunnel` when the connection has switched protocols.
     pub fn switch_to(&self, tunnel: BoxFuture<'static, ()>) {
-        *self.0.tunnel.lock().unwrap_or_else(PoisonError::into_inner) = Some(tunnel);
+        *self.tunnel() = Some(tunnel);
     }
 
-    fn take_tunnel(&self) -> Option<BoxFuture<'static, ()>> {
-        self.0
-            .tunnel
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+    fn tunnel(&self) -> MutexGuard<'_, Option<BoxFuture<'static, ()>>> {
+        self.0.tunnel.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -243,7 +235,7 @@ impl Serving {
             let (inner, connection) = (TowerToHyperService::new(router), connection.clone());
             service_fn(move |mut request: Request<Incoming>| {
                 // Once a connection is kept, only requests that are let in count.
-                if !connection.is_kept() {
+                if !connection.lifeline().is_kept() {
                     connection.lifeline().used();
                 }
                 request.extensions_mut().insert(Remote(remote));
@@ -257,7 +249,7 @@ impl Serving {
                 async {
                     match answer {
                         Some(answer) => answer.await,
-                        None => Ok(refused(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)),
+                        None => Ok(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response()),
                     }
                 }
             })
@@ -284,7 +276,7 @@ impl Serving {
         let end = async {
             let whole_life = async {
                 tokio::time::sleep(limits.connection).await;
-                if connection.is_kept() {
+                if lifeline.is_kept() {
                     pending::<()>().await;
                 }
             };
@@ -317,7 +309,7 @@ impl Serving {
         if let Err(error) = result {
             return tracing::debug!(%remote, %error, "a connection broke off");
         }
-        let Some(tunnel) = connection.take_tunnel() else {
+        let Some(tunnel) = connection.tunnel().take() else {
             return;
         };
         tokio::select! {
@@ -333,10 +325,4 @@ fn keep_alive(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepidle(stream, KEEP_ALIVE)?;
     sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE)?;
     sockopt::set_socket_keepalive(stream, true)
-}
-
-fn refused(status: StatusCode) -> Response<Body> {
-    let mut response = Response::default();
-    *response.status_mut() = status;
-    response
 }
