@@ -376,7 +376,7 @@ impl Past {
             tracing::error!(
                 error = words(error),
                 next,
-                "the revocations cannot be read, so new ones have no effect"
+                "the revocations cannot be read, so new ones may have no effect"
             );
         }
     }

@@ -79,10 +79,11 @@ impl Rejection {
 
     /// The issuer's own account was refused.
     pub(super) fn account() -> Self {
-        Self::unavailable("the API server does not accept the issuer's own account; tell your platform team")
+        Self::unavailable("the API server does not accept the issuer's own account")
     }
 
     fn unavailable(why: &str) -> Self {
+        let why = format!("{why}; tell your platform team");
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why)
     }
 

@@ -326,7 +326,7 @@ async fn ten_seconds_without_a_watch_of_revocations_stop_new_requests_until_the_
     assert_eq!(alice.sends(&[]).await.0, 200);
     clock.store(NOW + 11, Ordering::Relaxed);
     let (status, body) = alice.sends(&[]).await;
-    let why = "Gatepass: the issuer cannot read who is revoked, so it lets nobody in: the API server does not answer";
+    let why = "Gatepass: the issuer cannot read who is revoked, so it lets nobody in: the API server does not answer; tell your platform team";
     assert_eq!((status, &body["message"]), (503, &json!(why)));
     // The list was slow, so the view is still stale. But the watch brings what was revoked since.
     app.revocations.in_contact(NOW);
