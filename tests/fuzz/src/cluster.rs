@@ -128,6 +128,8 @@ fn cluster(authority: &KeyPair) -> Cluster {
             }))
         },
     };
+    // Another one at each start. Otherwise a pass that an earlier run left in the corpus would look like a forgery that works.
+    let marker_key = MarkerKey::new(&authority.serialize_der());
     Cluster {
         id: "one".into(),
         name: "one".into(),
@@ -145,7 +147,7 @@ fn cluster(authority: &KeyPair) -> Cluster {
             cap_at_token_expiry: true,
             session: Duration::from_hours(12),
         },
-        markers: MarkerKeys::new(MarkerKey::new(&[7; 32]).into_iter().collect()).expect("one key"),
+        markers: MarkerKeys::new(marker_key.into_iter().collect()).expect("one key"),
         trust: Trust {
             authorities: vec![(authority.subject_public_key_info(), Trust::ALWAYS)],
             texts: Trust::ALWAYS,
