@@ -143,7 +143,7 @@ impl Cluster {
     }
 
     fn pass_of(&self, der: &[u8]) -> Option<Pass> {
-        let (rest, certificate) = X509Certificate::from_der(der).ok()?;
+        let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let mut proven: Option<Proven> = None;
         for extension in certificate.extensions() {
             if extension.oid.as_bytes() == EXTENSION.as_bytes() {
@@ -177,7 +177,7 @@ impl Cluster {
             SubjectPublicKeyInfo::from_der(key)
                 .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
         };
-        if !rest.is_empty() || !is_here {
+        if !is_here || !is_as_written(der) {
             return None;
         }
         let trusted_until = self.trust.authorities.iter().rfind(is_signer)?.1;
@@ -208,6 +208,14 @@ impl Cluster {
             key: key_id(&certificate.public_key().subject_public_key.data),
         })
     }
+}
+
+/// Whether the bytes around the signed part are those that an issuer writes. Any other bytes would give the pass another credential ID.
+fn is_as_written(der: &[u8]) -> bool {
+    x509_cert::Certificate::from_der(der).is_ok_and(|read| {
+        read.signature_algorithm() == read.tbs_certificate().signature()
+            && !read.signature().has_unused_bits()
+    })
 }
 
 impl Approved {

@@ -4,7 +4,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair, PublicKeyData as _,
 };
 use serde_json::json;
-use x509_cert::der::Encode as _;
+use x509_cert::der::{Any, Encode as _};
+use x509_cert::spki::AlgorithmIdentifierOwned;
 
 use super::*;
 use crate::cluster::{Lifetimes, Trust};
@@ -155,6 +156,26 @@ fn what_no_issuer_of_this_cluster_signed_or_nobody_understands_is_no_pass() {
         assert_eq!(here.cluster.read_pass(&text), Err(PassError::Forged), "{why}");
     }
     assert!(here.cluster.read_pass(&good).is_ok());
+}
+
+#[test]
+fn a_pass_gets_no_other_credential_id_by_a_change_of_what_is_not_signed() {
+    let here = fixture();
+    let is_pass = |der: &[u8]| here.cluster.read_pass(&BASE64URL_NOPAD.encode(der)).is_ok();
+    let good = pass(&here, &here.cluster, &[(OURS, &proven(json!(null)), false)]);
+    let good = BASE64URL_NOPAD.decode(good.as_bytes()).expect("base64url");
+    assert!(is_pass(&good));
+    for bit in 0..8 * good.len() {
+        let mut changed = good.clone();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        assert!(!is_pass(&changed), "bit {bit}");
+    }
+
+    let mut parts = Vec::<Any>::from_der(&good).expect("a certificate");
+    let mut algorithm: AlgorithmIdentifierOwned = parts[1].decode_as().expect("an algorithm");
+    algorithm.parameters = Some(Any::null());
+    parts[1] = Any::encode_from(&algorithm).expect("DER");
+    assert!(!is_pass(&parts.to_der().expect("DER")));
 }
 
 #[test]
