@@ -162,8 +162,11 @@ fn what_no_issuer_of_this_cluster_signed_or_nobody_understands_is_no_pass() {
 fn a_pass_gets_no_other_credential_id_by_a_change_of_what_is_not_signed() {
     let here = fixture();
     let is_pass = |der: &[u8]| here.cluster.read_pass(&BASE64URL_NOPAD.encode(der)).is_ok();
-    let good = pass(&here, &here.cluster, &[(OURS, &proven(json!(null)), false)]);
-    let good = BASE64URL_NOPAD.decode(good.as_bytes()).expect("base64url");
+    // If the signature's last bit is 0, a thief can also call it unused.
+    let good = std::iter::repeat_with(|| pass(&here, &here.cluster, &[(OURS, &proven(json!(null)), false)]))
+        .map(|text| BASE64URL_NOPAD.decode(text.as_bytes()).expect("base64url"))
+        .find(|der| der[der.len() - 1] & 1 == 0)
+        .expect("every second one is such");
     assert!(is_pass(&good));
     for bit in 0..8 * good.len() {
         let mut changed = good.clone();
