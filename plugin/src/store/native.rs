@@ -39,6 +39,8 @@ pub(super) fn keyrings(dir: &Path, _: Option<bool>, limit: Duration) -> Result<K
         name: NAME,
         place: Files::new(dir.join("sealed")),
         keys: vec![Box::new(Keyring::new(limit.max(TIME_TO_ANSWER))?)],
+        // All homes of a user share the key. On both systems, each user has a temporary directory of their own.
+        lock: std::env::temp_dir().join("gatepass-session-key.lock"),
         seals: |_| true,
     };
     Ok((Arc::new(sealed), Vec::new()))

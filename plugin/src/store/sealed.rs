@@ -6,7 +6,7 @@
 //! macOS and Windows: everything, in files. Their keyring has only the key, because that of Windows takes 2,560 bytes an entry, and that
 //! of macOS asks the person about each entry after each update of this program.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
@@ -15,7 +15,8 @@ use aws_lc_rs::{
 };
 use zeroize::Zeroizing;
 
-use super::{Note, Place, Secret, StoreError, file::Files, key, memory::InMemory};
+use super::{DEADLINE, Note, Place, Secret, StoreError, file::Files, key, memory::InMemory};
+use crate::{files::open_lock, lock::lock_within};
 
 /// A place with encrypted secrets, and the places of their key.
 #[derive(Debug)]
@@ -26,6 +27,8 @@ pub(super) struct Sealed<P> {
     pub(super) place: P,
     /// The first that can be written has the key, from the first secret on. A logout leaves it, because other sessions may need it.
     pub(super) keys: Vec<Box<dyn Place>>,
+    /// The same file for all programs that share the key.
+    pub(super) lock: PathBuf,
     /// Which entries are encrypted.
     pub(super) seals: fn(&str) -> bool,
 }
@@ -43,19 +46,21 @@ impl<P: Place> Sealed<P> {
                 Box::new(Files::new(state_dir.join("secrets"))),
                 Box::new(InMemory),
             ],
+            lock: state_dir.join("session-key.lock"),
             seals,
         }
     }
 
     /// The key to encrypt with.
     fn key(&self) -> Result<Secret, StoreError> {
+        // Two programs must not each make a key: one of their sessions would be lost. Where nothing can be locked, take that risk.
+        let _alone = open_lock(&self.lock).and_then(|file| lock_within(file, DEADLINE));
         let mut keys = self.keys.iter().map(|place| self.key_in(&**place));
         let first = keys.next().expect("a key has a place");
         first.or_else(|error| keys.find_map(Result::ok).ok_or(error))
     }
 
-    /// The key in this place; a new one if there is none, or if another program has written something else there. If two programs make
-    /// one at the same time, one of their sessions is lost, and its person logs in again.
+    /// The key in this place; a new one if there is none, or if another program has written something else there.
     fn key_in(&self, place: &dyn Place) -> Result<Secret, StoreError> {
         if let Some(key) = place.get(KEY)?
             && key.len() == AES_256_GCM.key_len()

@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Barrier, thread};
 
 use super::{
     sealed::{Sealed, is_session},
@@ -217,6 +217,26 @@ fn a_session_in_the_kernels_keyring_is_read_only_with_the_key_in_its_home() {
     bob.keys[0].set("session-key", b"junk", &Note::default()).unwrap();
     set(&bob, &name(SESSION), b"after junk as a key");
     assert_eq!(get(&bob, &name(SESSION)).unwrap(), b"after junk as a key");
+}
+
+/// As when an IDE opens the clusters of several providers for the first time.
+#[test]
+fn programs_that_save_their_first_secrets_at_once_lose_none() {
+    let (kernel, home) = (Memory::default(), tempfile::tempdir().unwrap());
+    let program = || Sealed::new(home.path(), kernel.clone(), is_session);
+    let names = ["session:a", "session:b", "session:c", "session:d"];
+    let start = Barrier::new(names.len());
+    thread::scope(|scope| {
+        for name in names {
+            scope.spawn(|| {
+                start.wait();
+                program().set(name, b"s", &Note::default()).unwrap();
+            });
+        }
+    });
+    for name in names {
+        assert!(program().get(name).unwrap().is_some(), "{name} is lost");
+    }
 }
 
 #[test]
