@@ -66,8 +66,8 @@ func (w watches) RoundTrip(request *http.Request) (*http.Response, error) {
 	return w.next.RoundTrip(request)
 }
 
-// silence is how long an answer or a line of the log may take. It must stay below 45 s: then client-go gives up a dead connection by
-// itself, and sends a GET again without a word.
+// silence is how long an answer or a line of the log may take. Keep it below 45 s. After that time client-go drops a dead connection
+// and repeats the GET, which would hide the failure.
 const silence = 30 * time.Second
 
 // heard puts the alarm off whenever something is written.

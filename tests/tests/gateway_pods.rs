@@ -432,7 +432,7 @@ impl Client {
         self.lines.try_iter().collect()
     }
 
-    /// Ends it. Names two failures at most: fifty people make a message so long that logs leave it out.
+    /// Stops the client, and fails if any of its requests did. Shows only two of them, because CI's log drops long messages.
     #[track_caller]
     pub(crate) fn expect_no_failure(mut self) {
         let mut failures = self.lines();

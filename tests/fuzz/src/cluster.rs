@@ -128,7 +128,7 @@ fn cluster(authority: &KeyPair) -> Cluster {
             }))
         },
     };
-    // Another one at each start. Otherwise a pass that an earlier run left in the corpus would look like a forgery that works.
+    // Each run needs a new key. Otherwise a true pass that an earlier run left in the corpus would be reported as a forgery.
     let marker_key = MarkerKey::new(&authority.serialize_der());
     Cluster {
         id: "one".into(),
