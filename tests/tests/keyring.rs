@@ -12,8 +12,7 @@ use e2e::world::{Site, World};
 use serde_json::{Value, json};
 
 static SITE: Site = Site::new("keyring");
-/// Each call to a keyring ends within 6 s, and one that hung is not asked again by the same program. D-Bus itself would
-/// wait for 25 s.
+/// Beyond this, a command has waited for a timer or for a dialog.
 const DEADLINE: Duration = Duration::from_secs(24);
 
 /// Another person at the same parts, whose keyring is in a state of its own.
@@ -48,15 +47,32 @@ fn whoami(machine: &Machine) -> Run {
 /// The same where nobody can be asked: it fails, in time.
 fn refused(machine: &Machine) -> Run {
     let began = Instant::now();
-    let run = machine
-        .run(
-            machine
-                .command("kubectl-gatepass")
-                .arg("get-credential")
-                .env("KUBERNETES_EXEC_INFO", info(machine, false)),
-        )
-        .expect_refused(&[]);
+    let run = get_credential(machine, false).expect_refused(&[]);
     assert!(began.elapsed() < DEADLINE, "{:?}", began.elapsed());
+    run
+}
+
+fn get_credential(machine: &Machine, interactive: bool) -> Run {
+    let mut plugin = machine.command("kubectl-gatepass");
+    plugin.env("KUBERNETES_EXEC_INFO", info(machine, interactive));
+    machine.run(plugin.arg("get-credential"))
+}
+
+/// Runs a command that may call the keyring once and repeat that call, but then must give up. Each call is a connection to the bus.
+#[track_caller]
+fn with_one_wait(machine: &Machine, command: impl FnOnce() -> Run) -> Run {
+    // The bus gives its connections rising numbers, such as `:1.42`.
+    let number = || -> u32 {
+        let ask = "--print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
+        let answer = machine.run(machine.command("dbus-send").args(ask.split(' ')));
+        let answer = answer.expect_ok().stdout;
+        let mut words = answer.split(' ');
+        let number = words.find_map(|word| word.strip_prefix("destination=:1.")?.parse().ok());
+        number.expect("the bus names our connection")
+    };
+    let (before, run) = (number(), command());
+    let calls = number() - before - 1;
+    assert!(calls <= 2, "{calls} calls: {run:?}");
     run
 }
 
@@ -321,18 +337,10 @@ fn a_keyring_that_hangs_costs_its_deadline_once_and_never_a_live_credential() {
     let clock = world.clock.as_ref().expect("this world has a clock");
     let alice = person(&world, "alice", Keyring::Unlocked);
     let credential = |machine: &Machine| {
-        let run = machine.run(
-            machine
-                .command("kubectl-gatepass")
-                .arg("get-credential")
-                .env("KUBERNETES_EXEC_INFO", info(machine, true)),
-        );
-        (
-            run.clone().expect_ok().json()["status"]["clientCertificateData"].clone(),
-            run.stderr,
-        )
+        let run = with_one_wait(machine, || get_credential(machine, true)).expect_ok();
+        (run.json()["status"]["clientCertificateData"].clone(), run.stderr)
     };
-    let (first, _) = credential(&alice);
+    let first = get_credential(&alice, true).expect_ok().json()["status"]["clientCertificateData"].clone();
     alice.signal_keyring("STOP");
     assert_eq!(
         credential(&alice),
@@ -352,22 +360,18 @@ fn a_keyring_that_hangs_costs_its_deadline_once_and_never_a_live_credential() {
     );
 
     alice.forget_credential();
-    let script = refused(&alice);
+    let script = with_one_wait(&alice, || get_credential(&alice, false)).expect_refused(&[]);
     once(&script.stderr, "the keyring did not answer within");
     once(&script.stderr, "restart the keyring");
-    let login = whoami(&alice);
+    let login = with_one_wait(&alice, || alice.kubectl(&["auth", "whoami"])).expect_ok();
     once(
         &login.stderr,
         "could not be kept, so you log in again when the credential ends: the keyring did not answer",
     );
     once(&login.stderr, "restart the keyring");
     assert_eq!((alice.browsed().len(), whoami(&alice).stderr.as_str()), (2, ""));
-    let began = Instant::now();
-    let status = alice.gatepass(&["status"]).expect_ok();
-    assert!(
-        status.stdout.contains("the keyring did not answer") && began.elapsed() < DEADLINE,
-        "{status:?}"
-    );
+    let status = with_one_wait(&alice, || alice.gatepass(&["status"])).expect_ok();
+    assert!(status.stdout.contains("the keyring did not answer"), "{status:?}");
 
     alice.signal_keyring("CONT");
     alice.forget_credential();
