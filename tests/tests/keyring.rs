@@ -72,7 +72,7 @@ fn with_one_wait(machine: &Machine, command: impl FnOnce() -> Run) -> Run {
     };
     let (before, run) = (number(), command());
     let calls = number() - before - 1;
-    assert!(calls <= 2, "{calls} calls: {run:?}");
+    assert!(calls <= 2, "{calls} calls: {}", run.stderr);
     run
 }
 

@@ -688,6 +688,26 @@ async fn only_questions_about_a_service_account_are_answered_by_the_gateway_itse
 }
 
 #[tokio::test]
+async fn nobody_acts_as_another_while_the_api_server_does_not_say_whether_they_may() {
+    let silent = async || {
+        // From here on, the clock jumps to the next timer.
+        tokio::time::pause();
+        std::future::pending::<()>().await;
+    };
+    let alice = Alice::before(|_| Router::new().route(OWN_REVIEWS, post(silent))).await;
+    let asked = tokio::time::Instant::now();
+    let answer = alice
+        .answer(Request::get("/api/v1/pods"), &[("impersonate-user", "bob")])
+        .await;
+    assert_eq!(answer.status(), 503);
+    assert!(answer.headers().contains_key("retry-after"));
+    assert!(
+        asked.elapsed().as_secs() < 60,
+        "the gateway has no deadline of its own"
+    );
+}
+
+#[tokio::test]
 async fn a_client_is_told_to_try_again_only_if_its_request_has_done_nothing() {
     let alice = Alice::before(|_| {
         let breaks_off = async || -> () { panic!("the API server breaks off") };
