@@ -1,9 +1,10 @@
-//! Files of this program's own: opened without a wait for anybody, and replaced whole or not at all.
+//! Files of this program's own: opened without a wait for anybody, locked, and replaced whole or not at all.
 
 use std::{
     fs::{self, File, OpenOptions},
     io,
     path::Path,
+    sync::mpsc,
     thread,
     time::Duration,
 };
@@ -42,6 +43,44 @@ pub fn open_lock(path: &Path) -> io::Result<File> {
     open_found(path, OpenOptions::new().write(true).create(true).truncate(false))
 }
 
+/// A lock that is held until this is dropped; `None` where nothing can be locked.
+#[derive(Debug)]
+#[must_use = "the lock is let go when this is dropped"]
+pub struct Guard(pub(crate) Option<File>);
+
+impl Drop for Guard {
+    /// Closing the file is not enough: a child process that another thread is starting shares our open files until its `exec`,
+    /// and so would hold the lock.
+    fn drop(&mut self) {
+        // If this fails, closing the file releases the lock right after.
+        let _ = self.0.as_ref().map(File::unlock);
+    }
+}
+
+/// Locks a file that programs hold only during a write. A program that holds it for longer than `patience` hangs.
+pub fn lock_within(path: &Path, patience: Duration) -> io::Result<Guard> {
+    let file = open_lock(path)?;
+    let (give, taken) = mpsc::sync_channel(0);
+    // After the deadline nobody receives the guard, and it is dropped.
+    let wait = move || drop(give.send(lock(file)));
+    thread::Builder::new().name("lock".into()).spawn(wait)?;
+    let late = |_| {
+        let reason = "another process has held its lock for too long; if a kubectl-gatepass hangs, end it";
+        io::Error::new(io::ErrorKind::TimedOut, reason)
+    };
+    taken.recv_timeout(patience).map_err(late)?
+}
+
+/// Waits until the lock is free, however long that takes.
+pub fn lock(file: File) -> io::Result<Guard> {
+    loop {
+        match file.lock() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            locked => return locked.map(|()| Guard(Some(file))),
+        }
+    }
+}
+
 /// Gives a finished file its name, in place of the file that has it. A crash leaves one of the two.
 pub fn put_in_place(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
     // Windows refuses while somebody reads the old file, or a virus scanner the new one. That takes an instant.
@@ -74,10 +113,7 @@ pub fn dir(path: &Path) -> &Path {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::{Seek as _, Write as _},
-        sync::mpsc,
-    };
+    use std::io::{Seek as _, Write as _};
 
     use super::*;
 
@@ -101,6 +137,17 @@ mod tests {
         lock.rewind().unwrap();
         lock.write_all(b"c").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"cb");
+    }
+
+    #[test]
+    fn a_file_that_somebody_holds_is_not_waited_for_for_ever() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let held = lock_within(&path, Duration::from_secs(5)).unwrap();
+        let late = lock_within(&path, Duration::from_millis(50)).unwrap_err();
+        assert_eq!(late.kind(), io::ErrorKind::TimedOut);
+        drop(held);
+        assert!(lock_within(&path, Duration::from_secs(5)).is_ok());
     }
 
     #[test]

@@ -12,14 +12,19 @@ use std::{
     fs::{File, TryLockError},
     io,
     path::{Path, PathBuf},
-    sync::mpsc,
     thread,
     time::Duration,
 };
 
 use tokio::sync::oneshot;
 
-use crate::{files::open_lock, keys::sha256_hex, memory::stand_in, paths::create_private_dir, store::Entry};
+use crate::{
+    files::{Guard, lock, open_lock},
+    keys::sha256_hex,
+    memory::stand_in,
+    paths::create_private_dir,
+    store::Entry,
+};
 
 /// What a lock is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,20 +54,6 @@ pub enum LockError {
 #[derive(Debug, Clone)]
 pub struct Locks {
     dir: PathBuf,
-}
-
-/// A lock that is held until this is dropped; `None` where nothing can be locked.
-#[derive(Debug)]
-#[must_use = "the lock is let go when this is dropped"]
-pub struct Guard(Option<File>);
-
-impl Drop for Guard {
-    /// Closing the file is not enough: a child process that another thread is starting shares our open files until its `exec`,
-    /// and so would hold the lock.
-    fn drop(&mut self) {
-        // If this fails, closing the file releases the lock right after.
-        let _ = self.0.as_ref().map(File::unlock);
-    }
 }
 
 impl Locks {
@@ -134,28 +125,6 @@ impl Locks {
             tracing::info!(%error, "nothing can be locked here");
             Ok(Guard(None))
         })
-    }
-}
-
-/// Locks a file that programs hold only during a write. A program that holds it for longer than `patience` hangs.
-pub(crate) fn lock_within(file: File, patience: Duration) -> io::Result<Guard> {
-    let (give, taken) = mpsc::sync_channel(0);
-    // As in `Locks::acquire`: after the deadline nobody receives the guard, and it is dropped.
-    let wait = move || drop(give.send(lock(file)));
-    thread::Builder::new().name("lock".into()).spawn(wait)?;
-    let late = |_| {
-        let reason = "another process has held its lock for too long; if a kubectl-gatepass hangs, end it";
-        io::Error::new(io::ErrorKind::TimedOut, reason)
-    };
-    taken.recv_timeout(patience).map_err(late)?
-}
-
-fn lock(file: File) -> io::Result<Guard> {
-    loop {
-        match file.lock() {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            locked => return locked.map(|()| Guard(Some(file))),
-        }
     }
 }
 

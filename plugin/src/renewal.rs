@@ -16,9 +16,10 @@ use crate::{
     certificate,
     credential::Credential,
     error::Error,
+    files::Guard,
     issuer_client::{IssuerError, IssuerRequest, offset},
     keys::{CredentialKey, KeyError, random},
-    lock::{Guard, LockError, Purpose},
+    lock::{LockError, Purpose},
     run::Run,
     session::Session,
 };

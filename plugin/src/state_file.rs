@@ -11,8 +11,7 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    files::{dir, open_found, open_lock, put_in_place},
-    lock::lock_within,
+    files::{dir, lock_within, open_found, put_in_place},
     memory,
     paths::{PathsError, check_private_dir, create_private_dir},
 };
@@ -70,8 +69,7 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
         let path = self.in_memory(true).unwrap_or_else(|| self.path.clone());
         let dir = dir(&path);
         create_private_dir(dir).map_err(io::Error::other)?;
-        let lock = open_lock(&path.with_extension("lock"));
-        let _locked = match lock.and_then(|file| lock_within(file, PATIENCE)) {
+        let _locked = match lock_within(&path.with_extension("lock"), PATIENCE) {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
             // On some network drives nothing can be locked. Then a note may get lost.
             locked => locked.ok(),

@@ -133,14 +133,3 @@ fn where_the_home_takes_no_locks_memory_does() {
     assert!(taken(&locks, Purpose::Login));
     std::fs::remove_dir_all(stand_in(&home, false).unwrap()).unwrap();
 }
-
-#[test]
-fn a_file_that_somebody_holds_is_not_waited_for_for_ever() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = || open_lock(&dir.path().join("f")).unwrap();
-    let held = lock_within(open(), Duration::from_secs(5)).unwrap();
-    let late = lock_within(open(), Duration::from_millis(50)).unwrap_err();
-    assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-    drop(held);
-    assert!(lock_within(open(), Duration::from_secs(5)).is_ok());
-}

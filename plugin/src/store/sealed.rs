@@ -16,7 +16,7 @@ use aws_lc_rs::{
 use zeroize::Zeroizing;
 
 use super::{DEADLINE, Note, Place, Secret, StoreError, file::Files, key, memory::InMemory};
-use crate::{files::open_lock, lock::lock_within};
+use crate::files::lock_within;
 
 /// A place with encrypted secrets, and the places of their key.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl<P: Place> Sealed<P> {
     /// The key to encrypt with.
     fn key(&self) -> Result<Secret, StoreError> {
         // Two programs must not each make a key: one of their sessions would be lost. Where nothing can be locked, take that risk.
-        let _alone = open_lock(&self.lock).and_then(|file| lock_within(file, DEADLINE));
+        let _alone = lock_within(&self.lock, DEADLINE);
         let mut keys = self.keys.iter().map(|place| self.key_in(&**place));
         let first = keys.next().expect("a key has a place");
         first.or_else(|error| keys.find_map(Result::ok).ok_or(error))
