@@ -12,7 +12,7 @@ use e2e::world::{Site, World};
 use serde_json::{Value, json};
 
 static SITE: Site = Site::new("keyring");
-/// Beyond this, a command has waited for a timer or for a dialog.
+/// A command that takes longer has waited for a timer or for a dialog.
 const DEADLINE: Duration = Duration::from_secs(24);
 
 /// Another person at the same parts, whose keyring is in a state of its own.
@@ -363,7 +363,8 @@ fn a_keyring_that_hangs_costs_its_deadline_once_and_never_a_live_credential() {
     let script = with_one_wait(&alice, || get_credential(&alice, false)).expect_refused(&[]);
     once(&script.stderr, "the keyring did not answer within");
     once(&script.stderr, "restart the keyring");
-    let login = with_one_wait(&alice, || alice.kubectl(&["auth", "whoami"])).expect_ok();
+    let login = with_one_wait(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
+    assert_eq!(login.json()["status"]["userInfo"]["username"], "alice");
     once(
         &login.stderr,
         "could not be kept, so you log in again when the credential ends: the keyring did not answer",
