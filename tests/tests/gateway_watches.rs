@@ -1,12 +1,17 @@
 //! Watches share the gateway's connections to the API server, whatever that server allows.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
+use e2e::handshake::client_config;
 use e2e::http::{Http, runtime};
 use e2e::process::until;
 use e2e::world::{Site, World};
 use reqwest::Response;
 use serde_json::json;
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
 use crate::gateway::open_requests;
 
@@ -133,6 +138,80 @@ fn no_watch_waits_or_breaks_where_the_api_server_allows_few_and_sends_clients_aw
     let flags = &["--http2-max-streams-per-connection=20", "--goaway-chance=0.02"];
     let alice = Watcher::at_api_server_with("goaway", flags);
     let mut watches: Vec<_> = (0..30).flat_map(|_| alice.watches(10)).collect();
+    alice.sees_a_change_in_each(&mut watches);
+}
+
+/// A connection's first bytes, with one request of several frames. Libraries do not send what an attacker would.
+fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    const CONTINUATION: u8 = 9;
+    const END_STREAM: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    let frame = |kind, flags, stream, content: &[u8]| {
+        let length = u32::try_from(content.len()).expect("short").to_be_bytes();
+        [&length[1..], &[kind, flags, 0, 0, 0, stream], content].concat()
+    };
+    // RFC 7541, 5.1 and 5.2.
+    let text = |text: &[u8]| {
+        let digit = |number: usize| u8::try_from(number % 128).expect("seven bits");
+        let length = match text.len().checked_sub(127) {
+            None => vec![digit(text.len())],
+            Some(rest) => vec![127, 128 + digit(rest), 128 + digit(rest >> 7), digit(rest >> 14)],
+        };
+        [&length, text].concat()
+    };
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    bytes.extend(frame(SETTINGS, 0, 0, &[]));
+    let fields = headers
+        .iter()
+        .flat_map(|(name, value)| [vec![0], text(name.as_bytes()), text(value)]);
+    let fields: Vec<u8> = fields.flatten().collect();
+    let parts: Vec<_> = fields.chunks(16 * 1024).collect();
+    bytes.extend(frame(HEADERS, END_STREAM, 1, parts[0]));
+    for (number, part) in parts.iter().enumerate().skip(1) {
+        let flags = if number + 1 == parts.len() { END_HEADERS } else { 0 };
+        bytes.extend(frame(CONTINUATION, flags, 1, part));
+    }
+    bytes
+}
+
+#[test]
+fn a_request_that_the_api_server_cannot_read_ends_nobody_elses_watch() {
+    let _needed_where_answers_are_dropped = runtime().enter();
+    let alice = Watcher::at_api_server_with("unreadable", &[]);
+    let mut watches = alice.watches(1);
+
+    let issuer = &alice.world.issuer;
+    let (identity, token) = alice.world.machine_at_gateway("bob").identity_at_gateway(issuer);
+    let mut tls = client_config(&issuer.serving_ca, Some(&identity));
+    tls.alpn_protocols = vec![b"h2".to_vec()];
+    let tls = ClientConnection::new(Arc::new(tls), "localhost".try_into().expect("a name"));
+    let tcp = TcpStream::connect(("127.0.0.1", issuer.upstream_port())).expect("a connection");
+    let mut bob = StreamOwned::new(tls.expect("a client"), tcp);
+    let request = uncompressed_http2(&[
+        (":method", b"GET"),
+        (":scheme", b"https"),
+        (":authority", b"localhost"),
+        (":path", b"/version?watch=true"),
+        // Rust's HTTP/2 takes this name, and Go's does not. If another frame of headers follows, Go closes the connection.
+        ("a\"b", b""),
+        // The gateway's compression makes this 270 KB, which is more than one frame.
+        ("long", &[0xf9; 77_000]),
+        // Last, because the gateway takes it out and puts the last header in its place.
+        ("authorization", token.as_bytes()),
+    ]);
+    bob.write_all(&request)
+        .and_then(|()| bob.flush())
+        .expect("it is sent");
+    until(
+        "the request has been at the API server",
+        Duration::from_secs(60),
+        || {
+            let mut records = issuer.audit().into_iter();
+            records.find(|record| record["event"] == "gateway.passed" && record["username"] == "bob")
+        },
+    );
     alice.sees_a_change_in_each(&mut watches);
 }
 

@@ -6,14 +6,15 @@
 //! - A client that does not read fills the window of its own request. The connection's window is larger than all of those together.
 //! - If a shared connection fails, or the API server is closing it, the request gets a connection of its own.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::header::UPGRADE;
-use axum::http::{Method, Request, Response, Uri};
+use axum::http::{HeaderName, Method, Request, Response, Uri};
 use futures_util::{FutureExt as _, stream};
-use h2::client::SendRequest;
+use h2::client::{Builder, SendRequest};
 use h2::{Ping, PingPong, RecvStream};
 use kube::Config;
 use kube::client::ConfigExt as _;
@@ -30,6 +31,8 @@ use crate::https::with_causes;
 const MAX_REQUESTS: usize = 100;
 /// Bytes of one answer that the API server may send ahead.
 const WINDOW: u32 = 256 * 1024;
+/// The most bytes that are handed on at once. Up to three such parts wait for a slow client, beside the window.
+const PART: usize = 32 * 1024;
 /// The largest window that HTTP/2 has.
 const CONNECTION_WINDOW: u32 = u32::MAX / 2;
 /// The same limit for an answer's headers as on other connections.
@@ -65,12 +68,19 @@ pub(super) fn head_of(request: &Request<Body>) -> Option<Request<()>> {
     let may_share = request.extensions().get::<Lasting>().is_some()
         && request.method() == Method::GET
         && request.body().is_end_stream()
-        && !request.headers().contains_key(UPGRADE);
+        && !request.headers().contains_key(UPGRADE)
+        && request.headers().keys().all(is_plain);
     may_share.then(|| {
         let mut head = Request::new(());
         (*head.uri_mut(), *head.headers_mut()) = (request.uri().clone(), request.headers().clone());
         head
     })
+}
+
+/// Rust takes names of headers for which the API server closes the whole connection.
+fn is_plain(name: &HeaderName) -> bool {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.%".contains(letter);
+    name.as_str().chars().all(is_plain)
 }
 
 impl SharedConnections {
@@ -129,15 +139,7 @@ impl SharedConnections {
             tracing::warn!("{DECLINED}, so each watch takes a connection of its own");
             return Err(DECLINED.into());
         }
-        let (sender, mut connection) = h2::client::Builder::new()
-            .initial_window_size(WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_header_list_size(MAX_HEADER)
-            .enable_push(false)
-            // h2 counts late frames of cancelled requests as errors. People's cancelled watches must not end the connection.
-            .max_local_error_reset_streams(None)
-            .handshake(tls)
-            .await?;
+        let (sender, mut connection) = settings().handshake(tls).await?;
         let mut pings = connection.ping_pong().expect("nobody has taken it");
         // The API server names its limit of requests before it answers a ping.
         tokio::select! {
@@ -155,6 +157,18 @@ impl SharedConnections {
             clones: Arc::default(),
         })
     }
+}
+
+fn settings() -> Builder {
+    let mut settings = Builder::new();
+    settings
+        .initial_window_size(WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_header_list_size(MAX_HEADER)
+        .enable_push(false)
+        // h2 counts late frames of cancelled requests as errors. People's cancelled watches must not end the connection.
+        .max_local_error_reset_streams(None);
+    settings
 }
 
 impl Connection {
@@ -182,26 +196,33 @@ impl Connection {
 
 /// Hands an answer on, and lets the API server send as much as the client has taken.
 ///
-/// What the client has not taken waits in one buffer. Left in h2, each line of a log would hold on to kilobytes.
+/// What the client has not taken waits in a few buffers. Left in h2, each line of a log would hold on to kilobytes.
 async fn hand_on(mut answer: RecvStream, to_client: mpsc::Sender<Result<Bytes, h2::Error>>) {
-    let mut waiting = Vec::new();
+    let mut waiting = VecDeque::<Vec<u8>>::new();
     let error = loop {
         tokio::select! {
             biased;
             part = answer.data() => match part {
-                Some(Ok(part)) => waiting.extend_from_slice(&part),
+                Some(Ok(part)) => match waiting.back_mut() {
+                    Some(last) if last.len() + part.len() <= PART => last.extend_from_slice(&part),
+                    _ => waiting.push_back(part.to_vec()),
+                },
                 Some(Err(error)) => break Some(error),
                 None => break None,
             },
             Ok(room) = to_client.reserve(), if !waiting.is_empty() => {
-                let _has_ended = answer.flow_control().release_capacity(waiting.len());
-                room.send(Ok(std::mem::take(&mut waiting).into()));
+                let part = waiting.pop_front().unwrap_or_default();
+                let _has_ended = answer.flow_control().release_capacity(part.len());
+                room.send(Ok(part.into()));
             }
             () = to_client.closed() => return,
         }
     };
-    let rest = (!waiting.is_empty()).then(|| Ok(waiting.into()));
-    for last in rest.into_iter().chain(error.map(Err)) {
+    for last in waiting
+        .into_iter()
+        .map(|part| Ok(part.into()))
+        .chain(error.map(Err))
+    {
         let _client_is_gone = to_client.send(last).await;
     }
 }
@@ -221,22 +242,29 @@ async fn until_silent(mut pings: PingPong) {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::sync::atomic::AtomicUsize;
     use std::time::Duration;
 
+    use futures_util::StreamExt as _;
     use tokio::time::Instant;
 
     use super::*;
 
     #[test]
-    fn only_a_lasting_get_without_a_body_shares_a_connection() {
+    fn only_a_lasting_get_with_plain_headers_and_no_body_shares_a_connection() {
         let watch = || Request::get("/api?watch=1").extension(Lasting);
-        let head = head_of(&watch().body(Body::empty()).unwrap());
+        let usual = watch().header("impersonate-extra-example.com%2fid_2", "");
+        let head = head_of(&usual.body(Body::empty()).unwrap());
         assert_eq!(head.unwrap().uri(), "/api?watch=1");
         for request in [
             Request::get("/api").body(Body::empty()),
             watch().method("POST").body(Body::empty()),
             watch().body("text".into()),
             watch().header(UPGRADE, "websocket").body(Body::empty()),
+            watch()
+                .header(HeaderName::from_lowercase(b"a\"b").unwrap(), "")
+                .body(Body::empty()),
         ] {
             assert!(head_of(&request.unwrap()).is_none());
         }
@@ -275,6 +303,38 @@ mod tests {
         api_server.abort();
         let _ended = connection.await;
         assert!(!listed.takes_requests());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_client_gets_small_parts_and_no_more_than_a_window_waits_for_it() {
+        let (ours, theirs) = tokio::io::duplex(1024);
+        let sent = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&sent);
+        tokio::spawn(async move {
+            let mut connection = h2::server::handshake(theirs).await.unwrap();
+            let (_, mut answer) = connection.accept().await.unwrap().unwrap();
+            tokio::spawn(async move { connection.accept().await });
+            let mut body = answer.send_response(Response::new(()), false).unwrap();
+            body.reserve_capacity(10 * WINDOW as usize);
+            while let Some(Ok(room)) = poll_fn(|context| body.poll_capacity(context)).await {
+                body.send_data(vec![0; room].into(), false).unwrap();
+                counted.fetch_add(room, Ordering::Relaxed);
+            }
+        });
+        let (sender, connection) = settings().handshake(ours).await.unwrap();
+        tokio::spawn(connection);
+        let (clones, request) = (Arc::default(), Request::get("https://api.test/").body(()));
+        let answer = Connection { sender, clones }.send(request.unwrap()).await;
+        let (mut parts, mut taken) = (answer.unwrap().into_body().into_data_stream(), 0);
+        while taken < 4 * WINDOW as usize {
+            // The paused clock goes on when nobody can do anything more.
+            sleep(Duration::from_secs(1)).await;
+            let waiting = sent.load(Ordering::Relaxed) - taken;
+            assert!(waiting <= WINDOW as usize + PART, "{waiting} bytes wait");
+            let part = parts.next().await.unwrap().unwrap();
+            assert!(part.len() <= PART, "a part has {} bytes", part.len());
+            taken += part.len();
+        }
     }
 
     #[tokio::test(start_paused = true)]
