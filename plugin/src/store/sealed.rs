@@ -6,7 +6,10 @@
 //! macOS and Windows: everything, in files. Their keyring has only the key, because that of Windows takes 2,560 bytes an entry, and that
 //! of macOS asks the person about each entry after each update of this program.
 
-use std::path::{Path, PathBuf};
+use std::{
+    io::ErrorKind::TimedOut,
+    path::{Path, PathBuf},
+};
 
 use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
@@ -16,7 +19,11 @@ use aws_lc_rs::{
 use zeroize::Zeroizing;
 
 use super::{DEADLINE, Note, Place, Secret, StoreError, file::Files, key, memory::InMemory};
-use crate::files::lock_within;
+use crate::{
+    files::{Guard, dir, lock_within},
+    memory,
+    paths::create_private_dir,
+};
 
 /// A place with encrypted secrets, and the places of their key.
 #[derive(Debug)]
@@ -35,6 +42,7 @@ pub(super) struct Sealed<P> {
 
 /// The key's name.
 const KEY: &str = "session-key";
+const LOCK: &str = "session-key.lock";
 
 impl<P: Place> Sealed<P> {
     /// The key is in the home directory, or in memory if the home cannot be written.
@@ -46,7 +54,7 @@ impl<P: Place> Sealed<P> {
                 Box::new(Files::new(state_dir.join("secrets"))),
                 Box::new(InMemory),
             ],
-            lock: state_dir.join("session-key.lock"),
+            lock: state_dir.join(LOCK),
             seals,
         }
     }
@@ -54,10 +62,22 @@ impl<P: Place> Sealed<P> {
     /// The key to encrypt with.
     fn key(&self) -> Result<Secret, StoreError> {
         // Two programs must not each make a key: one of their sessions would be lost. Where nothing can be locked, take that risk.
-        let _alone = lock_within(&self.lock, DEADLINE);
+        let _alone = self.lock_key();
         let mut keys = self.keys.iter().map(|place| self.key_in(&**place));
         let first = keys.next().expect("a key has a place");
         first.or_else(|error| keys.find_map(Result::ok).ok_or(error))
+    }
+
+    /// The lock is in memory if its usual place cannot be written.
+    fn lock_key(&self) -> Option<Guard> {
+        // At the first login, nobody has made the directory yet.
+        let _may_be_read_only = create_private_dir(dir(&self.lock));
+        match lock_within(&self.lock, DEADLINE) {
+            Err(error) if error.kind() != TimedOut => {
+                lock_within(&memory::dir(true)?.join(LOCK), DEADLINE).ok()
+            }
+            locked => locked.ok(),
+        }
     }
 
     /// The key in this place; a new one if there is none, or if another program has written something else there.

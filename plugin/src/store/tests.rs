@@ -223,7 +223,21 @@ fn a_session_in_the_kernels_keyring_is_read_only_with_the_key_in_its_home() {
 #[test]
 fn programs_that_save_their_first_secrets_at_once_lose_none() {
     let (kernel, home) = (Memory::default(), tempfile::tempdir().unwrap());
-    let program = || Sealed::new(home.path(), kernel.clone(), is_session);
+    lose_no_first_secret(|| Sealed::new(&home.path().join("not yet there"), kernel.clone(), is_session));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn where_the_home_cannot_be_written_they_lose_none_either() {
+    let (kernel, memory) = (Memory::default(), tempfile::tempdir().unwrap());
+    lose_no_first_secret(|| Sealed {
+        // The real memory may have a key already.
+        keys: vec![Box::new(file::Files::new(memory.path().join("keys")))],
+        ..Sealed::new(Path::new("/proc/home"), kernel.clone(), is_session)
+    });
+}
+
+fn lose_no_first_secret(program: impl Fn() -> Sealed<Memory> + Sync) {
     let names = ["session:a", "session:b", "session:c", "session:d"];
     let start = Barrier::new(names.len());
     thread::scope(|scope| {
