@@ -87,7 +87,8 @@ bench: release ## today's figures beside their anchors
 	cargo bench --locked --workspace --bench '*'
 	GATEPASS_BIN=$(dist) target/debug/hot-path
 	GATEPASS_BIN=$(CURDIR)/$(dist) cargo test --locked --workspace --test main -- --nocapture --test-threads=1 \
-	  revocation::the_first_denial gateway::a_revocation_and sudo::forbidden_says signers::each_signer store::what_an_api_server
+	  revocation::the_first_denial gateway::a_revocation_and sudo::forbidden_says signers::each_signer store::what_an_api_server \
+	  web::a_revocation_closes
 	GATEPASS_BIN=$(dist) target/release/gateway-bench
 	GATEPASS_TRAFFIC_SECONDS=600 cargo test --locked --workspace --test main -- --ignored ordinary_traffic
 

@@ -7,7 +7,7 @@ use std::{env, os::unix::net::UnixListener, path::Path, process::Command, thread
 
 use kubectl_gatepass::store::{Entry, SessionName, Store, StoreError, StoreKind};
 
-const DEADLINE: Duration = Duration::from_millis(1500);
+const DEADLINE: Duration = Duration::from_secs(60);
 const SESSION: Entry<'_> = Entry::Session {
     idp: "https://idp.example.com",
     client_id: "gatepass",
@@ -162,7 +162,9 @@ fn hung() {
     thread::scope(|scope| {
         for (name, call) in calls {
             scope.spawn(move || {
-                let error = call(&store(Path::new("/home/test"))).expect_err("nothing answers");
+                let (home, deadline) = (Path::new("/home/test"), Duration::from_millis(1500));
+                let store = Store::new(StoreKind::Keyring, Some(false), home, deadline).unwrap();
+                let error = call(&store).expect_err("nothing answers");
                 assert!(matches!(error, StoreError::Hung { .. }), "{name}: {error:?}");
             });
         }

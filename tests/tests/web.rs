@@ -11,6 +11,7 @@ use e2e::node::address;
 use e2e::parts::binary;
 use e2e::pki::Authority;
 use e2e::process::until;
+use e2e::promise::promptly;
 use serde_json::{Value, json};
 
 use crate::deploy::{colleague, prepare};
@@ -91,7 +92,7 @@ fn a_revocation_closes_lists_logs_and_shells_and_the_page_says_why() {
     until("nothing is open", SOON, || {
         (stand.open_requests() == 0).then_some(())
     });
-    println!("all was closed {:?} after the revocation", revoked.elapsed());
+    promptly("a browser has nothing open", revoked.elapsed());
     for tab in [&list, &log, &shell] {
         tab.shows("Access was revoked: laptop <b>stolen");
     }

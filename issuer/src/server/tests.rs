@@ -22,13 +22,15 @@ use tokio_rustls::rustls::{
 
 use super::*;
 
+/// For the limit that a test waits for.
+const SHORT: Duration = Duration::from_millis(300);
+
 fn limits() -> Limits {
-    let short = Duration::from_millis(300);
     Limits {
         connections: 8,
         makes_room: false,
-        handshake: short,
-        header: short,
+        handshake: Duration::from_secs(60),
+        header: Duration::from_secs(60),
         connection: Duration::from_secs(60),
         shutdown: Duration::from_secs(5),
     }
@@ -71,7 +73,11 @@ const GET_LAST: &str = "GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn a_header_that_does_not_arrive_ends_the_connection() {
-    let running = run(hello(), limits(), None).await;
+    let limits = Limits {
+        header: SHORT,
+        ..limits()
+    };
+    let running = run(hello(), limits, None).await;
     for begun in ["", "GET / HTTP/1.1\r\nHost:"] {
         let mut stream = TcpStream::connect(running.address).await.unwrap();
         stream.write_all(begun.as_bytes()).await.unwrap();
@@ -84,11 +90,7 @@ async fn a_header_that_does_not_arrive_ends_the_connection() {
 
 #[tokio::test]
 async fn the_kernel_asks_a_silent_client_whether_it_is_still_there() {
-    let limits = Limits {
-        header: Duration::from_secs(60),
-        ..limits()
-    };
-    let running = run(hello(), limits, None).await;
+    let running = run(hello(), limits(), None).await;
     let mut client = TcpStream::connect(running.address).await.unwrap();
     client.write_all(GET.as_bytes()).await.unwrap();
     client.read_exact(&mut [0; 12]).await.unwrap();
@@ -127,11 +129,7 @@ async fn few_requests_of_a_connection_wait_in_memory_and_none_has_many_headers()
         Some(_alone) => std::future::pending().await,
         None => StatusCode::TOO_MANY_REQUESTS,
     };
-    let limits = Limits {
-        header: Duration::from_secs(60),
-        ..limits()
-    };
-    let running = run(hello().route("/read", get(read)), limits, None).await;
+    let running = run(hello().route("/read", get(read)), limits(), None).await;
     let client = Client::builder(TokioExecutor::new())
         .http2_only(true)
         .build_http();
@@ -161,7 +159,11 @@ async fn few_requests_of_a_connection_wait_in_memory_and_none_has_many_headers()
 #[tokio::test]
 async fn a_tls_handshake_that_does_not_go_on_ends_the_connection() {
     let (tls, _) = serving(TlsVersion::V1_3);
-    let running = run(hello(), limits(), Some(tls)).await;
+    let limits = Limits {
+        handshake: SHORT,
+        ..limits()
+    };
+    let running = run(hello(), limits, Some(tls)).await;
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     let mut byte = [0; 1];
     let end = tokio::time::timeout(Duration::from_secs(5), stream.read(&mut byte));
@@ -174,7 +176,6 @@ async fn connections_above_the_limit_wait() {
         hello(),
         Limits {
             connections: 1,
-            header: Duration::from_secs(60),
             ..limits()
         },
         None,
@@ -196,7 +197,6 @@ async fn strangers_who_hold_all_connections_keep_nobody_out() {
     let limits = Limits {
         connections: 3,
         makes_room: true,
-        header: Duration::from_secs(60),
         ..limits()
     };
     let running = run(hello(), limits, None).await;
@@ -218,7 +218,6 @@ async fn people_who_come_at_once_wait_for_each_other_and_are_all_served() {
     let limits = Limits {
         connections: 2,
         makes_room: true,
-        header: Duration::from_secs(60),
         ..limits()
     };
     let running = run(Router::new().route("/", get(slow)), limits, None).await;
@@ -241,7 +240,6 @@ async fn idle_connections_of_people_who_were_let_in_keep_nobody_out() {
     };
     let limits = Limits {
         connections: 1,
-        header: Duration::from_secs(60),
         ..limits()
     };
     let running = run(hello().route("/keep", get(keep)), limits, None).await;
@@ -264,8 +262,7 @@ async fn idle_connections_of_people_who_were_let_in_keep_nobody_out() {
 #[tokio::test]
 async fn a_connections_life_is_limited() {
     let limits = Limits {
-        connection: Duration::from_millis(300),
-        header: Duration::from_secs(60),
+        connection: SHORT,
         ..limits()
     };
     let running = run(hello(), limits, None).await;
@@ -287,15 +284,7 @@ async fn shutdown_finishes_the_request_in_flight_and_serves_what_was_connected()
         }
     };
     let router = hello().route("/slow", post(slow));
-    let running = run(
-        router,
-        Limits {
-            header: Duration::from_secs(60),
-            ..limits()
-        },
-        None,
-    )
-    .await;
+    let running = run(router, limits(), None).await;
     let mut in_flight = TcpStream::connect(running.address).await.unwrap();
     in_flight
         .write_all(b"POST /slow HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
@@ -422,15 +411,10 @@ async fn at_a_gateway_a_certificate_that_has_ended_proves_its_key_and_a_stolen_c
     let proven =
         async |Extension(connection): Extension<Connection>| connection.key().unwrap_or("nothing").to_owned();
     let router = Router::new().route("/", get(proven));
-    let limits = Limits {
-        handshake: Duration::from_secs(60),
-        header: Duration::from_secs(60),
-        ..limits()
-    };
     for version in [&version::TLS13, &version::TLS12] {
         let no_name = AnyClient::new(vec![0x30, 0]);
         let (tls, roots) = serving_to(Clients::Any(no_name), TlsVersion::V1_2);
-        let running = run(router.clone(), limits, Some(tls)).await;
+        let running = run(router.clone(), limits(), Some(tls)).await;
         let answer = async |key: &rcgen::KeyPair| {
             let key = PrivatePkcs8KeyDer::from(key.serialize_der());
             let provider = rustls::crypto::aws_lc_rs::default_provider();

@@ -1,6 +1,8 @@
 //! Keeps requests for roles, as objects of the kind `SudoRequest`. Replicas hold none in memory: each call reads the cluster.
 
-use futures_util::TryStreamExt as _;
+use std::future::ready;
+
+use futures_util::{Stream, TryStreamExt as _};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::person::Person;
 use gatepass_core::refusal::Refusal;
@@ -112,14 +114,8 @@ impl Requests {
     pub(crate) async fn wait_for_change(&self, old: &Stored) -> Result<(), Refusal> {
         let which = WatchParams::default().fields(&format!("metadata.name={}", old.request.id()));
         // From the present on: after some minutes, the API server no longer knows the object's own version.
-        let mut changes = self.0.watch(&which.timeout(WAIT), "0").await.map_err(failed)?;
-        while let Some(change) = changes.try_next().await.map_err(failed)? {
-            if matches!(change, Change::Put(new) if new.metadata.generation > old.object.metadata.generation)
-            {
-                break;
-            }
-        }
-        Ok(())
+        let changes = self.0.watch(&which.timeout(WAIT), "0").await.map_err(failed)?;
+        until_newer(&old.object, changes).await.map_err(failed)
     }
 
     /// Deletes old requests. `now` is the API server's time.
@@ -142,6 +138,16 @@ impl Requests {
     }
 }
 
+/// Reads a watch until it ends, or shows that the object has changed.
+async fn until_newer(
+    old: &DynamicObject,
+    changes: impl Stream<Item = Result<Change, kube::Error>>,
+) -> Result<(), kube::Error> {
+    let is_newer =
+        |change| matches!(change, Change::Put(new) if new.metadata.generation > old.metadata.generation);
+    changes.map_ok(is_newer).try_any(ready).await.map(drop)
+}
+
 fn unseal(object: &DynamicObject, cluster: &Cluster) -> Option<Request> {
     Request::unseal(&object.name_any(), &object.data, &cluster.id, &cluster.markers)
 }
@@ -159,5 +165,26 @@ fn failed(error: kube::Error) -> Refusal {
     match is_missing(&error) {
         true => Error::NotInstalled(words(&error).trim().to_owned()).into(),
         false => Refusal::Failed(format!("requests for roles cannot be kept: {}", words(&error))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, StreamExt as _, stream};
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn who_waits_for_an_approval_is_woken_by_the_change_and_not_by_the_end_of_the_watch() {
+        let object = |generation: &i64| from_value(json!({"metadata": {"generation": generation}})).unwrap();
+        let wakes = |generations: &[i64]| {
+            let changes = stream::iter(generations).map(|one| Ok(Change::Put(object(one))));
+            until_newer(&object(&1), changes.chain(stream::pending()))
+                .now_or_never()
+                .is_some()
+        };
+        assert!(!wakes(&[1]));
+        assert!(wakes(&[1, 2]));
     }
 }
