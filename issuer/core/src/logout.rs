@@ -21,7 +21,7 @@ use crate::trail::Trail;
 /// With so many revoked sessions and passes, a person can end no further pass. Otherwise one script could fill etcd.
 pub const MAX_ENDED_PASSES: usize = 1000;
 /// With so many, the person can end no further session. The limit is higher because each session takes a login, while anybody with
-/// the session key can invent ids of passes. So a thief cannot use up the room for the owner's logout.
+/// the session key can invent ids of passes. So a stolen key cannot use up the room for the owner's logout.
 pub const MAX_ENDED_SESSIONS: usize = MAX_ENDED_PASSES + 100;
 
 /// A person's logout, which ends one session or one pass.
