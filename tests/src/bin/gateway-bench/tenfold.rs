@@ -1,6 +1,7 @@
 //! The usual load, and ten times as much. Time and memory should grow no faster than the load.
 
 use std::io;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -157,21 +158,31 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
     let alice = world.machine_at_gateway("alice");
     alice.configure(|config| config["log"] = "warn".into());
     alice.whoami();
-    let names = ["until all have their answer, s", "certificates issued"];
-    compare("kubectls at one expiry", 50, names, |count| {
-        alice.forget_credential();
-        let before = world.issuer.issued();
+    let at_once = |count, kubeconfig: Option<PathBuf>| {
         // Each waits for the end of its input, so that all begin at once.
         let mut kubectl = alice.command("sh");
         kubectl.args(["-c", "read _; exec kubectl get --raw=/api >/dev/null"]);
-        kubectl.stdin(Stdio::piped());
+        kubectl
+            .envs(kubeconfig.map(|file| ("KUBECONFIG", file)))
+            .stdin(Stdio::piped());
         let mut all: Vec<_> = (0..count).map(|_| kubectl.spawn().expect("sh runs")).collect();
-        let took = seconds(|| {
+        seconds(|| {
             all.iter_mut().for_each(|one| drop(one.stdin.take()));
             for mut one in all {
                 assert!(one.wait().is_ok_and(|status| status.success()));
             }
-        });
-        [took, (world.issuer.issued() - before) as f64]
+        })
+    };
+    let names = [
+        "until all have their answer, s",
+        "the same without Gatepass, s",
+        "certificates issued",
+    ];
+    compare("kubectls at one expiry", 50, names, |count| {
+        alice.forget_credential();
+        let before = world.issuer.issued();
+        let took = at_once(count, None);
+        let direct = at_once(count, Some(world.cluster.admin_kubeconfig()));
+        [took, direct, (world.issuer.issued() - before) as f64]
     })
 }
