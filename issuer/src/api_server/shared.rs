@@ -31,7 +31,7 @@ use crate::https::with_causes;
 const MAX_REQUESTS: usize = 100;
 /// Bytes of one answer that the API server may send ahead.
 const WINDOW: u32 = 256 * 1024;
-/// The most bytes that are handed on at once. Up to three such parts wait for a slow client, beside the window.
+/// The most bytes that a client gets at once. What it has got no longer counts against the window, but may still be in memory.
 const PART: usize = 32 * 1024;
 /// The largest window that HTTP/2 has.
 const CONNECTION_WINDOW: u32 = u32::MAX / 2;
@@ -77,7 +77,7 @@ pub(super) fn head_of(request: &Request<Body>) -> Option<Request<()>> {
     })
 }
 
-/// Rust takes names of headers for which the API server closes the whole connection.
+/// h2 accepts some names that Go refuses. Go may then close the whole connection: see `readMetaFrame` in golang.org/x/net/http2.
 fn is_plain(name: &HeaderName) -> bool {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.%".contains(letter);
     name.as_str().chars().all(is_plain)

@@ -138,7 +138,7 @@ impl Requests {
     }
 }
 
-/// Reads a watch until it ends, or shows that the object has changed.
+/// Returns when the watch ends, or when it brings a newer version of the object.
 async fn until_newer(
     old: &DynamicObject,
     changes: impl Stream<Item = Result<Change, kube::Error>>,

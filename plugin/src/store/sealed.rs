@@ -68,7 +68,7 @@ impl<P: Place> Sealed<P> {
         first.or_else(|error| keys.find_map(Result::ok).ok_or(error))
     }
 
-    /// The lock is in memory if its usual place cannot be written.
+    /// Takes the key's lock. If its file cannot be locked, as in a read-only home, a file in memory takes its place.
     fn lock_key(&self) -> Option<Guard> {
         // At the first login, nobody has made the directory yet.
         let _may_be_read_only = create_private_dir(dir(&self.lock));

@@ -227,6 +227,14 @@ fn programs_that_save_their_first_secrets_at_once_lose_none() {
 }
 
 #[test]
+fn the_first_program_takes_the_same_lock_as_those_that_find_the_directory() {
+    let home = tempfile::tempdir().unwrap();
+    let first = Sealed::new(&home.path().join("not yet there"), Memory::default(), is_session);
+    first.set("session:a", b"secret", &Note::default()).unwrap();
+    assert!(first.lock.exists());
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 fn where_the_home_cannot_be_written_they_lose_none_either() {
     let (kernel, memory) = (Memory::default(), tempfile::tempdir().unwrap());
