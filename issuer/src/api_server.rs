@@ -1,7 +1,7 @@
 //! Connections to the API server, for the gateway and for the issuer's own requests.
 //!
-//! Watches and followed logs share a few connections: see [`shared`]. Every other request has an HTTP/1.1 connection to itself, and
-//! leaves it to the next one. Such a request is over in a moment, or is a shell, which HTTP/2 cannot carry.
+//! Watches, followed logs and bursts of reads share a few connections: see [`shared`]. Every other request has an HTTP/1.1 connection
+//! to itself, and leaves it to the next one. HTTP/2 cannot carry a shell, and a write cannot be sent again if a shared connection closes.
 
 mod shared;
 
@@ -28,7 +28,7 @@ use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
 
 use crate::https;
-pub(crate) use shared::Lasting;
+pub(crate) use shared::MayShare;
 use shared::SharedConnections;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);

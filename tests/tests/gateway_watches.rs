@@ -1,4 +1,4 @@
-//! Watches share the gateway's connections to the API server, whatever that server allows.
+//! Watches and bursts of reads share the gateway's connections to the API server, whatever that server allows.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -29,7 +29,7 @@ impl Watcher {
     fn at_api_server_with(name: &'static str, flags: &'static [&'static str]) -> Self {
         let world = World::behind_gateway_with(&SITE, name, flags);
         for command in [
-            "create role watcher --verb=watch --resource=configmaps",
+            "create role watcher --verb=get,watch --resource=configmaps",
             "create rolebinding watcher --role=watcher --user=alice",
         ] {
             world.cluster.administer(&command.split(' ').collect::<Vec<_>>());
@@ -42,20 +42,21 @@ impl Watcher {
         Self { world, http, token }
     }
 
-    /// Opens them all at the same moment, as an IDE does.
-    fn watches(&self, count: usize) -> Vec<Response> {
-        let url = format!(
-            "{}{CONFIG_MAPS}?watch=true&resourceVersion=0",
-            self.world.issuer.upstream()
-        );
+    /// Sends them all at the same moment, as an IDE does.
+    fn reads(&self, count: usize, end_of_url: &str) -> Vec<Response> {
+        let url = format!("{}{CONFIG_MAPS}{end_of_url}", self.world.issuer.upstream());
         let open = || self.http.open(&url, &[("authorization", &self.token)]);
-        let watches: Vec<_> = std::thread::scope(|scope| {
+        std::thread::scope(|scope| {
             let opening: Vec<_> = (0..count).map(|_| scope.spawn(open)).collect();
             opening
                 .into_iter()
                 .map(|one| one.join().expect("it opens"))
                 .collect()
-        });
+        })
+    }
+
+    fn watches(&self, count: usize) -> Vec<Response> {
+        let watches = self.reads(count, "?watch=true&resourceVersion=0");
         assert!(watches.iter().all(|watch| watch.status() == 200));
         watches
     }
@@ -99,6 +100,22 @@ fn five_hundred_watches_take_five_connections_and_leave_their_places_to_the_next
     let taken = cluster.connections().saturating_sub(before);
     assert!(taken <= 5 + 2, "{taken}");
     alice.sees_a_change_in_each(&mut watches);
+}
+
+#[test]
+fn three_hundred_slow_reads_at_once_take_less_than_half_as_many_connections() {
+    let _needed_where_answers_are_dropped = runtime().enter();
+    // Its queues for fairness could make the API server refuse some of them.
+    let alice = Watcher::at_api_server_with("burst", &["--enable-priority-and-fairness=false"]);
+    let before = alice.world.cluster.connections();
+    // The API server waits three seconds for a version that it does not have yet.
+    let answers = alice.reads(300, "/any?resourceVersion=999999999");
+    let taken = alice.world.cluster.connections().saturating_sub(before);
+    assert!(taken < 150, "{taken}");
+    for answer in answers {
+        let status = runtime().block_on(answer.text()).expect("it is whole");
+        assert!(status.contains("Too large resource version"), "{status}");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Watches and followed logs share HTTP/2 connections. With a connection each, a few IDEs would use up a node's outbound ports.
+//! Reads that share HTTP/2 connections. With a connection each, a few IDEs would use up a node's outbound ports.
 //!
 //! No request waits for another one:
 //!
@@ -39,9 +39,9 @@ const CONNECTION_WINDOW: u32 = u32::MAX / 2;
 const MAX_HEADER: u32 = super::BUFFER as u32;
 const H2: &[u8] = b"h2";
 
-/// Marks a request whose answer stays open.
+/// Marks a request that should not take a connection for itself.
 #[derive(Clone, Copy)]
-pub(crate) struct Lasting;
+pub(crate) struct MayShare;
 
 /// The HTTP/2 connections to one API server. The API server closes those that are idle.
 pub(super) struct SharedConnections {
@@ -65,7 +65,7 @@ struct Connection {
 
 /// A copy of the request, if it may share a connection. It changes nothing and has no body, so it can be sent again.
 pub(super) fn head_of(request: &Request<Body>) -> Option<Request<()>> {
-    let may_share = request.extensions().get::<Lasting>().is_some()
+    let may_share = request.extensions().get::<MayShare>().is_some()
         && request.method() == Method::GET
         && request.body().is_end_stream()
         && !request.headers().contains_key(UPGRADE)
@@ -149,7 +149,7 @@ impl SharedConnections {
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}
-                () = until_silent(pings) => tracing::warn!("the API server does not answer on a connection with watches"),
+                () = until_silent(pings) => tracing::warn!("the API server does not answer on a shared connection"),
             }
         });
         Ok(Connection {
@@ -252,8 +252,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lasting_get_with_plain_headers_and_no_body_shares_a_connection() {
-        let watch = || Request::get("/api?watch=1").extension(Lasting);
+    fn only_a_marked_get_with_plain_headers_and_no_body_shares_a_connection() {
+        let watch = || Request::get("/api?watch=1").extension(MayShare);
         let usual = watch().header("impersonate-extra-example.com%2fid_2", "");
         let head = head_of(&usual.body(Body::empty()).unwrap());
         assert_eq!(head.unwrap().uri(), "/api?watch=1");

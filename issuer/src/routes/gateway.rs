@@ -45,7 +45,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{interval, timeout};
 
 use super::App;
-use crate::api_server::{ApiServer, Lasting, was_not_sent};
+use crate::api_server::{ApiServer, MayShare, was_not_sent};
 use crate::https::with_causes;
 use crate::server::{Connection, Remote};
 pub(super) use door::Door;
@@ -58,6 +58,8 @@ use streams::Streams;
 const MAX_SILENCE: i64 = 30;
 /// How long the API server may take to say what somebody may do.
 const QUESTION_DEADLINE: Duration = Duration::from_secs(10);
+/// While so many short requests run, further reads share connections to the API server. Otherwise each would take an outbound port.
+const BUSY: usize = 64;
 /// How often open requests are judged again.
 const JUDGE_EVERY: Duration = Duration::from_millis(250);
 /// How often sessions that do nothing are forgotten.
@@ -70,6 +72,8 @@ pub struct Gateway {
     streams: Streams,
     /// Connections of people who use the API server. They do not count against the limit of those who log in.
     slots: Arc<Semaphore>,
+    /// The first [`BUSY`] short requests each hold a permit until their answer ends.
+    pub(super) unshared: Arc<Semaphore>,
 }
 
 impl Gateway {
@@ -86,6 +90,7 @@ impl Gateway {
             api_server: ApiServer::new(config)?,
             streams: Streams::new(max_age),
             slots: Arc::new(Semaphore::new(max_connections)),
+            unshared: Arc::new(Semaphore::new(BUSY)),
         })
     }
 
@@ -150,8 +155,10 @@ impl Gateway {
         let is_own_name = acting_as.is_none();
         let facts = RequestFacts::new(&request, remote, acting_as);
         let lasting = facts.lasting_path();
-        if lasting.is_some() {
-            request.extensions_mut().insert(Lasting);
+        let permit = Arc::clone(&self.unshared).try_acquire_owned().ok();
+        let permit = permit.filter(|_| lasting.is_none());
+        if permit.is_none() {
+            request.extensions_mut().insert(MayShare);
         }
         let (stream, refused) =
             self.streams
@@ -189,7 +196,7 @@ impl Gateway {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             Ok(switch(response, inward, &connection, open))
         } else {
-            Ok(hand_back(response, open))
+            Ok(hand_back(response, (open, permit)))
         }
     }
 
@@ -291,12 +298,12 @@ fn switch(mut response: Response, inward: OnUpgrade, connection: &Connection, op
     response.map(|_| Body::empty())
 }
 
-/// Hands the answer on as it comes, without waiting for its end.
-fn hand_back(mut response: Response, open: OpenRequest) -> Response {
+/// Hands the answer on as it comes, without waiting for its end. `held` is dropped at that end.
+fn hand_back(mut response: Response, held: impl Send + 'static) -> Response {
     headers::clean_answer(response.headers_mut());
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            let _until_the_last_one = &open;
+            let _until_the_last_one = &held;
             frame
         }))
     })

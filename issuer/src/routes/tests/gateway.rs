@@ -140,6 +140,18 @@ impl Alice {
 }
 
 #[tokio::test]
+async fn a_list_keeps_the_gateway_busy_until_it_is_read_and_a_watch_does_not() {
+    let alice = Alice::new().await;
+    let room = || alice.gateway.unshared.available_permits();
+    let list = alice.answer(Request::get("/api/v1/pods"), &[]).await;
+    assert_eq!(room(), 63);
+    list.into_body().collect().await.unwrap();
+    assert_eq!(room(), 64);
+    let watch = alice.answer(Request::get("/api/v1/pods?watch=1"), &[]).await;
+    assert_eq!((watch.status(), room()), (StatusCode::OK, 64));
+}
+
+#[tokio::test]
 async fn the_api_server_learns_who_asks_and_nothing_else_that_a_client_says_of_itself() {
     let alice = Alice::new().await;
     let (status, plain) = alice.sends(&[]).await;
