@@ -4,7 +4,6 @@
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt as _,
     path::PathBuf,
     process::{Command, Output},
 };
@@ -26,8 +25,12 @@ case "$*" in
 *) exit 9 ;;
 esac
 "#;
-    fs::write(&kubectl, script).unwrap();
-    fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o700)).unwrap();
+    // Another process writes it. If this one did, a child of another test could have it open, and then it cannot be started.
+    fs::write(home.join("script"), script).unwrap();
+    let installed = Command::new("install")
+        .args([home.join("script"), kubectl])
+        .status();
+    assert!(installed.unwrap().success());
     let path = std::env::join_paths([home.into(), PathBuf::from("/usr/bin"), PathBuf::from("/bin")]).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-gatepass"));
     command

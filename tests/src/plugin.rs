@@ -9,6 +9,7 @@ use data_encoding::BASE64_NOPAD;
 
 use crate::parts::age;
 use crate::person::Person;
+use crate::process::install_script;
 
 /// What a share is encrypted to that the script opens: Bech32 of nothing.
 pub const RECIPIENT: &str = "age1fake1f3suk7";
@@ -51,15 +52,7 @@ pub fn install_pq(person: &Person) {
 /// that age says to it; then it encrypts or decrypts, in the clear.
 pub fn install_fake(person: &Person, deed: &str) {
     let path = in_path(person, "age-plugin-fake");
-    let text = path.with_extension("text");
-    fs::write(&text, SCRIPT.replace("DEED", deed)).expect("the scratch directory is writable");
-    // By another process: what this one has open for writing, what other tests start meanwhile may have open, too, and nothing
-    // runs that is (ETXTBSY).
-    let installed = Command::new("install")
-        .args(["-m", "755"])
-        .args([&text, &path])
-        .status();
-    assert!(installed.expect("Debian's coreutils have it").success());
+    install_script(&path, &SCRIPT.replace("DEED", deed));
 }
 
 /// The body of a stanza: base64 without padding in lines of 64, the last of which is shorter (age's specification, "ABNF

@@ -194,6 +194,14 @@ pub fn write_secret(path: &Path, text: &str) {
         .expect("our own file");
 }
 
+/// Writes a script that can be started at once.
+pub fn install_script(path: &Path, text: &str) {
+    // Another process writes it. If this one did, a child of another test could have it open, and then it cannot be started.
+    let mut install = Command::new("sh");
+    install.args(["-c", r#"printf %s "$0" | install /dev/stdin "$1""#, text]);
+    assert!(install.arg(path).status().expect("there is a shell").success());
+}
+
 /// Writes `text` to `path`, so that a reader sees the old text or the new one, never half.
 pub fn write_atomically(path: &Path, text: &str) {
     let temporary = path.with_extension("new");

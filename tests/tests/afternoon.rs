@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use e2e::lan::{API_SERVER, Host, IDP, machines};
 use e2e::machine::Machine;
 use e2e::parts::{binary, control_plane, root};
 use e2e::pki::{Authority, key_pair};
-use e2e::process::{Farewell, Leashed, until};
+use e2e::process::{Farewell, Leashed, install_script, until};
 use e2e::terminal::{Ended, Terminal, Typed};
 use e2e::world::Site;
 
@@ -56,8 +56,7 @@ impl<'a> PersonAtHost<'a> {
 
     fn install(&self, name: &str, script: &str) {
         let path = self.host.dir.join("bin").join(name);
-        fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("our own directory");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("our own file");
+        install_script(&path, &format!("#!/bin/sh\n{script}\n"));
     }
 
     fn shell(&self, block: &str, kubeconfig: Option<&str>) -> Command {

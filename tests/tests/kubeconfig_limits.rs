@@ -8,6 +8,7 @@ use e2e::front::Counter;
 use e2e::idp::Idp;
 use e2e::issuer::{Issuer, Prepared};
 use e2e::machine::{Machine, Run};
+use e2e::process::install_script;
 use e2e::world::{Site, World};
 use serde_json::{Value, json};
 
@@ -94,8 +95,7 @@ fn a_kubeconfig_sets_nothing_but_the_issuer_its_ca_and_the_profile() {
     let place = Place::new("settings");
     let before = place.contacts();
     let bait = place.alice.dir.join("bait");
-    std::fs::write(&bait, "#!/bin/sh\ntouch \"$0-was-taken\"\n").expect("the scratch directory is writable");
-    make_executable(&bait);
+    install_script(&bait, "#!/bin/sh\ntouch \"$0-was-taken\"\n");
     let bait = bait.display().to_string();
 
     let refused = |what: &str, run: Run, next: &str| {
@@ -214,9 +214,4 @@ fn an_issuer_that_claims_anothers_cluster_id_is_not_used() {
         ),
         (1, 1, 0)
     );
-}
-
-fn make_executable(path: &Path) {
-    use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).expect("our own file");
 }

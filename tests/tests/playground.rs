@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -11,7 +10,7 @@ use std::time::Duration;
 
 use e2e::machine::Machine;
 use e2e::parts::{asset, root, variable};
-use e2e::process::until;
+use e2e::process::{install_script, until};
 use e2e::terminal::{Terminal, Typed};
 use e2e::world::Site;
 
@@ -152,8 +151,7 @@ fn write_chromium(machine: &Machine, user: &str, password: &str, ca: &Path) -> P
         asset("idp/browser-http.py").display(),
         ca.display(),
     );
-    fs::write(&path, script).expect("the scratch directory is writable");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("our own file");
+    install_script(&path, &script);
     log
 }
 

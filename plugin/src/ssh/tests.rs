@@ -1,4 +1,4 @@
-use std::{fs, os::unix::fs::PermissionsExt as _, os::unix::net::UnixListener};
+use std::{fs, os::unix::fs::PermissionsExt as _, os::unix::net::UnixListener, path::Path};
 
 use tokio::{io::BufReader, net::UnixStream};
 
@@ -118,19 +118,27 @@ fn an_issuer_that_was_mistyped_is_named_before_ssh_connects() {
     assert!(matches!(mistyped, Error::Accept(AcceptError::NotAccepted(_))));
 }
 
+/// The socket that sshd makes for a laptop.
+fn listen(path: &Path) -> UnixListener {
+    let listener = UnixListener::bind(path).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
+    listener
+}
+
+/// Returns when nobody listens any more. While another test starts a program, that process has a copy of the listener.
+fn hang_up(listener: UnixListener) {
+    let address = listener.local_addr().unwrap();
+    drop(listener);
+    while std::os::unix::net::UnixStream::connect_addr(&address).is_ok() {}
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_laptop_that_sleeps_or_has_gone_keeps_nobody_waiting() {
     let home = Home::new(URL, false);
     let dir = tempfile::tempdir().unwrap();
-    let bind = |name: &str| {
-        let path = dir.path().join(name);
-        let listener = UnixListener::bind(&path).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        (path, listener)
-    };
-    let (gone, listener) = bind("gatepass-gone.sock");
-    drop(listener);
-    let (asleep, _silent) = bind("gatepass-asleep.sock");
+    let [gone, asleep] = ["gatepass-gone.sock", "gatepass-asleep.sock"].map(|name| dir.path().join(name));
+    hang_up(listen(&gone));
+    let _silent = listen(&asleep);
     assert!(borrow_in(dir.path(), &home.run(), None).await.unwrap().is_none());
     assert!(!gone.exists() && asleep.exists());
     assert!(
@@ -144,12 +152,7 @@ async fn a_laptop_that_sleeps_or_has_gone_keeps_nobody_waiting() {
 async fn of_several_laptops_none_is_asked_unless_this_process_belongs_to_its_connection() {
     let home = Home::new(URL, false);
     let dir = tempfile::tempdir().unwrap();
-    let bind = |name: &str| {
-        let path = dir.path().join(name);
-        let listener = UnixListener::bind(&path).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        listener
-    };
+    let bind = |name: &str| listen(&dir.path().join(name));
     let mut kept = credential_of("alice").renewing("s".into(), None);
     (kept.session, kept.laptop) = ("s".into(), "alices".into());
     let _first = bind("gatepass-alices-1.sock");
@@ -159,7 +162,7 @@ async fn of_several_laptops_none_is_asked_unless_this_process_belongs_to_its_con
     assert!(!may_serve(dir.path(), &kept));
     let refused = borrow_in(dir.path(), &home.run(), None).await.err().unwrap();
     assert!(refused.to_string().contains("several laptops"), "{refused}");
-    drop(bobs);
+    hang_up(bobs);
     assert!(borrow_in(dir.path(), &home.run(), None).await.unwrap().is_none());
     assert!(
         home.ui.told().contains("your laptop gives no access"),

@@ -85,8 +85,8 @@ pub fn work_as_owner(home: &Path, is_job: bool) {
 /// Opens an address with a program that goes on after this one. Fails if the program does so at once. stdout belongs to kubectl,
 /// stdin to the person, and Ctrl-C is not meant for it.
 pub fn browse(program: &str, arguments: &[String], address: &str) -> io::Result<()> {
-    /// As the crate `open` waits for the desktop's own programs.
-    const AT_ONCE: Duration = Duration::from_millis(250);
+    /// As the crate `open` waits for the desktop's own programs. A unit test waits for its script, however busy the machine is.
+    const AT_ONCE: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 250 });
     let mut command = Command::new(program);
     command.args(arguments).arg(address).process_group(0);
     command

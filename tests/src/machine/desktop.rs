@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::idp::Provider;
 use crate::parts::{asset, node_modules, program, variable};
-use crate::process::{Farewell, Leashed, append, write_atomically};
+use crate::process::{Farewell, Leashed, append, install_script, write_atomically};
 
 /// Which browser a person uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,9 +163,7 @@ fn write_noting_browser(dir: &Path, then: &str) {
 }
 
 pub(super) fn write_script(dir: &Path, name: &str, script: &str) {
-    let path = dir.join("bin").join(name);
-    fs::write(&path, script).expect("the scratch directory is writable");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("our own file");
+    install_script(&dir.join("bin").join(name), script);
 }
 
 /// One word for a POSIX shell.

@@ -62,16 +62,19 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn the_first_program_in_the_variable_that_works_gets_the_url() {
-        use std::{fs, os::unix::fs::PermissionsExt as _};
+        use std::{fs, process::Command};
 
         let dir = tempfile::tempdir().unwrap();
         let (program, opened) = (dir.path().join("my browser"), dir.path().join("opened"));
+        // Another process writes it. If this one did, a child of another test could have it open, and then it cannot be started.
+        let script = dir.path().join("script");
         fs::write(
-            &program,
+            &script,
             format!("#!/bin/sh\necho \"$*\" >'{}'\n", opened.display()),
         )
         .unwrap();
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
+        let installed = Command::new("install").args([&script, &program]).status();
+        assert!(installed.unwrap().success());
         let short = dir.path().join("browser");
         std::os::unix::fs::symlink(&program, &short).unwrap();
         let (program, short) = (program.display(), short.display());

@@ -146,11 +146,14 @@ async fn a_second_code_after_the_first_is_ignored() {
     browser.write_all(request("first").as_bytes()).await.unwrap();
     let (redirect, _waiting) = waiting.await.unwrap().unwrap();
     assert_eq!(redirect.outcome.as_deref(), Ok("first"));
-    assert!(TcpStream::connect(address).await.is_err(), "the listener is gone");
     early.write_all(request("second").as_bytes()).await.unwrap();
     let mut answer = String::new();
     early.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
+    // While another test starts a program, that process has a copy of the listener.
+    let refused = async { while TcpStream::connect(address).await.is_ok() {} };
+    let refused = tokio::time::timeout(Duration::from_secs(60), refused).await;
+    refused.expect("the listener is gone");
 }
 
 #[tokio::test]
