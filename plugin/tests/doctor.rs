@@ -4,7 +4,6 @@
 
 use std::{
     fs,
-    path::PathBuf,
     process::{Command, Output},
 };
 
@@ -17,27 +16,14 @@ fn doctor(kubeconfig: &str, args: &[&str]) -> Output {
     fs::create_dir_all(home.join(".config/gatepass")).unwrap();
     fs::write(home.join(".config/gatepass/config.yaml"), "store: file").unwrap();
     fs::write(home.join("kubeconfig"), kubeconfig).unwrap();
-    let kubectl = home.join("kubectl");
-    let script = r#"#!/bin/sh
-case "$*" in
-'config view -o json'*) cat "${0%/*}/kubeconfig" ;;
-'auth whoami '*' --context=prod') echo 'Unable to connect to the server: no such host' >&2; exit 1 ;;
-*) exit 9 ;;
-esac
-"#;
-    // Another process writes it. If this one did, a child of another test could have it open, and then it cannot be started.
-    fs::write(home.join("script"), script).unwrap();
-    let installed = Command::new("install")
-        .args([home.join("script"), kubectl])
-        .status();
-    assert!(installed.unwrap().success());
-    let path = std::env::join_paths([home.into(), PathBuf::from("/usr/bin"), PathBuf::from("/bin")]).unwrap();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake:/usr/bin:/bin");
     let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-gatepass"));
     command
         .arg("doctor")
         .args(args)
         .env_clear()
         .env("PATH", path)
+        .env("FAKE_KUBECTL", home)
         .env("HOME", home);
     command.output().unwrap()
 }
@@ -113,7 +99,7 @@ fn what_keeps_kubectl_out_is_what_kubectl_says() {
     assert_eq!(run.status.code(), Some(1), "{run:?}");
     let text = String::from_utf8(run.stdout).unwrap();
     assert!(
-        text.contains("context prod: Unable to connect to the server: no such host; next: "),
+        text.contains("context prod: Unable to connect to the server of prod; next: "),
         "{text}"
     );
 }

@@ -129,7 +129,10 @@ fn listen(path: &Path) -> UnixListener {
 fn hang_up(listener: UnixListener) {
     let address = listener.local_addr().unwrap();
     drop(listener);
-    while std::os::unix::net::UnixStream::connect_addr(&address).is_ok() {}
+    let began = std::time::Instant::now();
+    while std::os::unix::net::UnixStream::connect_addr(&address).is_ok() {
+        assert!(began.elapsed().as_secs() < 60, "somebody still listens");
+    }
 }
 
 #[tokio::test(start_paused = true)]

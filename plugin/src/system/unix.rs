@@ -82,11 +82,9 @@ pub fn work_as_owner(home: &Path, is_job: bool) {
     }
 }
 
-/// Opens an address with a program that goes on after this one. Fails if the program does so at once. stdout belongs to kubectl,
-/// stdin to the person, and Ctrl-C is not meant for it.
-pub fn browse(program: &str, arguments: &[String], address: &str) -> io::Result<()> {
-    /// As the crate `open` waits for the desktop's own programs. A unit test waits for its script, however busy the machine is.
-    const AT_ONCE: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 250 });
+/// Opens an address with a program that goes on after this one. Fails if the program fails before `wait` is over. stdout belongs to
+/// kubectl, stdin to the person, and Ctrl-C is not meant for it.
+pub fn browse(program: &str, arguments: &[String], address: &str, wait: Duration) -> io::Result<()> {
     let mut command = Command::new(program);
     command.args(arguments).arg(address).process_group(0);
     command
@@ -96,7 +94,7 @@ pub fn browse(program: &str, arguments: &[String], address: &str) -> io::Result<
     let mut browser = command.spawn()?;
     let (tell, ended) = mpsc::channel();
     thread::spawn(move || tell.send(browser.wait()));
-    match ended.recv_timeout(AT_ONCE) {
+    match ended.recv_timeout(wait) {
         Ok(Ok(status)) if !status.success() => {
             Err(io::Error::other(format!("{program} ended with {status}")))
         }

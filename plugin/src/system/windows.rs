@@ -62,7 +62,7 @@ pub fn work_as_owner(_: &Path, _: bool) {}
 
 /// Opens an address with a program that goes on after this one. Windows starts it, because a child of this process would hold kubectl's
 /// pipe open, and kubectl would wait for it. An argument with a space needs quotes of its own.
-pub fn browse(program: &str, arguments: &[String], address: &str) -> io::Result<()> {
+pub fn browse(program: &str, arguments: &[String], address: &str, _: Duration) -> io::Result<()> {
     // Windows looks for the program in the current directory first, and anybody may have filled that.
     let here = current_dir()?;
     set_current_dir(current_exe()?.parent().ok_or(io::ErrorKind::NotFound)?)?;

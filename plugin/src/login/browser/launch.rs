@@ -1,10 +1,13 @@
 //! Opens the login page with a program.
 
-use std::{io, path::Path};
+use std::{io, path::Path, time::Duration};
 
 use url::Url;
 
 use crate::system::browse;
+
+/// A program that has not failed by then has opened the page. The crate `open` waits as long for the desktop's own programs.
+const WAIT: Duration = Duration::from_millis(250);
 
 /// Opens an https URL with the configured program, else with the first in the variable `BROWSER` that works, else with the desktop's
 /// default browser. No shell reads the URL.
@@ -15,18 +18,20 @@ pub(super) fn open(configured: Option<&[String]>, variable: Option<&str>, url: &
             "a login page must be https",
         ));
     }
-    if let Some([program, arguments @ ..]) = configured {
-        return browse(program, arguments, url.as_str());
+    match configured {
+        Some([program, arguments @ ..]) => browse(program, arguments, url.as_str(), WAIT),
+        _ if variable.is_some_and(|commands| one_opens(commands, url.as_str(), WAIT)) => Ok(()),
+        _ => open::that_detached(url.as_str()),
     }
-    let mut named = variable.into_iter().flat_map(|variable| variable.split(':'));
-    let opens = |command: &str| match words(command, url.as_str()).as_slice() {
-        [program, arguments @ .., last] => browse(program, arguments, last).is_ok(),
+}
+
+/// Tries the commands in `BROWSER` until one works.
+fn one_opens(commands: &str, url: &str, wait: Duration) -> bool {
+    let opens = |command| match words(command, url).as_slice() {
+        [program, arguments @ .., last] => browse(program, arguments, last, wait).is_ok(),
         _ => false,
     };
-    match named.any(opens) {
-        true => Ok(()),
-        false => open::that_detached(url.as_str()),
-    }
+    commands.split(':').any(opens)
 }
 
 /// The words of a command in `BROWSER`, as xdg-open and Python read it: the URL takes the place of `%s`, or comes last.
@@ -62,30 +67,22 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn the_first_program_in_the_variable_that_works_gets_the_url() {
-        use std::{fs, process::Command};
+        use std::{fs, os::unix::fs::symlink};
 
         let dir = tempfile::tempdir().unwrap();
-        let (program, opened) = (dir.path().join("my browser"), dir.path().join("opened"));
-        // Another process writes it. If this one did, a child of another test could have it open, and then it cannot be started.
-        let script = dir.path().join("script");
-        fs::write(
-            &script,
-            format!("#!/bin/sh\necho \"$*\" >'{}'\n", opened.display()),
-        )
-        .unwrap();
-        let installed = Command::new("install").args([&script, &program]).status();
-        assert!(installed.unwrap().success());
-        let short = dir.path().join("browser");
-        std::os::unix::fs::symlink(&program, &short).unwrap();
-        let (program, short) = (program.display(), short.display());
-        let url = "https://idp.example/?a=%73&b=$(id)";
+        let [with_blank, short] = ["my browser", "browser"].map(|name| dir.path().join(name));
+        for link in [&with_blank, &short] {
+            symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake/browser"), link).unwrap();
+        }
+        let (with_blank, short) = (with_blank.display(), short.display());
+        let (url, opened) = ("https://idp.example/?a=%73&b=$(id)", dir.path().join("opened"));
         for (variable, expected) in [
-            (program.to_string(), url.to_owned()),
+            (with_blank.to_string(), url.to_owned()),
             (format!("{short} --new-window"), format!("--new-window {url}")),
             (format!("{short} '--app=%s' -x"), format!("--app={url} -x")),
             (format!("/nonexistent %s::false:{short}"), url.to_owned()),
         ] {
-            open(None, Some(&variable), &Url::parse(url).unwrap()).unwrap();
+            assert!(one_opens(&variable, url, Duration::from_secs(60)), "{variable}");
             assert_eq!(
                 fs::read_to_string(&opened).unwrap().trim(),
                 expected,
@@ -93,5 +90,6 @@ mod tests {
             );
             fs::remove_file(&opened).unwrap();
         }
+        assert!(!one_opens("/nonexistent:false", url, Duration::from_secs(60)));
     }
 }
