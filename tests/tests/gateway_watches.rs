@@ -108,7 +108,7 @@ fn three_hundred_slow_reads_at_once_take_less_than_half_as_many_connections() {
     // Its queues for fairness could make the API server refuse some of them.
     let alice = Watcher::at_api_server_with("burst", &["--enable-priority-and-fairness=false"]);
     let before = alice.world.cluster.connections();
-    // The API server waits three seconds for a version that it does not have yet.
+    // The API server waits three seconds for a version that it does not have yet: `blockTimeout` in k8s.io/apiserver's watch_cache.go.
     let answers = alice.reads(300, "/any?resourceVersion=999999999");
     let taken = alice.world.cluster.connections().saturating_sub(before);
     assert!(taken < 150, "{taken}");

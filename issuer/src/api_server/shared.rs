@@ -126,6 +126,8 @@ impl SharedConnections {
 
     async fn connect(&self) -> Result<Connection, BoxError> {
         const DECLINED: &str = "the API server does not speak HTTP/2";
+        const SILENT: &str =
+            "a connection to the API server went silent: its watches end, and new ones get another";
         if !self.speaks_http2.load(Ordering::Relaxed) {
             return Err(DECLINED.into());
         }
@@ -149,7 +151,7 @@ impl SharedConnections {
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}
-                () = until_silent(pings) => tracing::warn!("the API server does not answer on a shared connection"),
+                () = until_silent(pings) => tracing::warn!("{SILENT}"),
             }
         });
         Ok(Connection {
