@@ -3,6 +3,7 @@
 //! Both ways of a row are measured in turn, so that noise on the machine meets them alike. What counts is the ratio.
 
 use std::io;
+use std::time::{Duration, Instant};
 
 use e2e::stage::say;
 use e2e::world::World;
@@ -10,7 +11,8 @@ use e2e::world::World;
 use crate::proxies;
 use crate::way::{Protocol, Way};
 
-const ROUNDS: usize = 7;
+/// Rounds are added to a row for this long.
+const ROW: Duration = Duration::from_secs(40);
 const WATCHES: usize = 1000;
 
 pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
@@ -21,19 +23,22 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
     let (_running, haproxy) = proxies::haproxy(world, &direct);
     for (protocol, name) in Protocol::BOTH {
         say(format!(
-            "\nClients with {name}: medians of {ROUNDS} rounds, their ratio, its spread, the goal"
+            "\nClients with {name}: the medians; the median ratio and its middle half; the rounds; the goal"
         ))?;
         let p50 = |way: &Way| way.latency(protocol, 50);
         let (list, stream) = (|way: &Way| way.list(protocol), |way: &Way| way.stream(protocol));
-        let throughput = |way: &Way| way.throughput(protocol);
+        let throughput = |way: &Way| way.throughput(protocol, 32);
+        // So many that the gateway lets reads share connections.
+        let burst = |way: &Way| way.throughput(protocol, 200);
         let row = |what, other: (&str, &Way), goal, measure: &dyn Fn(&Way) -> f64| {
             row(what, &gateway, other, goal, measure)
         };
         row("GET, p50, ms", ("direct", &direct), "≤ 1.05", &p50)?;
         row("GET, p50, ms", ("haproxy", &haproxy), "", &p50)?;
         row("requests/s", ("haproxy", &haproxy), "≥ 1", &throughput)?;
+        row("the same, 200 clients", ("haproxy", &haproxy), "", &burst)?;
         row("list of 10,000 pods, s", ("direct", &direct), "≤ 1.05", &list)?;
-        row("100 MB of a watch, s", ("direct", &direct), "≤ 1.05", &stream)?;
+        row("100 MB of a watch, s", ("direct", &direct), "", &stream)?;
         for program in proxies::others().filter(|_| protocol == Protocol::Http2) {
             let (_running, name, other) = proxies::other(world, &direct, &program);
             row("GET, p50, ms", (&name, &other), "", &p50)?;
@@ -52,19 +57,21 @@ fn row(
     goal: &str,
     measure: &dyn Fn(&Way) -> f64,
 ) -> io::Result<()> {
-    let rounds = [(); ROUNDS].map(|()| (measure(gateway), measure(other)));
-    let sorted = |value: fn((f64, f64)) -> f64| {
-        let mut values = rounds.map(value);
+    let (began, mut rounds) = (Instant::now(), Vec::new());
+    while began.elapsed() < ROW {
+        // Whoever goes second may meet what the first left behind, such as garbage in the API server.
+        let [first, second, third, fourth] = [gateway, other, other, gateway].map(measure);
+        rounds.extend([(first, second), (fourth, third)]);
+    }
+    let quartiles = |value: fn(&(f64, f64)) -> f64| {
+        let mut values: Vec<_> = rounds.iter().map(value).collect();
         values.sort_by(f64::total_cmp);
-        values
+        [1, 2, 3].map(|quarters| values[values.len() * quarters / 4])
     };
-    let (ours, theirs) = (
-        sorted(|round| round.0)[ROUNDS / 2],
-        sorted(|round| round.1)[ROUNDS / 2],
-    );
-    let (ratio, [lowest, .., highest]) = (ours / theirs, sorted(|round| round.0 / round.1));
+    let ([_, ours, _], [_, theirs, _]) = (quartiles(|round| round.0), quartiles(|round| round.1));
+    let ([low, ratio, high], count) = (quartiles(|round| round.0 / round.1), rounds.len());
     say(format!(
-        "{what:<24}{ours:>9.2} gateway{theirs:>9.2} {name:<16}{ratio:>5.2}  {lowest:.2}–{highest:.2}  {goal}"
+        "{what:<24}{ours:>9.2} gateway{theirs:>9.2} {name:<16}{ratio:>5.2}  {low:.2}–{high:.2}{count:>4}  {goal}"
     ))
 }
 

@@ -120,19 +120,18 @@ impl Way {
         times[times.len() * percent / 100] * 1e3
     }
 
-    /// Requests a second on 32 connections.
-    pub(crate) fn throughput(&self, protocol: Protocol) -> f64 {
-        const CONNECTIONS: usize = 32;
-        const EACH: usize = 40;
-        let connections: Vec<_> = (0..CONNECTIONS).map(|_| self.connect(protocol)).collect();
+    /// Requests a second, of clients with a connection each.
+    pub(crate) fn throughput(&self, protocol: Protocol, clients: usize) -> f64 {
+        let each = 1600 / clients;
+        let connections: Vec<_> = (0..clients).map(|_| self.connect(protocol)).collect();
         let took = seconds(|| {
             std::thread::scope(|scope| {
                 for mut connection in connections {
-                    scope.spawn(move || (0..EACH).for_each(|_| connection.get("/small")));
+                    scope.spawn(move || (0..each).for_each(|_| connection.get("/small")));
                 }
             });
         });
-        (CONNECTIONS * EACH) as f64 / took
+        (clients * each) as f64 / took
     }
 
     /// Seconds for the list of all pods.
