@@ -122,6 +122,26 @@ async fn a_header_of_200_kb_is_refused() {
     assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
 }
 
+#[tokio::test]
+async fn a_shell_runs_until_its_lifeline_is_cut() {
+    let shell = async |Extension(connection): Extension<Connection>, request: Request<Body>| {
+        let (switched, lifeline) = (hyper::upgrade::on(request), connection.lifeline().clone());
+        connection.switch_to(Box::pin(async move {
+            let mut client = hyper_util::rt::TokioIo::new(switched.await.unwrap());
+            client.write_all(b"$ ").await.unwrap();
+            lifeline.cut();
+            std::future::pending().await
+        }));
+        StatusCode::SWITCHING_PROTOCOLS
+    };
+    let running = run(Router::new().route("/", get(shell)), limits(), None).await;
+    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    let request = "GET / HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+    let answer = tokio::time::timeout(Duration::from_secs(60), ask(&mut stream, request));
+    let answer = answer.await.expect("the server hangs up");
+    assert!(answer.ends_with("\r\n\r\n$ "), "{answer}");
+}
+
 /// HTTP/2 lets a client begin a hundred requests on one connection.
 #[tokio::test]
 async fn few_requests_of_a_connection_wait_in_memory_and_none_has_many_headers() {
