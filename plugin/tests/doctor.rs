@@ -99,7 +99,9 @@ fn what_keeps_kubectl_out_is_what_kubectl_says() {
     assert_eq!(run.status.code(), Some(1), "{run:?}");
     let text = String::from_utf8(run.stdout).unwrap();
     assert!(
-        text.contains("context prod: Unable to connect to the server of prod; next: "),
+        text.contains(
+            "context prod: Unable to connect to the server: dial tcp: lookup prod: no such host; next: "
+        ),
         "{text}"
     );
 }
