@@ -38,7 +38,7 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
         row("requests/s", ("haproxy", &haproxy), "≥ 1", &throughput)?;
         row("the same, 200 clients", ("haproxy", &haproxy), "", &burst)?;
         row("list of 10,000 pods, s", ("direct", &direct), "≤ 1.05", &list)?;
-        row("100 MB of a watch, s", ("direct", &direct), "", &stream)?;
+        row("100 MB of a watch, s", ("direct", &direct), "≤ 1.05", &stream)?;
         for program in proxies::others().filter(|_| protocol == Protocol::Http2) {
             let (_running, name, other) = proxies::other(world, &direct, &program);
             row("GET, p50, ms", (&name, &other), "", &p50)?;
