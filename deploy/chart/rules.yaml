@@ -8,7 +8,10 @@ issuer:
 - apiGroups: [gatepass.dev]
   resources: [revocations/status]
   verbs: [patch]
-# With `notifications`, the replica that creates an Event for a break-glass certificate is the one that reports its use.
+
+# Replicas race to create an Event when a break-glass certificate is first used, and only the winner sends the notification. The chart
+# grants this in the release's namespace, and only with `notifications`.
+notifications:
 - apiGroups: [""]
   resources: [events]
   verbs: [create]

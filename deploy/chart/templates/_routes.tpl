@@ -95,11 +95,13 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- if and (not $.Values.apiServer) (ne (toString ($config.gateway).bearerTokens) "always") }}
 {{- fail "client certificates cannot cross a proxy that terminates TLS: set gateway.bearerTokens=always, or use TLS passthrough. See docs/exposing-the-gateway.md" }}
 {{- end }}
-{{- if and $routes.passthrough (not $listen.proxyProtocol) }}
-{{- fail (printf "%s passes TLS through, so its clients could forge X-Forwarded-For: remove terminatingProxy, and use proxyProtocol for their addresses" $routes.passthrough) }}
+{{- /* Without a PROXY header, every client of a passthrough route appears to connect from the proxy's trusted address. */}}
+{{- $sendsProxyHeader := and $listen.proxyProtocol (eq (toString $routes.passthrough) "ingress") (has $routes.controller (list "traefik" "haproxy")) }}
+{{- if and $routes.passthrough (not $sendsProxyHeader) }}
+{{- fail (printf "%s passes TLS through without a PROXY header, so its clients could forge X-Forwarded-For: remove terminatingProxy, or use a Traefik or HAProxy ingress with proxyProtocol" $routes.passthrough) }}
 {{- end }}
-{{- if and $config.breakGlass $routes.terminating (eq $routes.serviceType "ClusterIP") }}
-{{- fail (printf "breakGlass needs client certificates, but %s terminates TLS: use passthrough, or also expose the Service with service.type. See docs/break-glass.md" $routes.terminating) }}
+{{- if and $config.breakGlass (not $routes.passthrough) (eq $routes.serviceType "ClusterIP") }}
+{{- fail "breakGlass needs client certificates, but the Service is reachable only through a proxy that terminates TLS: use passthrough, or also expose the Service with service.type. See docs/exposing-the-gateway.md#break-glass" }}
 {{- end }}
 {{- if and $proxy.backendName (not $listen.tls.certificate) }}
 {{- fail "terminatingProxy.backendName needs tls.secret or tls.issuerRef: the generated certificate is for the host of url" }}
@@ -123,6 +125,11 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- range list "loadBalancerClass" "loadBalancerSourceRanges" }}
 {{- if and (get $.Values.service .) (ne $routes.serviceType "LoadBalancer") }}
 {{- fail (printf "service.%s needs service.type=LoadBalancer. To restrict other traffic, use networkPolicy.ingress" .) }}
+{{- end }}
+{{- end }}
+{{- range list "nodePort" "externalTrafficPolicy" }}
+{{- if and (get $.Values.service .) (eq $routes.serviceType "ClusterIP") }}
+{{- fail (printf "service.%s cannot be set on a ClusterIP Service, which is the default with an Ingress or a route: remove it, or set service.type to LoadBalancer or NodePort" .) }}
 {{- end }}
 {{- end }}
 {{- end }}

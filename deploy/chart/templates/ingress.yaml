@@ -3,10 +3,12 @@
 {{- $routes := include "gatepass.routes" . | fromYaml }}
 {{- $isTraefik := eq $routes.controller "traefik" }}
 {{- if and $isTraefik $ingress.passthrough }}
-# Traefik cannot pass TLS through for an Ingress, so this is its equivalent.
+{{- $class := empty $ingress.className | ternary dict (dict "kubernetes.io/ingress.class" $ingress.className) }}
+# Traefik cannot pass TLS through for an Ingress, so this is its equivalent. Only recent versions have `spec.ingressClassName`, so an
+# annotation selects the Traefik instance.
 apiVersion: traefik.io/v1alpha1
 kind: IngressRouteTCP
-metadata: {{- include "gatepass.routeMetadata" (list . $ingress.annotations) | nindent 2 }}
+metadata: {{- include "gatepass.routeMetadata" (list . $class $ingress.annotations) | nindent 2 }}
 spec:
   {{- with get ($ingress.annotations | default dict) "traefik.ingress.kubernetes.io/router.entrypoints" }}
   entryPoints: {{ nospace . | splitList "," | toJson }}

@@ -29,6 +29,9 @@ rules:
   resourceNames: [{{ . }}]
   verbs: [get, update]
 {{- end }}
+{{- if (include "gatepass.config" . | fromYaml).notifications }}
+{{ toYaml $rules.notifications }}
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

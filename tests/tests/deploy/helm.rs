@@ -350,7 +350,6 @@ fn service_account_has_least_privilege() {
     own.retain(|line| !baseline.contains(line));
     own.sort();
     let expected = [
-        "events [] [] [create]",
         "revocations.gatepass.dev [] [] [get list watch create update delete]",
         "revocations.gatepass.dev/status [] [] [patch]",
         "secrets [] [gatepass-keys] [get update]",

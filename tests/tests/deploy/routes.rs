@@ -69,10 +69,18 @@ fn rejects_routes_that_cannot_work() {
             terminating(json!({"httpRoute": route, "tlsRoute": route})),
             "enable only one",
         ),
-        (terminating(json!({"tlsRoute": route})), "X-Forwarded-For"),
         (
             terminating(json!({"httpRoute": route, "breakGlass": kit})),
             "breakGlass",
+        ),
+        (
+            terminating(json!({"service": {"type": "ClusterIP"}, "breakGlass": kit})),
+            "breakGlass",
+        ),
+        (json!({"tlsRoute": route, "service": {"nodePort": 30443}}), "service.nodePort"),
+        (
+            json!({"service": {"type": "ClusterIP", "externalTrafficPolicy": "Local"}}),
+            "service.externalTrafficPolicy",
         ),
         (
             terminating(json!({"terminatingProxy": {"backendName": "other"}})),
@@ -116,6 +124,41 @@ fn rejects_routes_that_cannot_work() {
     ] {
         expect_rejected(&values, named);
     }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn passthrough_behind_terminating_proxy_needs_proxy_header() {
+    let with_proxy_protocol = |mut values: Value| {
+        values["proxyProtocol"] = json!({"trustedProxies": [POD_NETWORK]});
+        terminating(values)
+    };
+    for class in ["traefik", "haproxy"] {
+        let values = json!({"ingress": ingress(class, true)});
+        expect_rejected(&terminating(values.clone()), "X-Forwarded-For");
+        let listen = &Rendered::new(&with_proxy_protocol(values)).config()["listen"];
+        assert!(listen["terminatingProxy"].is_object(), "{class}");
+    }
+    for sends_no_header in [
+        json!({"tlsRoute": gateway_route()}),
+        json!({"openshiftRoute": {"enabled": true}}),
+        json!({"ingress": ingress("nginx", true)}),
+        json!({"ingress": ingress("traefik", true), "tlsRoute": gateway_route()}),
+    ] {
+        expect_rejected(&with_proxy_protocol(sends_no_header), "X-Forwarded-For");
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn traefik_passthrough_keeps_ingress_class() {
+    let annotations = |class| {
+        let mut values = json!({"ingress": ingress(class, true)});
+        values["ingress"]["controller"] = "traefik".into();
+        Rendered::new(&values).get("IngressRouteTCP")["metadata"]["annotations"].clone()
+    };
+    assert_eq!(annotations("internal"), json!({"kubernetes.io/ingress.class": "internal"}));
+    assert_eq!(annotations(""), Value::Null);
 }
 
 #[test]

@@ -130,6 +130,19 @@ fn workload_values_reach_the_pod() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
+fn only_notifications_grant_events() {
+    let roles_with_events = |values: Value| -> Vec<Value> {
+        let rule = json!({"apiGroups": [""], "resources": ["events"], "verbs": ["create"]});
+        let has_rule = |object: &Value| object["rules"].as_array().is_some_and(|rules| rules.contains(&rule));
+        let roles = Rendered::new(&values).0.into_iter().filter(has_rule);
+        roles.map(|mut role| role["kind"].take()).collect()
+    };
+    assert!(roles_with_events(json!({})).is_empty());
+    assert_eq!(roles_with_events(json!({"notifications": {"secret": "hook"}})), ["Role"]);
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
 fn objects_carry_namespace_and_labels() {
     let rendered = Rendered::new(&json!({
         "global": {"commonLabels": {"company": "example"}}, "commonLabels": {"team": "platform"}, "podLabels": {"cost": 1_234_567},
