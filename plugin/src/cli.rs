@@ -1,4 +1,4 @@
-//! The command line: clap types only.
+//! Defines the command line with clap. The commands themselves are implemented in the `commands` module.
 
 pub mod break_glass;
 mod revocation;
@@ -48,7 +48,7 @@ pub fn parse(args: &[OsString]) -> Command {
 }
 
 /// Parses `get-credential`, which kubectl runs each time, without the cost of building the other commands. `arguments` excludes the
-/// program. Returns `None` for any other or invalid command line.
+/// program name. Returns `None` for any other or invalid command line.
 pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs> {
     if arguments.first()? != "get-credential" {
         return None;
@@ -62,11 +62,11 @@ pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs>
 pub enum Command {
     /// Set up kubectl for a cluster or a fleet (start here)
     ///
-    /// Trusts the cluster's issuer and writes the kubeconfig entry. Shows both and asks for confirmation first. Other kubeconfig entries
-    /// are not changed. To repair an entry, run the command again.
+    /// Trusts the cluster's issuer (its Gatepass server) and writes the kubeconfig entry. Shows the issuer and the entry, and asks for
+    /// confirmation first. Other kubeconfig entries are not changed. To repair an entry, run the command again.
     ///
-    /// With --fleet, sets up every cluster that a fleet file lists, and asks once. Run it again to pick up changes to the file. A cluster
-    /// that cannot be reached is reported and skipped, and the exit code is then 1.
+    /// With --fleet, sets up every cluster that a fleet file lists, after a single confirmation. Run it again to pick up changes to the
+    /// file. A cluster that cannot be reached is reported and skipped, and the exit code is then 1.
     Setup(SetupArgs),
     /// Log in now, and trust the issuer if it is new
     Login(LoginArgs),
@@ -88,15 +88,15 @@ pub enum Command {
     Lend(LendArgs),
     /// Run a program or a shell with elevated permissions, for up to an hour
     ///
-    /// You give a reason and log in again. If the role requires approval, the command waits for it. Your other terminals keep your normal
-    /// permissions. The role is revoked when the program exits or the role expires. Until then, any program under your local account can
-    /// read the credential directory that the program's KUBECONFIG points to.
+    /// Requests a temporary role. You must state a reason and log in again. If the role requires approval, the command waits for it. Your
+    /// other terminals keep your normal permissions. You hold the role until the program exits or the role expires. Until then, any process
+    /// under your local account can read the role's credential from the directory that the program's KUBECONFIG points to.
     Sudo(SudoArgs),
     /// Approve or deny another user's `sudo` request
     ///
     /// Shows the request and asks for your decision. To approve it, you must log in again.
     Approve(ApproveArgs),
-    /// List your `sudo` requests and those that you can approve
+    /// List your `sudo` requests and the requests that you can approve
     Requests(RequestsArgs),
     /// Show sessions, credentials and where they are stored
     Status(FormatArgs),
@@ -117,7 +117,7 @@ pub enum Command {
     Unrevoke(Box<UnrevokeArgs>),
     /// For operators: list revocations
     Revocations(RevocationsArgs),
-    /// For outages: get an emergency certificate, signed by a quorum of share holders and valid for up to an hour
+    /// For outages: get an emergency certificate, signed by a quorum of key holders and valid for up to an hour
     #[command(name = "break-glass")]
     BreakGlass {
         /// The subcommand to run.
@@ -138,7 +138,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// The command's name if a kubeconfig must not run it: it could trust an issuer, end a session or revoke access.
+    /// Returns the command's name if a kubeconfig must not run it. A malicious kubeconfig could otherwise use these commands to trust an
+    /// issuer, log the user out or revoke access.
     pub fn forbidden_in_kubeconfig(&self) -> Option<&'static str> {
         match self {
             Self::Setup(_) => Some("setup"),
@@ -175,12 +176,12 @@ pub struct TargetArgs {
     pub profile: Option<String>,
 }
 
-/// `get-credential`
+/// Arguments of `get-credential`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct GetCredentialArgs {
     #[command(flatten)]
     pub target: TargetArgs,
-    /// Declare that the cluster's server is the issuer's gateway, so that the credential is printed in a form that the calling program
+    /// Declare that the kubeconfig's server is the Gatepass gateway; the plugin then chooses a form of credential that the calling program
     /// supports
     #[arg(long)]
     pub gateway: bool,
@@ -189,7 +190,7 @@ pub struct GetCredentialArgs {
     pub credential: Option<CredentialForm>,
 }
 
-/// `get-credential --credential`
+/// Values of `get-credential --credential`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum CredentialForm {
     /// A certificate and a token bound to its key, so that connections survive renewals
@@ -200,10 +201,10 @@ pub enum CredentialForm {
     Token,
 }
 
-/// `login`
+/// Arguments of `login`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct LoginArgs {
-    /// URL of the cluster's issuer [default: the only trusted issuer, or else that of the current context]
+    /// URL of the cluster's issuer [default: the only trusted issuer, or else the current context's issuer]
     #[arg(value_name = "URL")]
     pub issuer: Option<String>,
     /// PEM file with the CA that signed the issuer's serving certificate [default: the system's CAs]
@@ -230,7 +231,7 @@ pub struct LoginArgs {
 }
 
 impl LoginArgs {
-    /// The options that a kubeconfig may set, too.
+    /// Returns the options that this command shares with `get-credential`.
     pub fn target(&self) -> TargetArgs {
         TargetArgs {
             issuer: self.issuer.clone(),
@@ -240,7 +241,7 @@ impl LoginArgs {
     }
 }
 
-/// `login --flow`
+/// Values of `login --flow`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LoginFlow {
     /// Use a browser on this machine
@@ -251,10 +252,10 @@ pub enum LoginFlow {
     Device,
 }
 
-/// `logout`
+/// Arguments of `logout`.
 #[derive(Clone, Debug, Args)]
 pub struct LogoutArgs {
-    /// URL of a cluster's issuer; you are logged out of all clusters that share its session
+    /// URL of a cluster's issuer; you are also logged out of all other clusters that use the same session
     #[arg(value_name = "URL")]
     pub issuer: Option<String>,
     /// Profile to use, if you have several accounts [default: default]
@@ -266,7 +267,7 @@ pub struct LogoutArgs {
 }
 
 impl LogoutArgs {
-    /// The options that a kubeconfig may set, too.
+    /// Returns the options that this command shares with `get-credential`.
     pub fn target(&self) -> TargetArgs {
         TargetArgs {
             issuer: self.issuer.clone(),
@@ -276,16 +277,16 @@ impl LogoutArgs {
     }
 }
 
-/// `ssh`
+/// Arguments of `ssh`.
 #[derive(Clone, Debug, Args)]
 pub struct SshArgs {
-    /// Restrict the host to this issuer's cluster; can be repeated [default: all clusters that you allow]
+    /// Restrict the remote host to this issuer's cluster; can be repeated [default: all clusters that you allow]
     #[arg(long, value_name = "URL")]
     pub issuer: Vec<String>,
     /// Profile to use, if you have several accounts [default: default]
     #[arg(long, value_name = "NAME")]
     pub profile: Option<String>,
-    /// Ask again which clusters the host may use
+    /// Prompt again for the clusters that the remote host may use
     #[arg(long)]
     pub ask: bool,
     /// Confirm each certificate in an SSH_ASKPASS dialog, as `ssh-add -c` does
@@ -299,12 +300,12 @@ pub struct SshArgs {
         required = true,
         trailing_var_arg = true,
         allow_hyphen_values = true,
-        value_name = "ARGUMENTS OF SSH"
+        value_name = "SSH_ARGS"
     )]
     pub arguments: Vec<OsString>,
 }
 
-/// `status` and `doctor`
+/// Arguments of `status` and `doctor`.
 #[derive(Clone, Debug, Args)]
 pub struct FormatArgs {
     /// Output format

@@ -44,14 +44,14 @@ pub enum Error {
         why: String,
     },
     /// The session that `lend`, `sudo` or `ssh --read` started with can no longer be used.
-    #[error("this command cannot outlive the session that it started with: {0}")]
+    #[error("the login session that this command was using is no longer valid: {0}")]
     SessionEnded(String),
     #[error("the login timed out after {0} s")]
     LoginTimeout(u64),
     /// Another process just failed at the same task. Retrying would open another browser tab or wait for the same timeout.
     #[error("{message} (another command just failed with this error, so this one did not retry)")]
     RecentFailure { message: String, hint: Option<String> },
-    /// kubectl runs this program several times for one command. The first run has printed the reason, so this error is not shown.
+    /// kubectl runs the plugin several times for one command. The first run has printed the cause, so this error is not shown.
     #[error("no credential is available; see the previous error")]
     AlreadyReported,
     /// `ssh`, or the program run by `lend` or `sudo`, exited with this code and printed its own error.
@@ -60,7 +60,7 @@ pub enum Error {
     #[cfg(not(unix))]
     #[error("kubectl gatepass ssh works on Linux, macOS and other Unix systems only")]
     NeedsUnix,
-    #[error("you logged in as {who}, but your other clusters use another account; nothing was stored")]
+    #[error("you logged in as {who}, but your other clusters use another account; the login was not saved")]
     AccountMismatch {
         who: String,
         issuer: IssuerUrl,
@@ -71,10 +71,10 @@ pub enum Error {
     #[error("the login succeeded, but the issuer still refuses access: {0}")]
     RejectedAfterLogin(String),
     #[error(
-        "the kubeconfig runs `{0}`, but it may run only get-credential; nothing was sent and nothing was run"
+        "the kubeconfig runs `{0}`, but a kubeconfig may run only get-credential; the command was not run"
     )]
     ForbiddenInKubeconfig(&'static str),
-    #[error("the clock of {whose} is {difference} {others}; nothing was stored")]
+    #[error("the clock of {whose} is {difference} {others}; the login was not saved")]
     ClockSkew {
         whose: String,
         /// For example, `90 s behind`.
@@ -93,7 +93,7 @@ pub enum Error {
     /// A mistyped URL must not look like a successful logout.
     #[error("{0} is not a trusted issuer on this machine, so nothing was logged out")]
     NotLoggedOut(IssuerUrl),
-    #[error("there are several issuers: {}", .0.join(", "))]
+    #[error("cannot choose where to log in, because this machine trusts several issuers: {}", .0.join(", "))]
     AmbiguousIssuer(Vec<String>),
     #[error("you are logged in at several issuers: {}", .0.join(", "))]
     AmbiguousSession(Vec<String>),
@@ -144,7 +144,7 @@ impl Error {
             }
             Self::AccountMismatch { issuer, profile, .. } => {
                 return Some(format!(
-                    "log in with the same account; or, to switch all of those clusters to the new account, run: {}",
+                    "log in with the account that your other clusters use; or, to switch all of them to the new account, run: {}",
                     login_command(issuer.as_str(), profile)
                 ));
             }
@@ -155,25 +155,25 @@ impl Error {
                 return Some(paths::permission_hint(path));
             }
             Self::RejectedAfterLogin(_) => {
-                "send this message to your platform team: another login would also be refused. Once they have fixed the cause, run: \
+                "send this message to your platform team, because logging in again will not help. Once they have fixed the cause, run: \
                  kubectl gatepass login"
             }
             Self::SessionEnded(_) => "run the command again",
-            Self::IssuerTooOld(_) => "ask your platform team to upgrade it",
+            Self::IssuerTooOld(_) => "ask your platform team to upgrade the issuer",
             Self::ForbiddenInKubeconfig(_) => {
-                "correct `args` in the kubeconfig to [get-credential], or run the command yourself"
+                "set the exec `args` in the kubeconfig to [get-credential], or run the command directly in a terminal"
             }
             Self::LoginTimeout(_) => {
                 "check the browser, which may show why the login was refused, then try again. If no browser opened, run: \
                  kubectl gatepass login --flow paste"
             }
-            Self::ClockSkew { .. } => "tell your platform team",
+            Self::ClockSkew { .. } => "send this message to your platform team",
             Self::Listen(..) => {
                 "stop the program that uses the port, or ask your platform team for a different port (clients[].redirectPort in the \
                  issuer's configuration)"
             }
             Self::NotLoggedOut(_) => {
-                "list your sessions: kubectl gatepass status; or end all of them: kubectl gatepass logout --all"
+                "list your sessions: kubectl gatepass status; or log out of all of them: kubectl gatepass logout --all"
             }
             Self::AmbiguousIssuer(_) => "specify one: kubectl gatepass login <issuer URL> [--profile NAME]",
             Self::AmbiguousSession(_) => {
@@ -192,8 +192,8 @@ impl Error {
         Some(next.into())
     }
 
-    /// Returns 2 if the user can fix the command line or the configuration, a child's own exit code, or 1 otherwise. kubectl only
-    /// displays the code.
+    /// Returns 2 for an error in the command line or the configuration, the child's exit code if a child process failed, and 1 otherwise.
+    /// kubectl displays the code but does not act on it.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Settings(_)

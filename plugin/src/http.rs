@@ -35,7 +35,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A request failed without a usable response.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    #[error("the CA cannot be used: {0}")]
+    #[error("the configured CA certificate cannot be used: {0}")]
     Ca(#[from] tls::Error),
     #[error(
         "this machine has no CA certificates: install the package ca-certificates, or set SSL_CERT_FILE to a CA bundle"
@@ -93,7 +93,7 @@ impl HttpError {
                 ) {
                     return true;
                 }
-                // A socket error during the TLS handshake is wrapped in an `io::Error` whose `source` skips it.
+                // A socket error during the TLS handshake is wrapped in an outer `io::Error`, and only `get_ref` exposes it.
                 if let Some(inner) = error.get_ref() {
                     source = Some(inner);
                 }
@@ -107,22 +107,22 @@ impl HttpError {
     }
 }
 
-/// Describes the innermost error, which is more useful than reqwest's own message and never contains the URL's query.
+/// Describes the innermost error. Unlike reqwest's own message, it names the cause and never contains the URL's query.
 fn reason(error: &reqwest::Error) -> String {
     use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
     if error.is_timeout() {
         return "the request timed out".into();
     }
-    let by_clock = |valid: &str, limit: &UnixTime, now: &UnixTime| {
+    let validity_error = |valid: &str, limit: &UnixTime, now: &UnixTime| {
         format!(
-            "its certificate is valid {valid} {}; this machine's clock says {}, which may be wrong",
+            "its certificate is valid {valid} {}; this machine's clock says {}, so check that the clock is correct",
             utc(limit),
             utc(now)
         )
     };
     match certificate_error(error) {
-        Some(ExpiredContext { time, not_after }) => by_clock("until", not_after, time),
-        Some(NotValidYetContext { time, not_before }) => by_clock("from", not_before, time),
+        Some(ExpiredContext { time, not_after }) => validity_error("until", not_after, time),
+        Some(NotValidYetContext { time, not_before }) => validity_error("from", not_before, time),
         Some(NotValidForNameContext { expected, presented }) => {
             // Each name has the form `DnsName("gatepass.example.com")`.
             let names = presented
@@ -175,12 +175,12 @@ fn certificate_error(error: &reqwest::Error) -> Option<&CertificateError> {
 /// Whether the error means that the certificate's CA is not trusted.
 fn is_untrusted(error: &CertificateError) -> bool {
     match error {
-        // A new CA with the same name causes a signature error.
+        // If the server's CA was replaced by one with the same name, verification fails with `BadSignature`.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => true,
         // A self-signed certificate that is not pinned. rustls has no variant for this.
         CertificateError::Other(reason) if reason.to_string() == "CaUsedAsEndEntity" => true,
-        // macOS rejects a private CA's certificates for several reasons, such as a long lifetime, and reports numeric codes. These two
-        // codes mean that the certificate is expired or not yet valid.
+        // macOS rejects a private CA's certificates for several reasons, such as a long lifetime, and reports numeric codes. Treat
+        // every code as an untrusted CA, except the two that mean that the certificate is expired or not yet valid.
         CertificateError::Other(reason) if cfg!(target_os = "macos") => {
             let reason = reason.to_string();
             !reason.ends_with("-67818") && !reason.ends_with("-67819")
@@ -216,7 +216,7 @@ pub fn client_with_identity(
         let identity =
             CertifiedKey::from_der(chain, key, tls.crypto_provider()).map_err(|_| HttpError::Identity)?;
         tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
-        // The session cache may be shared with clients that have another identity.
+        // Disable TLS session resumption, because the session cache may be shared with clients that have another identity.
         tls.resumption = Resumption::disabled();
     }
     let (builder, url) = match route {
@@ -226,9 +226,10 @@ pub fn client_with_identity(
     Ok((builder.tls_backend_preconfigured(tls).build()?, url))
 }
 
-/// Loads the system's CAs only once, because that takes longer than a request, and a fleet needs hundreds of clients.
+/// Builds the TLS configuration. The system's CAs are cached, because loading them takes longer than a request, and a command for a fleet
+/// of clusters creates hundreds of clients.
 fn tls_config(trust: Trust<'_>) -> Result<ClientConfig, HttpError> {
-    /// By the proxy's CA.
+    /// Configurations that trust the system's CAs, keyed by the additional proxy CA.
     static WITH_SYSTEM_CAS: Mutex<BTreeMap<Option<String>, ClientConfig>> = Mutex::new(BTreeMap::new());
     if trust.ca.is_some() {
         return Ok(trust.client_config()?);
@@ -245,7 +246,7 @@ fn tls_config(trust: Trust<'_>) -> Result<ClientConfig, HttpError> {
     Ok(loaded.entry(key).or_insert(config).clone())
 }
 
-/// Builds a probe for an issuer's gateway.
+/// Builds a probe that diagnoses the network path to an issuer's gateway.
 pub fn probe(issuer: &str, route: Option<&Route>, trust: Trust<'_>) -> Result<Probe, HttpError> {
     Ok(match route {
         Some(route) => {
@@ -314,16 +315,16 @@ pub async fn get_unverified(url: &str) -> Result<Vec<u8>, HttpError> {
 }
 
 fn builder() -> ClientBuilder {
-    // Fails only if a provider is already installed, in which case it is this one.
+    // Ignore the error: it only means that an earlier call has already installed this crypto provider.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     Client::builder()
         .https_only(true)
-        // A redirect could leak a token or an authorization code to a server that is not pinned.
+        // Do not follow redirects, which could leak a token or an authorization code to a server that is not pinned.
         .redirect(redirect::Policy::none())
         .proxy(Proxy::custom(proxy_to))
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(REQUEST_TIMEOUT)
-        // The server may close an idle connection while the user logs in, and the next request on it would fail.
+        // Drop idle connections early: the server may close one while the user logs in, and the next request on it would fail.
         .pool_idle_timeout(Duration::from_secs(2))
         .user_agent(concat!("kubectl-gatepass/", env!("CARGO_PKG_VERSION")))
 }
@@ -333,7 +334,7 @@ pub async fn read(response: Response) -> Result<Vec<u8>, HttpError> {
     read_at_most(response, MAX_RESPONSE_BYTES).await
 }
 
-/// Like [`read`], with another size limit.
+/// Like [`read`], with a custom size limit.
 pub async fn read_at_most(mut response: Response, max_bytes: usize) -> Result<Vec<u8>, HttpError> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
@@ -411,7 +412,7 @@ mod tests {
         }
     }
 
-    /// A resolver whose first name server never responds.
+    /// A resolver that takes over five seconds, as the system's resolver does if its first name server never responds.
     struct SlowResolver;
 
     impl Resolve for SlowResolver {
@@ -459,7 +460,7 @@ mod tests {
 
     #[tokio::test]
     async fn trusts_proxy_ca_in_addition() {
-        let [server, proxy, stranger] = [2, 2, 1].map(|count| fake_server(vec![(200, "ok".into()); count]));
+        let [server, proxy, unrelated] = [2, 2, 1].map(|count| fake_server(vec![(200, "ok".into()); count]));
         let get = async |ca, url: &str| {
             let proxy_ca = Some(proxy.ca.as_str());
             let sent = client(Trust { ca, proxy_ca }).unwrap().get(url).send().await;
@@ -469,7 +470,7 @@ mod tests {
         let ca = Some(server.ca.as_str());
         assert_eq!(get(ca, &server.url).await, Ok(()));
         assert_eq!(get(ca, &proxy.url).await, Ok(()));
-        assert_eq!(get(ca, &stranger.url).await, Err(true));
+        assert_eq!(get(ca, &unrelated.url).await, Err(true));
         // Wine cannot create the chain engine that adds a CA to Windows's trust store.
         #[cfg(not(windows))]
         assert_eq!(get(None, &server.url).await, Err(true));
@@ -477,13 +478,13 @@ mod tests {
 
     #[tokio::test]
     async fn hangup_is_transient_but_plain_http_is_not() {
-        let gone = error_of(|stream| {
+        let closed = error_of(|stream| {
             // Read first: closing with unread bytes would cause a reset, which is tested separately.
             io::Read::read(&mut &stream, &mut [0; 4096]).unwrap();
             stream.shutdown(Shutdown::Both).unwrap();
         });
-        let gone = gone.await;
-        assert!(gone.is_transient(), "{gone}");
+        let closed = closed.await;
+        assert!(closed.is_transient(), "{closed}");
         let reset = error_of(drop).await;
         assert!(reset.is_transient(), "{reset}");
         let plain = error_of(|stream| {

@@ -1,4 +1,5 @@
-//! Session keys, which only sign proofs, and credential keys, which certificates are issued for.
+//! The plugin's key pairs. A session key signs the DPoP-style proofs (RFC 9449) that authenticate requests to the issuer. A credential key
+//! is the key of a client certificate.
 
 use aws_lc_rs::{
     digest,
@@ -25,7 +26,7 @@ pub enum KeyError {
     Random(#[from] Unspecified),
     #[error("failed to create a key or certificate signing request: {0}")]
     Key(#[from] rcgen::Error),
-    #[error("cannot sign the proof: {0}")]
+    #[error("cannot sign the request to the issuer with the session's key: {0}")]
     Proof(#[from] jsonwebtoken::errors::Error),
 }
 
@@ -37,10 +38,10 @@ pub struct SessionKey {
     thumbprint: String,
 }
 
-/// Where a session's private key is held.
+/// The location of a session's private key.
 pub enum PrivateKey {
     Local(EncodingKey),
-    /// In an SSH agent, identified by this uncompressed public point.
+    /// The key is in an SSH agent, and is identified by this uncompressed public point.
     InAgent(Vec<u8>),
 }
 
@@ -86,7 +87,7 @@ impl SessionKey {
         }
     }
 
-    /// The nonce that commits an ID token to this key and the salt.
+    /// Returns the OIDC nonce that binds an ID token to this key: a hash of the key's thumbprint and the salt.
     pub fn commitment(&self, salt: &Salt) -> String {
         sha256_base64url(&salt.commitment_preimage(&self.thumbprint))
     }
@@ -100,8 +101,8 @@ impl SessionKey {
     }
 }
 
-/// The P-256 key of a credential. Only its CSR leaves the machine. Each certificate has its own key, except at a gateway, where all
-/// certificates of one login share a key.
+/// The P-256 key of a credential. Only its CSR leaves the machine. Each certificate has its own key, except in gateway mode, where all
+/// certificates of one session share a key.
 pub struct CredentialKey(KeyPair);
 
 impl CredentialKey {

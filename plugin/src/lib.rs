@@ -8,7 +8,7 @@
 //! | Layer | Contents |
 //! |---|---|
 //! | [`commands`] | One module per subcommand. |
-//! | [`break_glass`] | Kits and emergency sessions on this machine. |
+//! | [`break_glass`] | Emergency access: the break-glass CAs and sessions stored on this machine. |
 //! | [`auth`] | Login, renewal and the resulting credential. |
 //! | [`output`], [`error`] | Output formats; the top-level error with its hint and exit code. |
 //! | [`clients`] | The issuer, the identity provider, the SSH agent and kubectl. |
@@ -19,11 +19,11 @@
 
 #![expect(
     unreachable_pub,
-    reason = "a program: `pub` items are for its other modules, and the compiler reports unused ones"
+    reason = "this crate is an application: `pub` items are for its other modules, and the compiler reports unused ones"
 )]
 #![cfg_attr(
     not(target_os = "linux"),
-    expect(dead_code, reason = "only `ssh` and Linux's keyrings use it")
+    expect(dead_code, reason = "some code is used only by `ssh` and the Linux keyring backends")
 )]
 
 mod auth;
@@ -179,7 +179,7 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
                 &Terminal::INTERACTIVE,
             ))?
         }
-        // Logging stays off, because ssh owns the terminal.
+        // Logging stays off, because log lines would corrupt the display of the interactive ssh session.
         #[cfg(unix)]
         Command::Ssh(command) => commands::ssh::ssh(&command, env, &paths()?, clock),
         #[cfg(not(unix))]
@@ -218,8 +218,8 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         Command::Revocations(command) if command.selection.is_set() => {
             fleet::revocations(&command, &fleet()?, out)
         }
-        // For one context, these commands read neither the settings nor the keyring, so that a problem with either cannot block an
-        // operator in a hurry.
+        // With a single context, these commands read neither the settings nor the keyring, so that a problem with either cannot block an
+        // urgent revocation.
         Command::Revoke(command) => revocation::revoke(&command, clock, &Terminal::INTERACTIVE, out),
         Command::Who(command) => who::who(&command, &Terminal::INTERACTIVE, out),
         Command::Unrevoke(command) => revocation::unrevoke(&command),

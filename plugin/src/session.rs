@@ -18,14 +18,14 @@ pub struct Session {
     pub subject: String,
     key: Zeroizing<String>,
     salt: [u8; SALT_LEN],
-    /// The ID token that the login returned, which carries the nonce.
+    /// The first ID token, returned by the login itself. Its nonce binds the session to its key.
     pub login_token: Token,
     /// The latest ID token, if a refresh returned one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     refreshed: Option<IdToken>,
-    /// `iat` of the login token, in Unix seconds.
+    /// The `iat` claim of `login_token`, in Unix seconds.
     login_token_iat: i64,
-    /// `exp` of the login token. Older versions did not store it.
+    /// The `exp` claim of `login_token`. Older versions did not store it.
     #[serde(default)]
     login_token_exp: Option<i64>,
     /// The OAuth scopes requested at login. Older versions did not store them.
@@ -35,7 +35,7 @@ pub struct Session {
     /// another issuer that shares the session may specify a different one. Older versions did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idp_ca: Option<String>,
-    /// Why the session can no longer be refreshed, escaped for display. The refresh token is kept so that logout can revoke it.
+    /// The reason that the session can no longer be refreshed, escaped for display. The refresh token is kept so that logout can revoke it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_refresh: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -50,7 +50,8 @@ pub struct Session {
     pub replaced: Vec<ReplacedSession>,
 }
 
-/// A session that a later login replaced. Its roles, delegations and open streams remain valid, so a logout must still revoke it.
+/// A session that a later login replaced. Its `sudo` roles, `lend` credentials and open streams remain valid, so a logout must still
+/// revoke it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacedSession {
@@ -78,7 +79,8 @@ pub struct IdToken {
     pub has_nonce: bool,
 }
 
-/// The key and salt of a login. The login commits to them before requesting tokens: the ID token's nonce must be their digest.
+/// The session key and salt (login time and random bytes) that are chosen before a login. Their hash is sent as the OIDC nonce, which binds
+/// the resulting ID token to the key.
 pub struct Commitment {
     key: Zeroizing<Vec<u8>>,
     salt: Salt,
@@ -103,7 +105,7 @@ impl Commitment {
         })
     }
 
-    /// When the login began, in Unix seconds by the issuer's clock.
+    /// The time at which the login began, in Unix seconds by the issuer's clock.
     pub fn login_time(&self) -> i64 {
         login_time(&self.salt)
     }
@@ -154,7 +156,7 @@ impl Session {
         }
     }
 
-    /// The sessions that this one replaced, followed by this one, reduced to what a logout needs.
+    /// Returns the sessions that this session replaced, followed by this session itself, keeping only the fields that a logout needs.
     pub fn into_replaced(mut self, clusters: Vec<String>) -> Vec<ReplacedSession> {
         let mut replaced = std::mem::take(&mut self.replaced);
         (self.refresh_token, self.refreshed, self.idp_ca) = (None, None, None);
@@ -198,12 +200,12 @@ impl Session {
         Salt::from(self.salt)
     }
 
-    /// When the login began, in Unix seconds by the issuer's clock.
+    /// The time at which the login began, in Unix seconds by the issuer's clock.
     pub fn login_time(&self) -> i64 {
         login_time(&self.salt())
     }
 
-    /// The nonce that the login committed to.
+    /// The OIDC nonce that was requested at login.
     pub fn nonce(&self) -> Result<String, KeyError> {
         Ok(self.key()?.commitment(&self.salt()))
     }
@@ -221,7 +223,7 @@ impl Session {
             .map_or(&self.login_token, |latest| &latest.token)
     }
 
-    /// The login token, if the latest ID token lacks the nonce and both must therefore be sent.
+    /// Returns the first ID token if the latest one lacks the nonce. The issuer then needs both tokens to verify the binding to the key.
     pub fn login_token_to_send(&self) -> Option<&Token> {
         self.refreshed
             .as_ref()
@@ -229,8 +231,8 @@ impl Session {
             .map(|_| &self.login_token)
     }
 
-    /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that the issuer accepts. `now` is by the
-    /// issuer's clock.
+    /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that the issuer accepts. `now` is the
+    /// issuer's time.
     pub fn needs_refresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
         let (iat, exp) = self.times();
         let half = exp.map_or(Duration::MAX, |exp| {
@@ -239,7 +241,7 @@ impl Session {
         Duration::seconds(now.unix_timestamp().saturating_sub(iat)) >= half.min(max_token_age * REFRESH_AT)
     }
 
-    /// Whether the latest ID token has expired. `now` is by the issuer's clock.
+    /// Whether the latest ID token has expired. `now` is the issuer's time.
     pub fn has_expired(&self, now: OffsetDateTime) -> bool {
         self.times().1.is_some_and(|exp| exp <= now.unix_timestamp())
     }
@@ -249,7 +251,7 @@ impl Session {
         self.refresh_token.is_some() && self.cannot_refresh.is_none()
     }
 
-    /// Whether the issuer still accepts the latest ID token. `now` is by the issuer's clock.
+    /// Whether the issuer still accepts the latest ID token. `now` is the issuer's time.
     pub fn is_fresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
         let age = Duration::seconds(now.unix_timestamp().saturating_sub(self.times().0));
         age <= max_token_age && !self.has_expired(now)
@@ -272,7 +274,7 @@ impl Session {
         self.id_token().expose() == other.id_token().expose()
     }
 
-    /// Identifies this login without revealing anything about it.
+    /// A non-secret identifier of this session: the hash of its salt.
     pub fn fingerprint(&self) -> String {
         sha256_base64url(&self.salt)
     }
@@ -392,7 +394,7 @@ mod tests {
         };
         assert!(
             !wants(&session, 479) && wants(&session, 480),
-            "of an older version"
+            "a session without `exp` is refreshed at 80% of the maximum age"
         );
         for (life, age) in [(3600, 480), (300, 150), (20, 10)] {
             session.login_token_exp = Some(1000 + life);

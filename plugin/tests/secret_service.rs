@@ -21,7 +21,7 @@ const OTHER: Entry<'_> = Entry::Session {
 };
 
 fn store(home: &Path) -> Store {
-    Store::new(StoreKind::Keyring, Some(false), home, TIMEOUT).expect("opening touches nothing")
+    Store::new(StoreKind::Keyring, Some(false), home, TIMEOUT).expect("creating a store performs no I/O")
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn unlocked() {
     assert_eq!(store.sessions().unwrap(), [name]);
     store.save(&OTHER, b"other", None).unwrap();
 
-    // Each session is one item, which other programs can find too.
+    // Each session is stored as exactly one keyring item, which other programs such as secret-tool can find.
     let found = Command::new("secret-tool")
         .args(["search", "--all", "service", "gatepass"])
         .output()
@@ -87,14 +87,14 @@ fn unlocked_in_parallel() {
     thread::scope(|scope| {
         for _ in 0..20 {
             scope.spawn(|| {
-                let patient = Store::new(
+                let store = Store::new(
                     StoreKind::Keyring,
                     Some(false),
                     home.path(),
                     Duration::from_secs(20),
                 )
                 .unwrap();
-                assert_eq!(patient.load(&SESSION).unwrap().unwrap().as_slice(), b"s3cret");
+                assert_eq!(store.load(&SESSION).unwrap().unwrap().as_slice(), b"s3cret");
             });
         }
     });
@@ -139,14 +139,14 @@ fn unlocked_then_locked() {
 }
 
 #[test]
-#[ignore = "needs a place without a session bus: run by make test"]
+#[ignore = "needs an environment without a D-Bus session bus: run by make test"]
 fn no_bus() {
     let home = tempfile::tempdir().unwrap();
     let store = store(home.path());
     store.save(&SESSION, b"s3cret", None).unwrap();
     assert_eq!(store.find(&SESSION).unwrap().unwrap().backend, "memory");
     assert!(store.delete(&SESSION).unwrap());
-    // An unreachable desktop keyring may still hold the session.
+    // The second delete fails instead of reporting "not found", because the unreachable desktop keyring may still hold the session.
     assert_eq!(store.delete(&SESSION).unwrap_err(), StoreError::NoBus);
 }
 

@@ -11,14 +11,14 @@ use crate::text::duration;
 /// The `break-glass` subcommands.
 #[derive(Clone, Debug, Subcommand)]
 pub enum BreakGlassCommand {
-    /// Create a break-glass kit: a CA whose key is split into one share file per holder
+    /// Create an emergency CA: its key is split into one share file per holder, and a public kit file describes it
     #[command(after_long_help = INIT)]
     Init(Box<InitArgs>),
-    /// Start an emergency session with a certificate that a quorum signs, valid for up to an hour
+    /// Start an emergency session with a certificate that a quorum of holders signs, valid for up to an hour
     ///
-    /// Your own share signs first, if this machine knows its location, followed by the shares of holders who are with you. Other holders
-    /// approve on their own machines: send them the printed request through any chat, and read them the six verification words in a call.
-    /// During the emergency session, kubectl uses the certificate automatically and prints a notice each time.
+    /// Your own key share is used first, if its path is saved on this machine, followed by the shares of holders who are with you. Other
+    /// holders approve on their own machines: send them the printed request through any chat, and read them the six verification words in a
+    /// call. During the emergency session, kubectl uses the certificate automatically and prints a notice each time.
     Open(OpenArgs),
     /// Approve a break-glass request with your share
     ///
@@ -31,7 +31,7 @@ pub enum BreakGlassCommand {
     ///
     /// Proves that each participant can use their share. Fails if neither the gateway nor the API server would accept the certificate.
     Drill(CeremonyArgs),
-    /// Show kits, emergency sessions and holders who are due for a drill
+    /// Show kits, emergency sessions, and the holders who are due for a drill
     Status(StatusArgs),
     /// Print the break-glass log and verify who signed each request
     Report(ReportArgs),
@@ -58,19 +58,20 @@ impl BreakGlassCommand {
 const INIT: &str = "\
 Each holder sends you a public key, which is used to encrypt their share file:
   age1…                      the public key that age-keygen prints
-  'ssh-ed25519 AAAA…'        a line of ~/.ssh/id_ed25519.pub, or the file; ssh-rsa too
+  'ssh-ed25519 AAAA…'        an SSH public key (Ed25519 or RSA), or the path of its .pub file
   age1yubikey1…              the key of an age plugin, which must be installed in PATH
   passphrase                 a last resort: the holder types a passphrase on this machine
 
   kubectl gatepass break-glass init --threshold 2 \\
     --holder alice=age1… --holder bob=bob.pub --holder carol=age1…
 
-If kubectl's current context uses the gateway, the kit is for the gateway, and the API server needs no flags.
+If kubectl's current context uses the gateway, emergency access also goes through the gateway, and the API server
+needs no configuration change.
 
 An attacker could send you a key in a holder's name, so verify each key in a call. All shares are briefly in memory, so
 consider running this command on a dedicated offline machine.";
 
-/// What `open` and `drill` have in common.
+/// Arguments that `open` and `drill` share.
 #[derive(Clone, Debug, Args)]
 pub struct CeremonyArgs {
     /// Kit file [default: the only kit stored on this machine]
@@ -87,7 +88,7 @@ pub struct CeremonyArgs {
     pub by: Option<String>,
 }
 
-/// `break-glass open`
+/// Arguments of `break-glass open`.
 #[derive(Clone, Debug, Args)]
 pub struct OpenArgs {
     /// Options shared with `drill`.
@@ -96,12 +97,12 @@ pub struct OpenArgs {
     /// Reason for the request; it is shown to the holders and recorded in every log
     #[arg(long, value_name = "TEXT")]
     pub reason: String,
-    /// Certificate lifetime, from 10m to 1h; it starts five minutes before the request
+    /// Certificate lifetime, from 10m to 1h, counted from five minutes before the request
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse, default_value = "1h")]
     pub duration: Duration,
 }
 
-/// `break-glass approve`
+/// Arguments of `break-glass approve`.
 #[derive(Clone, Debug, Args)]
 pub struct ApproveArgs {
     /// Your share file [default: the one that you last used]
@@ -112,7 +113,7 @@ pub struct ApproveArgs {
     pub identities: Vec<PathBuf>,
 }
 
-/// `break-glass init`
+/// Arguments of `break-glass init`.
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
     /// A holder and the public key that encrypts their share file; repeat for each holder, and for each additional key of a holder
@@ -124,13 +125,14 @@ pub struct InitArgs {
     /// Display name of the cluster [default: the name of the current context's cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// URL of the API server or of the gateway [default: the current context's]
+    /// URL of the API server or of the gateway [default: from the current context]
     #[arg(long, value_name = "URL", requires = "server_ca")]
     pub server: Option<String>,
-    /// PEM file with the CA that signed the certificate of --server [default: the current context's]
+    /// PEM file with the CA that signed the certificate of --server [default: from the current context]
     #[arg(long, value_name = "FILE", requires = "server")]
     pub server_ca: Option<PathBuf>,
-    /// URL of the cluster's issuer, whose credentials an emergency session replaces [default: the current context's]
+    /// URL of the cluster's issuer; during an emergency session, contexts that use this issuer get the emergency certificate instead
+    /// [default: from the current context]
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
     /// Create a new CA for a cluster that already has a kit on this machine, to change holders or replace lost shares
@@ -141,7 +143,7 @@ pub struct InitArgs {
     pub out: PathBuf,
 }
 
-/// `break-glass status`
+/// Arguments of `break-glass status`.
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
     /// Output format
@@ -149,18 +151,18 @@ pub struct StatusArgs {
     pub output: OutputFormat,
 }
 
-/// `break-glass report`
+/// Arguments of `break-glass report`.
 #[derive(Clone, Debug, Args)]
 pub struct ReportArgs {
     /// Log files from other machines to include
     #[arg(value_name = "LOG")]
     pub logs: Vec<PathBuf>,
-    /// Kit used to verify who signed, in addition to those stored on this machine; can be repeated
+    /// Kit file for verifying signatures, in addition to the kits stored on this machine; can be repeated
     #[arg(long = "kit", value_name = "FILE")]
     pub kits: Vec<PathBuf>,
 }
 
-/// `break-glass verify`
+/// Arguments of `break-glass verify`.
 #[derive(Clone, Debug, Args)]
 pub struct VerifyArgs {
     /// Kit or share file [default: the only kit stored on this machine]

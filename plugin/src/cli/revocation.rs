@@ -17,14 +17,14 @@ const TARGETS: [&str; 7] = [
     "certificate",
 ];
 
-/// `revoke`
+/// Arguments of `revoke`.
 #[derive(Clone, Debug, Args)]
 #[command(
     group = ArgGroup::new("target").args(TARGETS).required(true).multiple(false),
     after_long_help = REVOKE
 )]
 pub struct RevokeArgs {
-    /// What to revoke.
+    /// The target to revoke.
     #[command(flatten)]
     pub target: RevocationTargetArgs,
     /// Also block new logins until the revocation expires or is undone
@@ -40,7 +40,8 @@ pub struct RevokeArgs {
     /// Validate the revocation on the API server without creating it
     #[arg(long)]
     pub dry_run: bool,
-    /// kubectl output format for the new revocation, such as json, yaml or name; with several contexts, json or yaml for a receipt
+    /// kubectl output format for the new revocation, such as json, yaml or name; with several contexts, json or yaml prints the result
+    /// for each cluster
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<String>,
     /// The contexts to run in, if there are several.
@@ -62,26 +63,26 @@ Choosing a target:
   --subject SUB --subject-issuer URL
                       an account at the identity provider, regardless of its username
 
-A revocation applies to all earlier logins. New logins still work unless you add --block.
+A revocation applies to all logins made before it. New logins still work unless you add --block.
 
-kubectl creates a Revocation object with your kubeconfig, so you need the ClusterRole
+This command runs kubectl to create a Revocation object, so you need the ClusterRole
 gatepass-revoker. The exit code is 0 once an issuer has confirmed that the revocation is in effect.
 
 Service account tokens are not affected. In gateway mode, open connections are closed. In direct
 mode, watches continue for up to an hour, and exec and port-forward until they are closed.
 To undo a revocation: kubectl gatepass unrevoke NAME";
 
-/// `unrevoke`
+/// Arguments of `unrevoke`.
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("target").args(TARGETS).arg("names").required(true).multiple(false))]
 pub struct UnrevokeArgs {
     /// Names of the revocations to delete, as listed by `kubectl gatepass revocations`
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
-    /// Or all revocations of one target.
+    /// Selects all revocations of one target, as an alternative to `names`.
     #[command(flatten)]
     pub target: RevocationTargetArgs,
-    /// Output format of the receipt, with several contexts [default: text]
+    /// Output format of the result for each cluster, when running in several contexts [default: text]
     #[arg(
         short,
         long,
@@ -98,7 +99,7 @@ pub struct UnrevokeArgs {
     pub connection: ConnectionArgs,
 }
 
-/// `who`
+/// Arguments of `who`.
 #[derive(Clone, Debug, Args)]
 pub struct WhoArgs {
     /// Output format
@@ -112,7 +113,7 @@ pub struct WhoArgs {
     pub connection: ConnectionArgs,
 }
 
-/// `revocations`
+/// Arguments of `revocations`.
 #[derive(Clone, Debug, Args)]
 pub struct RevocationsArgs {
     /// kubectl output format, such as wide, json, yaml or name; with several contexts, wide, json or yaml
@@ -136,7 +137,7 @@ pub struct RevocationTargetArgs {
     #[arg(long, value_name = "SUB", requires = "subject_issuer")]
     pub subject: Option<String>,
     /// OIDC issuer URL of the identity provider for --subject
-    // clap does not enforce `requires` when the required argument conflicts with one that was given: name the conflicts here, too.
+    // clap does not enforce `requires` when the required argument conflicts with one that was given, so repeat the conflicts here.
     #[arg(long, value_name = "URL", requires = "subject", conflicts_with_all = ["user", "uid", "group", "session", "credential_id", "certificate"])]
     pub subject_issuer: Option<String>,
     /// User UID, as the API server sees it
@@ -151,7 +152,7 @@ pub struct RevocationTargetArgs {
     /// One certificate, identified by its credential ID from an audit event (X509SHA256=…)
     #[arg(long, value_name = "ID")]
     pub credential_id: Option<String>,
-    /// PEM file with a certificate, which also selects its session; can be the tls.crt of a `lend` or `sudo` directory
+    /// One certificate and its session, given as a PEM file; can be the tls.crt in a `lend` or `sudo` credential directory
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
 }
@@ -164,7 +165,7 @@ pub struct SelectionArgs {
     /// Run in every context that uses Gatepass, in parallel; the exit code is 0 only if the command succeeds in all of them
     #[arg(long)]
     pub all_contexts: bool,
-    /// Run in the contexts whose labels from a fleet file match, such as env=prod or 'region in (eu,us)'
+    /// Run in the contexts whose fleet labels match this selector, such as env=prod or 'region in (eu,us)'
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<Selector>,
     /// Run in these contexts, separated by commas; can be repeated
@@ -179,9 +180,9 @@ impl SelectionArgs {
     }
 }
 
-/// Options that kubectl gets.
+/// Options that are passed to kubectl.
 #[derive(Clone, Debug, Default, Args)]
-#[command(next_help_heading = "Passed on to kubectl")]
+#[command(next_help_heading = "kubectl options")]
 pub struct ConnectionArgs {
     /// Kubeconfig context to use
     #[arg(long, value_name = "NAME")]

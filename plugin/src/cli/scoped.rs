@@ -7,7 +7,7 @@ use clap::Args;
 use super::OutputFormat;
 use crate::text::duration;
 
-/// Which cluster a command is for.
+/// Selects the cluster for a command.
 #[derive(Clone, Debug, Args)]
 pub struct ContextArgs {
     /// Kubeconfig context to use [default: the current context]
@@ -15,7 +15,7 @@ pub struct ContextArgs {
     pub context: Option<String>,
 }
 
-/// The scope of a delegation.
+/// The limits of the read-only access that `lend` or `ssh --read` delegates.
 #[derive(Clone, Debug, Args)]
 pub struct DelegationArgs {
     /// Grant read-only access, excluding Secrets
@@ -29,11 +29,10 @@ pub struct DelegationArgs {
     pub time: time::Duration,
 }
 
-/// `lend`
+/// Arguments of `lend`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_arg("namespace", |namespace| namespace.short('n')))] // to ssh, -n means something else
+#[command(mut_arg("namespace", |namespace| namespace.short('n')))] // Only `lend` has -n, because ssh has its own -n option.
 pub struct LendArgs {
-    /// What to lend.
     #[command(flatten)]
     pub delegation: DelegationArgs,
     #[command(flatten)]
@@ -43,7 +42,7 @@ pub struct LendArgs {
     pub program: Vec<OsString>,
 }
 
-/// `sudo`
+/// Arguments of `sudo`.
 #[derive(Clone, Debug, Args)]
 pub struct SudoArgs {
     /// Reason for the request, such as a ticket number; it is shown to approvers and recorded in the audit log
@@ -62,7 +61,7 @@ pub struct SudoArgs {
     pub program: Vec<OsString>,
 }
 
-/// `approve`
+/// Arguments of `approve`.
 #[derive(Clone, Debug, Args)]
 pub struct ApproveArgs {
     /// Request ID, from the requester or from `kubectl gatepass requests`
@@ -72,7 +71,7 @@ pub struct ApproveArgs {
     pub cluster: ContextArgs,
 }
 
-/// `requests`
+/// Arguments of `requests`.
 #[derive(Clone, Debug, Args)]
 pub struct RequestsArgs {
     /// Output format

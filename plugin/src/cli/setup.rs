@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 use super::{OutputFormat, TargetArgs};
 use crate::text::selector::{Labels, Selector};
 
-/// `setup`
+/// Arguments of `setup`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct SetupArgs {
     /// URL of the cluster's issuer
@@ -15,16 +15,16 @@ pub struct SetupArgs {
     /// Hash of the issuer's private CA; your platform team provides it with the URL
     #[arg(long, value_name = "sha256:HASH", value_parser = parse_ca_hash)]
     pub ca_hash: Option<[u8; 32]>,
-    /// Trust the system's CAs instead of the pinned private CA, after your platform team has moved the issuer to a public one
+    /// Trust the system's CAs instead of the pinned private CA, after your platform team has moved the issuer to a public CA
     #[arg(long, conflicts_with = "ca_hash")]
     pub system_ca: bool,
     /// Identity provider to use, if the cluster has several
     #[arg(long, value_name = "URL")]
     pub idp: Option<String>,
-    /// In direct mode, copy the API server's address and CA from this context; the context is not changed
+    /// In direct mode (no gateway), copy the API server's address and CA from this context; the context is not changed
     #[arg(long, value_name = "CONTEXT", conflicts_with = "cluster")]
     pub from_kubelogin: Option<String>,
-    /// In direct mode, copy the API server's address and CA from this cluster of the kubeconfig
+    /// In direct mode (no gateway), copy the API server's address and CA from this cluster entry in the kubeconfig
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
     /// Switch to the new context, even if another context is current
@@ -33,8 +33,8 @@ pub struct SetupArgs {
     /// Print the kubeconfig entry, or the summary of a fleet, without writing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Trust the issuer and write the entry without asking for confirmation; after the first run for a fleet, this accepts no new or
-    /// changed cluster
+    /// Trust the issuer and write the entry without asking for confirmation; if a fleet is already set up, new or changed
+    /// clusters also need --allow-new or --allow-changed
     #[arg(short, long)]
     pub yes: bool,
     /// Kubeconfig to write to [default: the one that kubectl uses]
@@ -52,13 +52,13 @@ pub struct FleetArgs {
     /// Set up the clusters of this fleet file, given as an HTTPS URL or a path
     #[arg(long = "fleet", value_name = "SOURCE")]
     pub source: Option<String>,
-    /// Only the clusters whose labels match, such as env=prod or 'region in (eu,us)'
+    /// Set up only the clusters whose labels match, such as env=prod or 'region in (eu,us)'
     #[arg(short = 'l', long, value_name = "SELECTOR", requires = "source")]
     pub selector: Option<Selector>,
-    /// Remove the contexts that this fleet created and no longer lists
+    /// Remove contexts that were created from this fleet file but whose clusters it no longer lists
     #[arg(long, requires = "source")]
     pub prune: bool,
-    /// With --yes, also accept clusters that were added since the first run
+    /// With --yes, also accept clusters that were added to the fleet file since you set it up
     #[arg(long, requires_all = ["source", "yes"])]
     pub allow_new: bool,
     /// With --yes, also accept clusters whose URL, CA, cluster ID, identity provider or API server has changed
@@ -82,7 +82,7 @@ impl FleetArgs {
 }
 
 impl SetupArgs {
-    /// The options that a kubeconfig may set, too.
+    /// Returns the options that this command shares with `get-credential`.
     pub fn target(&self) -> TargetArgs {
         TargetArgs {
             issuer: self.issuer.clone(),
@@ -91,10 +91,10 @@ impl SetupArgs {
     }
 }
 
-/// Reads a hash as `kubeadm join --discovery-token-ca-cert-hash` does.
+/// Parses a CA hash in the format of `kubeadm join --discovery-token-ca-cert-hash`.
 pub fn parse_ca_hash(text: &str) -> Result<[u8; 32], &'static str> {
     let hex = text.strip_prefix("sha256:").unwrap_or_default();
     let hash = HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok();
     hash.and_then(|hash| hash.try_into().ok())
-        .ok_or("must be sha256: followed by 64 hexadecimal digits")
+        .ok_or("must be `sha256:` followed by 64 hexadecimal digits")
 }

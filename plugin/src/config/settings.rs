@@ -1,4 +1,4 @@
-//! Settings, in order of precedence: flags, environment, the cluster's exec extension, the configuration file.
+//! Settings, in order of precedence: flags, environment, the exec extension of the kubeconfig's cluster, the configuration file.
 //!
 //! The kubeconfig is untrusted, yet it controls the arguments, environment and extension of `get-credential`. It may set the
 //! issuer, its CA and a profile. If it sets anything else, the command fails before sending any request. All other settings come
@@ -38,7 +38,7 @@ const ALLOWED: [&str; 5] = [
     "GATEPASS_ISSUER",
     "GATEPASS_ISSUER_CA",
     "GATEPASS_PROFILE",
-    // kubectl passes on a job's own variables. These two affect only the job's identity.
+    // A CI job sets these two in its own environment, which the plugin inherits through kubectl. They affect only the job's identity.
     "GATEPASS_ID_TOKEN",
     "GATEPASS_ID_TOKEN_FILE",
 ];
@@ -49,7 +49,7 @@ fn is_service_variable(variable: &str) -> bool {
     variable.ends_with("_SERVICE_HOST") || variable.contains("_PORT")
 }
 
-/// The environment, read once.
+/// A snapshot of the process's environment variables.
 #[derive(Default)]
 pub struct Environment(BTreeMap<String, String>);
 
@@ -87,13 +87,13 @@ impl Environment {
 pub enum SettingsError {
     /// A kubeconfig contains a setting that it is not allowed to set.
     #[error(
-        "{place} sets {name}, but a kubeconfig may set only the issuer's URL, its CA and the profile; nothing was sent and nothing was run"
+        "{place} sets {name}, but a kubeconfig may set only the issuer's URL, its CA and the profile; no request was sent"
     )]
     NotAllowed { place: &'static str, name: String },
     #[error("{name}: {problem}")]
     InvalidValue {
         name: String,
-        /// What is wrong, and what is allowed.
+        /// Describes the problem and the allowed values.
         problem: String,
     },
     #[error("the issuer's URL {0}")]
@@ -115,8 +115,8 @@ impl SettingsError {
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NotAllowed { .. } => {
-                "remove that setting. Your own settings belong in ~/.config/gatepass/config.yaml, or on the command line of kubectl \
-                 gatepass login"
+                "remove that setting. Put other settings in ~/.config/gatepass/config.yaml, or pass them as flags to \
+                 `kubectl gatepass login`"
                     .into()
             }
             Self::NoIssuer => format!(
@@ -132,7 +132,7 @@ impl SettingsError {
 pub struct IssuerUrl(String);
 
 impl IssuerUrl {
-    /// Accepts only the canonical form, because the URL in a proof is compared byte for byte.
+    /// Accepts only the canonical form, because the issuer compares the URL in each signed request (DPoP proof) byte for byte.
     pub fn parse(text: &str) -> Result<Self, SettingsError> {
         let invalid = |problem: String| Err(SettingsError::IssuerUrl(format!("{text:?} {problem}")));
         if !text.starts_with("https://") {
@@ -182,17 +182,17 @@ pub struct Settings {
     pub issuer_ca: Option<String>,
     /// The CA of a proxy that inspects TLS, as PEM. Only the configuration file can set it.
     pub proxy_ca: Option<String>,
-    /// How to reach the issuer, if a kubeconfig names a proxy or a tunnel to it.
+    /// The proxy or tunnel to the issuer, if the kubeconfig specifies one.
     pub route: Option<Route>,
-    /// Whether the credential is for a client library at a gateway.
+    /// Whether the caller is a client library other than client-go that connects to a gateway.
     pub is_for_library: bool,
     /// The SSH agent's socket.
     pub ssh_agent: Option<PathBuf>,
-    /// Selects the account.
+    /// The profile name, which selects one of the user's accounts.
     pub profile: String,
     /// The source of the ID token, if the plugin runs for a workload.
     pub workload: Option<TokenSource>,
-    /// Off by default for jobs, because the next job on the machine may belong to another user.
+    /// Whether credentials are cached. False by default for workloads, because the next job on the machine may belong to another user.
     pub caches_credentials: bool,
     /// Whether this is a CI job, where interactive login is impossible.
     pub in_ci: bool,
@@ -200,7 +200,7 @@ pub struct Settings {
     pub has_browser: bool,
     /// The `BROWSER` variable. Ignored on Windows.
     pub browser: Option<String>,
-    /// The remaining settings, which only the configuration file can set.
+    /// The configuration file, which is the only source of the remaining settings.
     pub file: ConfigFile,
 }
 
@@ -236,7 +236,7 @@ impl Settings {
             name.starts_with("GATEPASS_") && !ALLOWED.contains(&name.as_str()) && !is_service_variable(name)
         }) {
             return Err(SettingsError::NotAllowed {
-                place: "the environment",
+                place: "the environment (which a kubeconfig can control)",
                 name: name.clone(),
             });
         }
@@ -268,11 +268,11 @@ impl Settings {
             None => ca_file.or(extension.certificate_authority),
             Some(_) => ca_file,
         };
-        let in_file = issuer.as_ref().and_then(|issuer| file.issuer_settings(issuer));
+        let file_entry = issuer.as_ref().and_then(|issuer| file.issuer_settings(issuer));
         let issuer_ca = match (ca_file, extension.certificate_authority_data) {
             (Some(path), _) => Some(read_pem(path)?),
             (None, Some(data)) => Some(decode_pem(&data)?),
-            (None, None) => (in_file.and_then(|issuer| issuer.certificate_authority.clone()))
+            (None, None) => (file_entry.and_then(|issuer| issuer.certificate_authority.clone()))
                 .map(read_pem)
                 .transpose()?,
         };
@@ -301,7 +301,7 @@ impl Settings {
             .as_ref()
             .filter(|_| may_cache)
             .and_then(TokenSource::job_profile);
-        let usual_agent = if cfg!(windows) {
+        let default_agent = if cfg!(windows) {
             Some(r"\\.\pipe\openssh-ssh-agent")
         } else {
             env.var("SSH_AUTH_SOCK")
@@ -311,7 +311,7 @@ impl Settings {
                 .ssh_agent
                 .as_deref()
                 .map(document::expand_tilde)
-                .or(usual_agent.map(PathBuf::from)),
+                .or(default_agent.map(PathBuf::from)),
             issuer,
             issuer_ca,
             proxy_ca: file
@@ -337,7 +337,7 @@ impl Settings {
         self.issuer.as_ref().ok_or(SettingsError::NoIssuer)
     }
 
-    /// The CAs to trust for a server with this private CA, or with a publicly trusted certificate.
+    /// Returns the CAs to trust for a server: its private `ca` (the system's CAs if `None`), plus any configured proxy CA.
     pub fn trust<'a>(&'a self, ca: Option<&'a str>) -> Trust<'a> {
         let proxy_ca = self.proxy_ca.as_deref();
         Trust { ca, proxy_ca }
@@ -345,7 +345,7 @@ impl Settings {
 
     /// Opens the configured secret store.
     pub fn store(&self, paths: &Paths) -> Result<Store, StoreError> {
-        // Other users' pods may share the kernel keyring.
+        // Workloads never use the kernel keyring, because other users' pods may share it.
         let kernel_allowed = match self.workload {
             Some(_) => Some(false),
             None => self.file.kernel_keyring,
@@ -385,7 +385,7 @@ impl Extension {
             "certificateAuthorityData",
             "profile",
         ];
-        let place = "the exec extension";
+        let place = "the cluster's exec extension in the kubeconfig";
         if let Some(name) = value
             .as_object()
             .and_then(|map| map.keys().find(|key| !KEYS.contains(&key.as_str())))
@@ -426,7 +426,7 @@ pub fn read_text(path: &Path) -> Result<String, SettingsError> {
     const MAX_FILE_BYTES: u64 = 1024 * 1024;
     let read = || {
         if is_remote(path) {
-            return Err(io::Error::other("it is on another machine; copy it to this one"));
+            return Err(io::Error::other("it is on another machine; copy it to a local disk"));
         }
         let path = &expand_tilde(path);
         let metadata = fs::metadata(path)?;
@@ -457,7 +457,7 @@ pub fn read_pem(path: PathBuf) -> Result<String, SettingsError> {
 fn decode_pem(data: &str) -> Result<String, SettingsError> {
     let pem = BASE64.decode(data.as_bytes()).unwrap_or_default();
     normalize_certificates(&String::from_utf8_lossy(&pem)).ok_or_else(|| SettingsError::InvalidValue {
-        name: "certificateAuthorityData in the exec extension".into(),
+        name: "certificateAuthorityData in the kubeconfig's exec extension".into(),
         problem: "must be base64-encoded PEM certificates, as in a kubeconfig".into(),
     })
 }

@@ -36,17 +36,17 @@ pub struct TrustedIssuer {
     pub cluster_name: String,
     /// The identity provider in use.
     pub identity_provider: PinnedIdp,
-    /// The issuer's clock minus ours at the last contact. Applies to this issuer only.
+    /// The issuer's clock minus the local clock, as measured at the last contact. It is never applied to other issuers.
     #[serde(default)]
     pub clock_offset_seconds: i64,
-    /// The longest session that this issuer has granted, in seconds. `None` until it has granted one to this version.
+    /// The longest session lifetime that this issuer has granted, in seconds. `None` if no lifetime has been recorded yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_session_seconds: Option<i64>,
-    /// The last login sent to this issuer, per profile. A logout clears the value.
+    /// The fingerprint of the last session used at this issuer, keyed by profile. A logout sets the value to an empty string.
     #[serde(default)]
     pub shown: BTreeMap<String, String>,
-    /// The logins sent to this issuer, oldest first. There are several if the home directory is shared, by two machines or by a
-    /// desktop and an SSH shell. Each is recorded before it is sent, so that a logout can always revoke it.
+    /// The fingerprints of the sessions used at this issuer, oldest first. There are several if two machines, or a desktop and an SSH
+    /// shell, share the home directory. Each session is recorded before it is first used, so that a logout can always revoke it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<String>,
     /// The user's decisions on whether hosts reached with `kubectl gatepass ssh` may use this cluster. Keyed by host and profile;
@@ -56,17 +56,17 @@ pub struct TrustedIssuer {
 }
 
 impl TrustedIssuer {
-    /// The issuer's clock minus ours.
+    /// The issuer's clock minus the local clock.
     pub fn clock_offset(&self) -> Duration {
         Duration::seconds(self.clock_offset_seconds).clamp(-MAX_OFFSET, MAX_OFFSET)
     }
 
-    /// Whether this issuer has seen a login.
+    /// Whether the session with the fingerprint `login` has been used at this issuer.
     pub fn has_seen(&self, profile: &str, login: &String) -> bool {
         self.logins.contains(login) || self.shown.get(profile) == Some(login)
     }
 
-    /// Whether a replaced session was used at this issuer and may not have expired there. `now` is by the local clock.
+    /// Whether a replaced session was used at this issuer and may still be valid there. `now` is the local clock's time.
     pub fn may_accept(&self, replaced: &ReplacedSession, now: OffsetDateTime) -> bool {
         /// Allows for an inaccurate local clock.
         const LEEWAY: Duration = Duration::HOUR;
@@ -78,7 +78,7 @@ impl TrustedIssuer {
         was_used && age < lifetime
     }
 
-    /// Records that a login is about to be sent to the issuer.
+    /// Records that the session with the fingerprint `login` is about to be used at this issuer.
     pub fn record_login(&mut self, profile: &str, login: &str) {
         /// Enough for all machines that share a home directory.
         const MAX_LOGINS: usize = 32;
@@ -89,7 +89,8 @@ impl TrustedIssuer {
         self.logins.drain(..old);
     }
 
-    /// Removes logins that a logout has ended. Another machine or the desktop keyring may still hold a later one.
+    /// Removes the fingerprints of sessions that were logged out. Other fingerprints are kept, because another machine or the desktop
+    /// keyring may still hold a newer session.
     pub fn forget_logins(&mut self, profile: &str, ended: &[String]) {
         self.logins.retain(|login| !ended.contains(login));
         if let Some(last) = self.shown.get_mut(profile)
@@ -127,14 +128,14 @@ pub struct PinnedIdp {
     pub client_secret: Option<String>,
     /// Scopes to request.
     pub scopes: Vec<String>,
-    /// The provider's private CA as PEM, if the issuer supplied one when it was trusted, or if set with `login --idp-ca`.
+    /// The provider's private CA as PEM. It comes from `login --idp-ca`, or from the issuer at the time that the user trusted it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_authority: Option<String>,
     pub max_token_age_seconds: u64,
 }
 
 impl PinnedIdp {
-    /// For a stored session whose identity provider no trusted issuer uses any longer.
+    /// Creates a placeholder for the identity provider of a stored session, for use when no trusted issuer pins that provider any longer.
     pub fn unpinned(issuer: &str, client_id: &str) -> Self {
         Self {
             issuer: issuer.into(),
@@ -184,7 +185,7 @@ impl PinnedIdp {
         }
     }
 
-    /// Sessions are shared if the identity provider and client ID are the same.
+    /// Whether two clusters share a session, which they do if they use the same identity provider and client ID.
     pub fn shares_session_with(&self, other: &Self) -> bool {
         self.issuer == other.issuer && self.client_id == other.client_id
     }
@@ -222,7 +223,7 @@ pub fn check_pins<'i>(
     match same.binding {
         Binding::Required => Ok(same),
         Binding::Off if same.flows == [Flow::Workload] => Ok(same),
-        _ => Err(changed("the token binding", "required", "not required")),
+        _ => Err(changed("binding ID tokens to a key", "required", "not required")),
     }
 }
 

@@ -2,12 +2,12 @@
 
 use time::{Duration, OffsetDateTime};
 
-/// A larger offset means a broken clock.
+/// The largest offset between two clocks that the plugin compensates for. A larger offset means that one of the clocks is broken.
 pub const MAX_OFFSET: Duration = Duration::days(366);
 
 /// A source of the current time.
 pub trait Clock: Sync {
-    /// The local time, which may be wrong.
+    /// The current time according to this machine's clock, which may be inaccurate.
     fn now(&self) -> OffsetDateTime;
 }
 

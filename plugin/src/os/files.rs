@@ -18,10 +18,10 @@ use crate::os::platform::open_file;
 pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let file = open_file(path, options, true).map_err(|error| {
         // The OS error is clear for a directory, but a socket yields a confusing "no such device".
-        let is_no_file = fs::metadata(path).and_then(is_file);
+        let file_check = fs::metadata(path).and_then(is_file);
         match error.kind() {
             io::ErrorKind::NotFound => error,
-            _ => is_no_file.err().unwrap_or(error),
+            _ => file_check.err().unwrap_or(error),
         }
     })?;
     is_file(file.metadata()?)?;
@@ -49,8 +49,8 @@ pub fn open_lock(path: &Path) -> io::Result<File> {
 pub struct LockGuard(pub(crate) Option<File>);
 
 impl Drop for LockGuard {
-    /// Closing the file is not enough: a child process that another thread is spawning shares the open file until it calls
-    /// `exec`, and would hold the lock until then.
+    /// Unlocks explicitly, because closing the file is not enough. If another thread is spawning a child process, the child shares the
+    /// open file, and would hold the lock until it calls `exec`.
     fn drop(&mut self) {
         // If this fails, closing the file releases the lock right after.
         let _ = self.0.as_ref().map(File::unlock);
@@ -61,7 +61,7 @@ impl Drop for LockGuard {
 pub fn lock_with_timeout(path: &Path, timeout: Duration) -> io::Result<LockGuard> {
     let file = open_lock(path)?;
     let (sender, receiver) = mpsc::sync_channel(0);
-    // After the timeout the receiver is gone, so the guard is dropped.
+    // If the thread acquires the lock after the timeout, the send fails and drops the guard, which releases the lock.
     let wait = move || drop(sender.send(lock(file)));
     thread::Builder::new().name("lock".into()).spawn(wait)?;
     let timed_out = |_| {

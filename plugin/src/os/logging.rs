@@ -1,4 +1,4 @@
-//! Logs on stderr.
+//! Sets up logging to stderr.
 
 use std::io;
 
@@ -20,18 +20,18 @@ pub fn start(level: LevelFilter) {
     }
 }
 
-/// Shows only the plugin's own records. At high verbosity the HTTP stack logs headers and bodies, which contain tokens.
+/// Logs only the plugin's own records, because at high verbosity the HTTP stack logs headers and bodies, which contain tokens.
 fn layer<S, W>(level: LevelFilter, writer: W) -> impl Layer<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     W: for<'w> MakeWriter<'w> + 'static,
 {
-    let ours =
+    let filter =
         filter_fn(move |record| record.target().starts_with("kubectl_gatepass") && *record.level() <= level);
     tracing_subscriber::fmt::layer()
         .with_writer(writer)
         .with_target(false)
-        .with_filter(ours)
+        .with_filter(filter)
 }
 
 #[cfg(test)]
@@ -63,10 +63,13 @@ mod tests {
         let subscriber =
             tracing_subscriber::registry().with(layer(LevelFilter::TRACE, move || writer.clone()));
         tracing::subscriber::with_default(subscriber, || {
-            tracing::trace!("ours");
-            tracing::error!(target: "hyper::proto::h1", "theirs");
+            tracing::trace!("from the plugin");
+            tracing::error!(target: "hyper::proto::h1", "from hyper");
         });
         let shown = String::from_utf8(shown.0.lock().unwrap().clone()).unwrap();
-        assert!(shown.contains("ours") && !shown.contains("theirs"), "{shown}");
+        assert!(
+            shown.contains("from the plugin") && !shown.contains("from hyper"),
+            "{shown}"
+        );
     }
 }

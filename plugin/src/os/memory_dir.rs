@@ -1,4 +1,4 @@
-//! A private tmpfs directory, used when the home directory or the kernel keyring cannot store something.
+//! A private tmpfs directory, used as a fallback when the home directory is read-only or the kernel keyring is unavailable.
 //!
 //! Administrators who become root on the same machine get separate directories, based on the kernel's login UID.
 
@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use crate::keys::sha256_base64url;
 
-/// Finds the directory, creating it if `make` is set. Returns `None` if no tmpfs is available.
+/// Finds the directory, creating it if `create` is set. Returns `None` if no tmpfs is available.
 ///
-/// Any user can create a directory of any name there, so the directory is trusted for its owner, not its name.
+/// Any user can create a directory with any name in `/dev/shm`, so a directory is used only if the current user owns it.
 #[cfg(target_os = "linux")]
-pub fn dir(make: bool) -> Option<PathBuf> {
+pub fn dir(create: bool) -> Option<PathBuf> {
     use std::{
         fs::{Permissions, read_dir, read_to_string},
         os::unix::fs::PermissionsExt as _,
@@ -20,7 +20,7 @@ pub fn dir(make: bool) -> Option<PathBuf> {
 
     const SHM_DIR: &str = "/dev/shm";
     const TMPFS: rustix::fs::FsWord = 0x0102_1994;
-    // On a disk, secrets would be stored alongside their encryption key.
+    // Require a tmpfs: otherwise the key that encrypts the secrets on disk would itself be written to disk.
     rustix::fs::statfs(SHM_DIR)
         .ok()
         .filter(|system| system.f_type == TMPFS)?;
@@ -31,17 +31,17 @@ pub fn dir(make: bool) -> Option<PathBuf> {
         let found = found.file_name();
         found == *name || found.to_string_lossy().starts_with(&prefix)
     });
-    let ours = found
+    let owned = found
         .map(|found| found.path())
         .filter(|path| check_private_dir(path).is_ok())
         .min();
-    if ours.is_some() || !make {
-        return ours;
+    if owned.is_some() || !create {
+        return owned;
     }
     // Use a fixed name, so that processes that start together agree on the directory.
-    let usual = Path::new(SHM_DIR).join(name);
-    if create_private_dir(&usual).is_ok() {
-        return Some(usual);
+    let preferred = Path::new(SHM_DIR).join(name);
+    if create_private_dir(&preferred).is_ok() {
+        return Some(preferred);
     }
     // Another user has taken that name, so use one that cannot be guessed.
     let mut dir = tempfile::Builder::new();
@@ -49,15 +49,15 @@ pub fn dir(make: bool) -> Option<PathBuf> {
     dir.tempdir_in(SHM_DIR).ok().map(tempfile::TempDir::keep)
 }
 
-/// Available only on Linux.
+/// Always `None`, because the tmpfs fallback exists only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn dir(_: bool) -> Option<PathBuf> {
     None
 }
 
-/// The substitute for `home` while that directory is not writable. See [`dir`] for `make`.
-pub fn fallback_for(home: &Path, make: bool) -> Option<PathBuf> {
-    Some(dir(make)?.join(sha256_base64url(home.as_os_str().as_encoded_bytes())))
+/// The tmpfs directory to use while `home` is not writable. `create` is passed to [`dir`].
+pub fn fallback_for(home: &Path, create: bool) -> Option<PathBuf> {
+    Some(dir(create)?.join(sha256_base64url(home.as_os_str().as_encoded_bytes())))
 }
 
 /// Whether the current user cannot write to a directory, or cannot create it if it is missing.
@@ -67,7 +67,7 @@ pub fn is_read_only(dir: &Path) -> bool {
     found.is_some_and(|found| rustix::fs::access(found, rustix::fs::Access::WRITE_OK).is_err())
 }
 
-/// Irrelevant on systems without a tmpfs fallback.
+/// Always false, because only Linux has a tmpfs fallback for a read-only directory.
 #[cfg(not(target_os = "linux"))]
 pub fn is_read_only(_: &Path) -> bool {
     false

@@ -4,10 +4,10 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use futures_util::{StreamExt as _, stream};
 
-/// The maximum number of clusters that are contacted at once. Each needs a socket, and macOS allows a process 256 by default.
+/// The maximum number of clusters to contact at once. Each needs a socket, and macOS limits a process to 256 open files by default.
 pub const MAX_CONCURRENCY: usize = 100;
 
-/// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies one slot and delays no other.
+/// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies one slot and does not delay the others.
 pub async fn for_each_cluster<'a, C, T>(clusters: &'a [C], task: impl AsyncFn(&'a C) -> T) -> Vec<T> {
     let task = &task;
     let tasks = clusters.iter().enumerate();

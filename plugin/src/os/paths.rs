@@ -28,7 +28,7 @@ pub enum PathsError {
 }
 
 impl Paths {
-    /// Reads the directories from an environment lookup. A relative XDG value is ignored, as the specification asks.
+    /// Reads the directories from an environment lookup. A relative XDG value is ignored, as the specification requires.
     pub fn from_env(lookup: impl Fn(&str) -> Option<PathBuf>) -> Result<Self, PathsError> {
         let absolute = |name| lookup(name).filter(|path| path.is_absolute());
         let resolve = |xdg, below_home: &str| {
@@ -54,7 +54,7 @@ impl Paths {
         &self.state
     }
 
-    /// The directory for break-glass kits, which are public.
+    /// The directory for break-glass kits, the public files that describe emergency CAs.
     pub fn kit_dir(&self) -> PathBuf {
         self.config.join("break-glass")
     }
@@ -70,8 +70,8 @@ impl Paths {
     }
 }
 
-/// Whether opening this path would contact another machine, as `\\host\share` does on Windows. That machine would learn the
-/// user's identity and could try to crack their password.
+/// Whether opening this path would contact another machine, as `\\host\share` does on Windows. Windows would authenticate to that machine,
+/// whose owner would learn the user's identity and could try to crack their password.
 pub fn is_remote(path: &Path) -> bool {
     let is_raw = path.as_os_str().as_encoded_bytes().starts_with(br"\??\");
     let prefix = path.components().next();
@@ -124,7 +124,7 @@ pub fn permission_hint(path: &Path) -> String {
     }
 }
 
-/// Finds the outermost part of `path` that another user owns inside a directory of the current user.
+/// Walks up from `path` to the first directory that the current user owns, and returns the last entry on the way that another user owns.
 fn foreign_owned(path: &Path) -> Option<&Path> {
     let mut foreign_owned = None;
     for dir in path.ancestors() {

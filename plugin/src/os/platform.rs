@@ -23,8 +23,8 @@ pub use windows::*;
 pub trait LineInput: Send {
     /// The reader for the next line.
     fn input(&mut self) -> &mut dyn BufRead;
-    /// Whether typed or pasted input is unread or still arriving. Always false for a pipe, because a program may send its answer
-    /// before the prompt.
+    /// Whether typed or pasted input is unread or still arriving. Always false for a pipe, because a program may write its response
+    /// before the prompt appears.
     fn has_pending_input(&mut self) -> bool;
     /// Discards unread typed or pasted input.
     fn discard_pending(&mut self);
@@ -32,7 +32,7 @@ pub trait LineInput: Send {
 
 /// The PID and command line of this process and each of its ancestors.
 pub fn process_ancestry() -> Vec<(u32, Vec<OsString>)> {
-    /// Windows reuses the PIDs of exited processes, so the chain may contain a cycle.
+    /// Windows reuses the PIDs of exited processes, so the chain of parents may contain a cycle.
     const MAX_DEPTH: usize = 64;
     let (Ok(mut system), mut next) = (System::new(), get_current_pid().ok()) else {
         return Vec::new();

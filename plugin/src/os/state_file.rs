@@ -42,18 +42,18 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
         }
     }
 
-    /// The tmpfs path to use while the home directory is read-only. See [`memory_dir::dir`] for `make`.
-    fn in_memory(&self, make: bool) -> Option<PathBuf> {
+    /// The tmpfs path to use while the home directory is read-only. `create` is passed to [`memory_dir::dir`].
+    fn in_memory(&self, create: bool) -> Option<PathBuf> {
         let home = parent_dir(&self.path);
-        let fallback = memory_dir::is_read_only(home).then(|| memory_dir::fallback_for(home, make))??;
+        let fallback = memory_dir::is_read_only(home).then(|| memory_dir::fallback_for(home, create))??;
         Some(fallback.join(self.path.file_name()?))
     }
 
     fn read_at(path: &Path) -> io::Result<T> {
         match check_private_dir(parent_dir(path)) {
-            // Another user could have written it.
+            // Reject the file, because another user could have written it.
             Err(error @ PathsError::Untrusted { .. }) => return Err(io::Error::other(error)),
-            // It is missing, or in a directory that this user cannot enter.
+            // The directory is missing or inaccessible, so treat the file as empty.
             Err(_) => return Ok(T::default()),
             Ok(()) => {}
         }
@@ -70,7 +70,7 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
         create_private_dir(dir).map_err(io::Error::other)?;
         let _locked = match lock_with_timeout(&path.with_extension("lock"), LOCK_TIMEOUT) {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
-            // Some network file systems do not support locking. An update may then be lost.
+            // Continue without the lock, because some network file systems do not support locking. A concurrent update may then be lost.
             locked => locked.ok(),
         };
         let mut content = match self.read() {
@@ -105,14 +105,14 @@ mod tests {
     fn resets_corrupt_file_only_on_write() {
         let home = tempfile::tempdir().unwrap();
         let notes = Notes::new(home.path().join("notes.json"));
-        for cut_off in ["", "{", "[1,", "[1]x", "\u{0}"] {
-            fs::write(&notes.path, cut_off).unwrap();
+        for corrupt in ["", "{", "[1,", "[1]x", "\u{0}"] {
+            fs::write(&notes.path, corrupt).unwrap();
             assert!(
                 notes.read().is_err(),
                 "a read must leave the file for the user to fix"
             );
             notes.change(|notes| notes.insert(2)).unwrap();
-            assert_eq!(notes.read().unwrap(), [2].into(), "{cut_off:?}");
+            assert_eq!(notes.read().unwrap(), [2].into(), "{corrupt:?}");
         }
     }
 

@@ -26,7 +26,7 @@ pub trait Ui: Sync {
     fn can_log_in(&self) -> bool {
         self.interactive()
     }
-    /// Asks a yes/no question. Returns `false` if there is no answer.
+    /// Asks a yes/no question. Returns `false` if the user cannot or does not respond.
     fn confirm(&self, question: &str) -> bool;
     /// Receives the lines that the user enters until the returned value is dropped.
     fn lines(&self) -> LineReceiver {
@@ -82,8 +82,8 @@ impl Terminal {
         opens_browser: false,
     };
 
-    /// For `get-credential`. `has_stdin` is kubectl's `interactive`, meaning that stdin is a terminal. That is not enough to
-    /// prompt: under k9s a prompt would freeze the screen, and a background command (`kubectl … &`) would be stopped.
+    /// For `get-credential`. `has_stdin` is the ExecCredential's `spec.interactive`, meaning that stdin is a terminal. That is not enough
+    /// to prompt: under k9s a prompt would freeze the screen, and a background command (`kubectl … &`) would be suspended.
     pub fn for_kubectl(has_stdin: bool, opens_browser: bool) -> Self {
         Self {
             interactive: has_stdin && !is_in_raw_mode(io::stdin()) && can_read_stdin(),
@@ -141,8 +141,8 @@ impl Ui for Terminal {
     }
 }
 
-/// Buffers messages for a caller that may parse stderr together with stdout. It cannot prompt, because the user would not see the
-/// prompt in time.
+/// Buffers messages instead of printing them, for callers that may parse stderr together with stdout. This UI never prompts, because a
+/// buffered prompt would not be visible.
 pub struct DeferredUi {
     messages: Mutex<Vec<String>>,
     opens_browser: bool,
@@ -186,10 +186,10 @@ impl Ui for DeferredUi {
 /// Whether the plugin was started for shell completion. The shell passes one of these arguments to kubectl, Helm and other
 /// programs built with Cobra.
 pub fn is_completing() -> bool {
-    let mut words = process_ancestry()
+    let mut args = process_ancestry()
         .into_iter()
         .flat_map(|(_, command_line)| command_line);
-    words.any(|word| word == "__complete" || word == "__completeNoDesc")
+    args.any(|arg| arg == "__complete" || arg == "__completeNoDesc")
 }
 
 /// The width of the terminal on stderr, or 0 if there is none.
@@ -201,8 +201,8 @@ pub fn columns() -> usize {
 pub fn show_error(text: &str) {
     let text = message(text);
     let text = match is_in_raw_mode(io::stderr()) {
-        // k9s redraws only what changes and shows nothing from a plugin but its exit code. Write near the bottom of its frame, where
-        // its tables are usually empty, then restore the cursor.
+        // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near the bottom, where its tables are
+        // usually empty and are not redrawn, then restore the cursor.
         true => {
             let lines: String = wrapped(&text, 76)
                 .iter()

@@ -28,7 +28,7 @@ use crate::{
 /// Nothing listens at this address, so every request fails immediately.
 pub(crate) const UNREACHABLE_URL: &str = "https://127.0.0.1:1";
 
-/// Records all messages and prompts, and gives the same answer to every confirmation.
+/// Records all messages and prompts, and responds to every confirmation prompt with `confirms`.
 #[derive(Default)]
 pub(crate) struct FakeUi {
     /// Makes the UI non-interactive.
@@ -131,13 +131,13 @@ impl FakeHome {
 }
 
 /// A credential that was just issued.
-pub(crate) fn fresh_credential(who: &str) -> Credential {
+pub(crate) fn fresh_credential(username: &str) -> Credential {
     let now = SystemClock.now();
     let (end, key) = (now.unix_timestamp() + 600, Zeroizing::new("K".into()));
-    Credential::new(issued(who), end, key, now, Duration::ZERO, 0)
+    Credential::new(issued(username), end, key, now, Duration::ZERO, 0)
 }
 
 /// A credential that is due for renewal.
-pub(crate) fn due_credential(who: &str) -> Credential {
-    fresh_credential(who).postponed(SystemClock.now() - Duration::minutes(1))
+pub(crate) fn due_credential(username: &str) -> Credential {
+    fresh_credential(username).postponed(SystemClock.now() - Duration::minutes(1))
 }

@@ -89,7 +89,7 @@ fn read_request(stream: &mut impl std::io::Read) -> RecordedRequest {
 pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
-    // As `openssl req -x509` does.
+    // Mark the self-signed certificate as a CA, as `openssl req -x509` does.
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -108,7 +108,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
     let config = Arc::new(config);
     // Pins are stored with LF line endings on every platform.
     let ca = certificate.pem().replace("\r\n", "\n");
-    let (itself, its_ca) = (url.clone(), ca.clone());
+    let (own_url, own_ca) = (url.clone(), ca.clone());
     thread::spawn(move || {
         let mut silent = Vec::new();
         let mut responses = responses.into_iter().peekable();
@@ -117,7 +117,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
             let mut tls = ServerConnection::new(config.clone()).unwrap();
             let mut stream = Stream::new(&mut tls, &mut tcp);
             let request = read_request(&mut stream);
-            // Like an older issuer. This does not use up a scripted response.
+            // Respond to connectivity probes with 404, as an older issuer does, without consuming a scripted response.
             let (status, body) = if request.path == probe::PATH {
                 problem(404, "not_found", "")
             } else {
@@ -133,7 +133,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
                 Value::String(text) => text,
                 body => body.to_string(),
             };
-            let body = body.replace(OWN_URL, &itself).replace(OWN_CA, &its_ca);
+            let body = body.replace(OWN_URL, &own_url).replace(OWN_CA, &own_ca);
             let response = format!(
                 "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
                 body.len()

@@ -29,16 +29,15 @@ pub fn decode(bytes: Vec<u8>) -> Option<String> {
     let unit: fn([u8; 2]) -> u16 = match bytes[..] {
         [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] | [0, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).ok().map(without_mark),
+        _ => return String::from_utf8(bytes).ok().map(strip_bom),
     };
     let (units, rest) = bytes.as_chunks();
     let units: Vec<_> = units.iter().copied().map(unit).collect();
-    let text = String::from_utf16(&units).ok().map(without_mark);
+    let text = String::from_utf16(&units).ok().map(strip_bom);
     text.filter(|_| rest.is_empty())
 }
 
-/// Removes a byte order mark.
-fn without_mark(text: String) -> String {
+fn strip_bom(text: String) -> String {
     text.trim_start_matches('\u{feff}').to_owned()
 }
 
@@ -73,7 +72,8 @@ pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
         .map_err(|error| io::Error::other(yaml_error_message(&error)))
 }
 
-/// The parser's default limits are too low for the largest fleet and its kubeconfig, and for many clusters that share labels by alias.
+/// Raises the YAML parser's limits. The defaults reject the largest fleet files, their kubeconfigs, and files in which many clusters share
+/// labels through YAML aliases.
 fn options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {

@@ -2,7 +2,7 @@
 
 use time::Duration;
 
-/// Reads a duration such as `90s`, `12h` or `1d12h`: Go's format, with days and without fractions.
+/// Parses a duration such as `90s`, `12h` or `1d12h`. The format is Go's, except that it supports days and does not support fractions.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let invalid = || {
         format!(
@@ -12,8 +12,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let (mut rest, mut seconds) = (text, 0_i64);
     while !rest.is_empty() {
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, behind) = rest.split_at(digits);
-        let unit = match behind.bytes().next() {
+        let (number, suffix) = rest.split_at(digits);
+        let unit = match suffix.bytes().next() {
             Some(b'd') => 86400,
             Some(b'h') => 3600,
             Some(b'm') => 60,
@@ -25,10 +25,10 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
             .checked_mul(unit)
             .and_then(|more| seconds.checked_add(more))
             .ok_or_else(invalid)?;
-        rest = &behind[1..];
+        rest = &suffix[1..];
     }
     match seconds {
-        0 => Err(format!("{text:?} is zero; specify a longer duration")),
+        0 => Err(format!("the duration {text:?} must be greater than zero")),
         seconds => Ok(Duration::seconds(seconds)),
     }
 }

@@ -20,8 +20,8 @@ pub fn message(text: &str) -> String {
     safe
 }
 
-/// Makes a path safe for one line on a terminal. An attacker could put line breaks into a file's name to fake messages of this
-/// program.
+/// Makes a path safe for one line on a terminal. An attacker could put line breaks into a file's name to forge additional
+/// lines of the plugin's output.
 pub fn path(path: &Path) -> String {
     message(&path.to_string_lossy()).replace('\n', "\\u{a}")
 }

@@ -4,14 +4,14 @@ use gatepass_api::Code;
 
 use crate::text::escape::argument;
 
-/// The hint for a user with no usable entry for a cluster. The command may need a private CA's hash, so it cannot be generated
-/// here.
+/// The hint for a cluster that is not set up on this machine. The plugin cannot print the full command, because it may need the hash of a
+/// private CA, which only the platform team can provide.
 pub const SETUP_HINT: &str = "run the full setup command from your platform team: kubectl gatepass setup …";
 
 /// The hint for a network that inspects TLS. The CA must come from a source that the user trusts, never from the connection itself.
 pub const INSPECTION_HINT: &str = "ask your IT department to exempt this host from TLS inspection. Or get the proxy's CA certificate from \
-     them, set `proxyCertificateAuthority: FILE` in ~/.config/gatepass/config.yaml, and run the setup command again; the issuer then needs \
-     `gateway.bearerTokens: always`";
+     them, set `proxyCertificateAuthority: FILE` in ~/.config/gatepass/config.yaml, and run the setup command again; your \
+     platform team must then also set `gateway.bearerTokens: always` in the issuer's configuration";
 
 /// The command that logs in at an issuer.
 pub fn login_command(issuer: &str, profile: &str) -> String {
@@ -38,18 +38,18 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         | Code::WeakKey => ("the issuer does not understand this plugin's request", UPDATE),
         Code::NotFound | Code::MethodNotAllowed | Code::UnsupportedMediaType => (
             "the issuer does not support this request",
-            "check the issuer's URL, then update kubectl-gatepass",
+            "check the issuer's URL; if it is correct, update kubectl-gatepass",
         ),
         Code::MissingProof | Code::BadProofSignature | Code::ProofWrongBody => (
             "the request was modified on its way to the issuer",
-            "check for a proxy that modifies requests, then update kubectl-gatepass",
+            "check for a proxy that modifies requests; if there is none, update kubectl-gatepass",
         ),
         Code::MalformedToken | Code::UnsupportedAlgorithm | Code::NotAnIdToken => (
             "the issuer cannot use the identity provider's ID token",
             PLATFORM_TEAM,
         ),
         Code::UnknownIdp | Code::WrongAudience | Code::WrongParty => (
-            "the issuer does not accept tokens from this identity provider and client",
+            "the issuer does not accept tokens from this identity provider and client ID",
             PLATFORM_TEAM,
         ),
         Code::UnknownKey | Code::BadSignature => (
@@ -58,15 +58,15 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         ),
         Code::TokenExpired | Code::TokenNotFresh => ("the ID token is too old", LOGIN),
         Code::ProofWrongUrl | Code::ProofWrongCluster => (
-            "the issuer is not the one that this machine trusts",
+            "the issuer's URL or cluster ID differs from the one saved on this machine",
             "run the full setup command from your platform team again: kubectl gatepass setup …",
         ),
         Code::ProofNotFresh => (
             "this machine's clock differs from the issuer's",
-            "set this machine's clock, then try again",
+            "correct this machine's clock, then try again",
         ),
         Code::BindingMissing => (
-            "the identity provider omitted the nonce from the ID token, so the token is not bound to this machine",
+            "the identity provider omitted the nonce from the ID token, so the token cannot be tied to this machine's key",
             PLATFORM_TEAM,
         ),
         Code::BindingMismatch | Code::LoginTokenInvalid => ("the issuer does not accept this session", LOGIN),
@@ -77,13 +77,13 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         Code::SessionEnded => ("the session has ended", LOGIN),
         Code::ClaimRuleFailed => ("the cluster does not accept the ID token's claims", PLATFORM_TEAM),
         Code::NoRule => (
-            "the cluster's rules give this account no access",
+            "no rule in the issuer's configuration grants this account access",
             "ask your platform team for access",
         ),
         Code::ForbiddenName => ("the cluster does not allow this username or group", PLATFORM_TEAM),
         Code::NotPermitted => (
-            "the cluster's rules do not permit this request",
-            "request less access, or ask your platform team",
+            "the issuer's configuration does not permit this request",
+            "request more limited access, or ask your platform team for permission",
         ),
         Code::StepUpRequired => ("the cluster requires a stronger or more recent login", LOGIN),
         Code::Revoked => ("access was revoked", "ask your platform team"),
@@ -97,7 +97,7 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         | Code::AuditUnavailable
         | Code::IdpUnavailable
         | Code::RevocationViewStale => ("the issuer is temporarily unable to issue credentials", WAIT),
-        // `Code` is non-exhaustive: a newer issuer may send others, which the error message then shows.
+        // `Code` is non-exhaustive: a newer issuer may send unknown codes. The full error message includes the code.
         _ => ("the issuer refused the request", UPDATE),
     }
 }

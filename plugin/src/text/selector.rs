@@ -48,7 +48,7 @@ impl Requirement {
     fn parse(text: &str) -> Result<Self, String> {
         let malformed = || {
             format!(
-                "{text:?} is not one of KEY=VALUE, KEY!=VALUE, KEY in (A,B), KEY notin (A,B), KEY and !KEY"
+                "{text:?} is not a valid label selector: use KEY=VALUE, KEY!=VALUE, KEY in (A,B), KEY notin (A,B), KEY or !KEY"
             )
         };
         let (key, values, is_negated) = if let Some((start, set)) = text.split_once('(') {

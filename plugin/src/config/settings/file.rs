@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-/// All keys are optional, and a missing file is treated as empty. A key without a value, such as a list whose items are all
-/// commented out, is treated as absent.
+/// The contents of the configuration file. All keys are optional, and a missing file is treated as empty. A key without a value, such as a
+/// list whose items are all commented out, is treated as absent.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ConfigFile {
@@ -27,7 +27,7 @@ pub struct ConfigFile {
     /// Issuers that are trusted without confirmation.
     #[serde(deserialize_with = "null_as_default")]
     pub issuers: Vec<IssuerSettings>,
-    /// Settings of identity providers on this machine.
+    /// This machine's settings for each identity provider.
     #[serde(deserialize_with = "null_as_default")]
     pub identity_providers: Vec<IdentityProviderSettings>,
     /// File with the CA of a proxy that inspects TLS on this machine's network. It is trusted for issuers and identity providers in
@@ -36,18 +36,18 @@ pub struct ConfigFile {
     /// The program and arguments that open a login page. The URL is appended as one argument.
     #[serde(deserialize_with = "command")]
     pub browser_command: Option<Vec<String>>,
-    /// Whether a program without a terminal (Lens, VS Code, k9s) may open a browser for a login; the default is yes.
+    /// Whether a program without a terminal (Lens, VS Code, k9s) may open a browser for a login. Defaults to true.
     pub browser_without_terminal: Option<bool>,
     /// The program and arguments that print a workload's ID token. `{audience}` is replaced with the audience.
     #[serde(deserialize_with = "command")]
     pub id_token_command: Option<Vec<String>>,
-    /// Whether a job caches its credential, so that its watches through a gateway survive renewals. Only for pods dedicated to
-    /// one job.
+    /// Whether a workload caches its credential, so that its watches through a gateway survive renewals. Enable this only in a pod that
+    /// runs a single workload.
     pub keep_job_credential: bool,
-    /// Where sessions and credentials are stored.
+    /// The backend that stores sessions and credentials.
     #[serde(deserialize_with = "null_as_default")]
     pub store: StoreKind,
-    /// Whether the kernel keyring may be used; the default is yes, except for uid 0. The keyring is per uid, not per container: root in
+    /// Whether the kernel keyring may be used. Defaults to true, except for root: the keyring is per UID, not per container, so root in
     /// one container would share it with root in another.
     pub kernel_keyring: Option<bool>,
     /// The fingerprint of an SSH agent key to use as the key for all sessions.
@@ -68,19 +68,19 @@ pub struct ConfigFile {
 pub struct IssuerSettings {
     #[serde(deserialize_with = "issuer_url")]
     pub url: String,
-    /// File with the CA of its serving certificate.
+    /// File with the CA that signed the issuer's serving certificate.
     pub certificate_authority: Option<PathBuf>,
-    /// The cluster id that the issuer must report.
+    /// The cluster ID that the issuer must report.
     pub cluster_id: Option<String>,
-    /// Which identity provider to use, if the issuer has several.
+    /// The identity provider to use, if the issuer has several.
     pub identity_provider: Option<String>,
 }
 
-/// Settings of one identity provider on this machine.
+/// This machine's settings for one identity provider.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct IdentityProviderSettings {
-    /// Issuer identifier, compared exactly.
+    /// The provider's OIDC issuer URL, which must match exactly.
     pub issuer: String,
     /// Path to the provider's CA certificate.
     pub certificate_authority: PathBuf,
@@ -94,12 +94,12 @@ fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
 
 /// Deserializes a program and its arguments, expanding `~/` because no shell is involved.
 fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
-    let words: Option<Vec<String>> = Option::deserialize(deserializer)?;
-    let at_home = |word: String| expand_tilde(word.as_ref()).to_string_lossy().into_owned();
-    Ok(words.map(|words| words.into_iter().map(at_home).collect()))
+    let args: Option<Vec<String>> = Option::deserialize(deserializer)?;
+    let expand = |arg: String| expand_tilde(arg.as_ref()).to_string_lossy().into_owned();
+    Ok(args.map(|args| args.into_iter().map(expand).collect()))
 }
 
-/// Reads a fingerprint, also from a whole line of `ssh-add -l`.
+/// Deserializes an SSH key fingerprint, given alone or as a whole line of `ssh-add -l` output.
 fn fingerprint<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
     let mut words = text.split_whitespace().map(|word| word.trim_end_matches('='));
@@ -129,7 +129,7 @@ fn log<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<LevelFilter>
     text.parse().map(Some).map_err(invalid)
 }
 
-/// Reads a duration as in `90s` or `3m`, from 10 s to 15 min.
+/// Deserializes a duration such as `90s` or `3m`, which must be between 10 seconds and 15 minutes.
 fn login_timeout<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let Some(text) = Option::<String>::deserialize(deserializer)? else {
         return Ok(None);

@@ -62,7 +62,7 @@ fn issuer_url_must_be_canonical() {
 
 #[test]
 fn reports_invalid_configuration() {
-    for (text, word) in [
+    for (text, expected) in [
         ("browser: x", "browser"),
         ("store: cloud", "cloud"),
         ("log: loud", "loud"),
@@ -80,7 +80,7 @@ fn reports_invalid_configuration() {
         ("store: file\n: x", "null is not allowed here at line 2"),
     ] {
         let error = file(text).unwrap_err().to_string();
-        assert!(error.contains(word), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
@@ -198,7 +198,7 @@ fn reads_only_certificates_from_small_regular_file() {
         read.contains("CERTIFICATE") && !read.contains("PRIVATE"),
         "the pinned PEM contains no private key"
     );
-    // As saved by a Windows text editor.
+    // A Windows text editor may add a byte order mark, CRLF line endings and comments that are not UTF-8.
     let edited = [
         b"\xef\xbb\xbf# Beh\xf6rde\r\n",
         both.replace('\n', "\r\n").as_bytes(),

@@ -9,15 +9,15 @@ use crate::keys::sha256_base64url;
 
 #[derive(Debug)]
 pub enum TokenSource {
-    /// GitHub Actions issues tokens for any audience at this URL.
+    /// The GitHub Actions token endpoint, which issues tokens for any audience.
     GitHubActions {
         url: String,
-        /// Authenticates the job to that URL.
+        /// Authenticates the job's requests to `url`.
         token: Token,
     },
     /// A single token that the platform issued in advance, for a fixed audience.
     Static(Token),
-    /// A program prints tokens for any audience.
+    /// A program, with its arguments, that prints a token for any audience.
     Command(Vec<String>),
 }
 
@@ -40,15 +40,15 @@ impl TokenSource {
         }
         Ok(file.id_token_command.clone().map(Self::Command))
     }
-    /// Derives a profile from a static token's issuer and subject, so that each service account has its own. Returns `None` for
-    /// other sources, where each run may belong to a different job.
+    /// Derives a profile name from a static token's `iss` and `sub` claims, so that service accounts never share a cached credential.
+    /// Returns `None` for other sources, where each run may belong to a different job.
     pub fn job_profile(&self) -> Option<String> {
         let Self::Static(token) = self else { return None };
         let payload = BASE64URL_NOPAD
             .decode(token.expose().split('.').nth(1)?.as_bytes())
             .ok()?;
         let claims: Value = serde_json::from_slice(&payload).ok()?;
-        let who = format!("{} {}", claims["iss"], claims["sub"]);
-        Some(format!("job-{}", sha256_base64url(who.as_bytes())))
+        let identity = format!("{} {}", claims["iss"], claims["sub"]);
+        Some(format!("job-{}", sha256_base64url(identity.as_bytes())))
     }
 }

@@ -32,7 +32,7 @@ pub enum TrustError {
         /// The URL of the trusted issuer that already has this cluster ID.
         other: String,
     },
-    #[error("the issuer {url} reports the cluster ID {}, but the configuration file expects {expected}", Escaped(.reported))]
+    #[error("the issuer {url} reports the cluster ID {}, but the plugin's configuration file expects {expected}", Escaped(.reported))]
     ClusterMismatch {
         url: IssuerUrl,
         expected: String,
@@ -59,7 +59,7 @@ impl TrustError {
             // Do not repeat the URL: it may be mistyped.
             Self::NotTrusted(_) | Self::Declined(_) => format!("in a terminal, {SETUP_HINT}"),
             Self::PinChanged { .. } => {
-                "if your platform team announced this, run their new setup command: kubectl gatepass setup …"
+                "if your platform team announced this change, run their new setup command: kubectl gatepass setup …"
                     .into()
             }
             Self::DuplicateClusterId { url, other, .. } => format!(
@@ -68,16 +68,16 @@ impl TrustError {
                 argument(other, "OLD")
             ),
             Self::ClusterMismatch { .. } => {
-                "correct clusterId in the configuration file, or the issuer's URL".into()
+                "correct this issuer's `url` or `clusterId` in ~/.config/gatepass/config.yaml".into()
             }
-            Self::AmbiguousIdp { .. } => "repeat the command and choose one: --idp <URL>".into(),
+            Self::AmbiguousIdp { .. } => "run the command again with --idp <URL> to choose one".into(),
             Self::NoIdp { .. } => "send this message to your platform team".into(),
             Self::NoFlow(_) => {
                 "omit --flow. If that does not help, send this message to your platform team".into()
             }
             Self::File { path, source } => match source.kind() {
                 io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => format!(
-                    "the file is corrupt: move {} aside and trust your issuers again",
+                    "the file is corrupt: rename or delete {}, then run `kubectl gatepass setup` again for each cluster",
                     path.display()
                 ),
                 _ => paths::permission_hint(path),

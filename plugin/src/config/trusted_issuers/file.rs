@@ -36,7 +36,7 @@ impl TrustedIssuersFile {
         Ok(issuers.find(|trusted| trusted.url == url.as_str()))
     }
 
-    /// The trusted issuers that share a session at this identity provider.
+    /// The trusted issuers that use this identity provider and client ID, and therefore share one session.
     pub fn sharing_session(&self, idp: &PinnedIdp) -> Result<Vec<TrustedIssuer>, TrustError> {
         let mut issuers = self.all()?;
         issuers.retain(|trusted| trusted.identity_provider.shares_session_with(idp));
@@ -45,7 +45,7 @@ impl TrustedIssuersFile {
 
     /// Stores an issuer, replacing any entry with the same URL or with the URL `replaces`.
     ///
-    /// Fails if another trusted issuer has the same cluster ID, because proofs for one would be valid at the other.
+    /// Fails if another trusted issuer has the same cluster ID, because a request signed for one issuer would be valid at the other.
     pub fn save(
         &self,
         trusted: TrustedIssuer,

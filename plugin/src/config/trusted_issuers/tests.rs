@@ -1,4 +1,4 @@
-//! Also provides issuer fixtures for other tests.
+//! Tests of issuer pinning. Other modules' tests also use the issuer fixtures defined here.
 
 use gatepass_api::{CertificateLimits, Flow, SessionLimits};
 
@@ -84,13 +84,13 @@ fn rejects_changed_pins() {
     );
     assert_eq!(
         changed(|now| now.identity_providers[0].binding = Binding::Off),
-        Some("the token binding")
+        Some("binding ID tokens to a key")
     );
     let workloads_only = |now: &mut ClusterInfo| {
         now.identity_providers[0].binding = Binding::Off;
         now.identity_providers[0].flows = vec![Flow::Workload];
     };
-    assert_eq!(changed(workloads_only), None, "no user logs in there");
+    assert_eq!(changed(workloads_only), None, "workloads need no binding");
 }
 
 #[test]
@@ -131,14 +131,14 @@ fn refresh_uses_ca_trusted_at_login() {
     let settings = Settings::default();
     let mut idp = pinned().identity_provider;
     idp.certificate_authority = Some("another issuer's".into());
-    for (of_login, expected) in [
+    for (login_ca, expected) in [
         (Some("the login's"), Some("the login's")),
         (Some(""), None),
-        // Sessions of earlier versions.
+        // A session stored by an earlier version has no CA, so the pinned CA is used.
         (None, Some("another issuer's")),
     ] {
-        let of_login = of_login.map(str::to_owned);
-        let ca = idp.ca_for_session(of_login.as_ref(), &settings).unwrap();
+        let login_ca = login_ca.map(str::to_owned);
+        let ca = idp.ca_for_session(login_ca.as_ref(), &settings).unwrap();
         assert_eq!(ca.as_deref(), expected);
     }
 }

@@ -10,7 +10,7 @@ fn paths(vars: &[(&str, &str)]) -> Result<Paths, PathsError> {
     Paths::from_env(|name| vars.get(name).map(|path| at(path)))
 }
 
-/// On Windows, a path is absolute only with a drive.
+/// Converts a Unix-style path for this platform. On Windows, an absolute path needs a drive letter.
 fn at(path: &str) -> PathBuf {
     match cfg!(windows) && path.starts_with('/') {
         true => format!("C:{path}").into(),

@@ -66,7 +66,8 @@ pub struct Signal(process::Signal);
 impl Signal {
     /// Delivers the signal to a child process, which decides when to exit.
     pub fn forward(self, child: &mut Child) {
-        // The terminal sends Ctrl-C to the whole foreground process group. Terraform skips its cleanup if it gets a second one.
+        // Do not forward Ctrl-C in the foreground, because the terminal has already sent it to the whole process group. Terraform skips
+        // its cleanup if it receives the signal twice.
         if matches!(self.0, process::Signal::INT | process::Signal::QUIT) && is_in_foreground() {
             return;
         }
@@ -92,20 +93,20 @@ pub fn parent_pid() -> u32 {
     parent_id()
 }
 
-/// Re-executes the plugin as the home directory's owner if root runs it in another user's home, as with `sudo kubefwd`. Files
-/// created there by root would lock that user out. CI jobs and pods are exempt: their home may belong to anyone, and they may
-/// need files that only root can read.
+/// Re-executes the plugin as the home directory's owner if root runs it in another user's home, for example under `sudo kubefwd`.
+/// Otherwise root would create files there that the user cannot access. CI jobs and pods are exempt: their home may belong to anyone, and
+/// they may need files that only root can read.
 pub fn reexec_as_home_owner(home: &Path, is_job: bool) {
     if geteuid().is_root()
         && !is_job
         && let (Ok(home), Ok(program)) = (fs::metadata(home), current_exe())
         && home.uid() != 0
     {
-        let mut again = Command::new(program);
-        again.args(args_os().skip(1)).uid(home.uid()).gid(home.gid());
+        let mut command = Command::new(program);
+        command.args(args_os().skip(1)).uid(home.uid()).gid(home.gid());
         // `exec` returns if root cannot switch users, as in some containers. In that case root cannot write to the home directory
         // either.
-        let _ = again.exec();
+        let _ = command.exec();
     }
 }
 
@@ -159,13 +160,13 @@ pub fn is_in_raw_mode(terminal: impl AsFd) -> bool {
     tcgetattr(terminal).is_ok_and(|now| !now.local_modes.contains(LocalModes::ICANON))
 }
 
-/// Whether this process can read stdin. A background process would be stopped if it tried.
+/// Whether this process can read stdin. A background process cannot: reading from the terminal would suspend it with `SIGTTIN`.
 pub fn can_read_stdin() -> bool {
     tcgetpgrp(io::stdin()).map_or(true, |group| group == getpgrp())
 }
 
 /// Whether typed or pasted input is unread or still arriving.
-fn is_typed(terminal: impl AsFd) -> bool {
+fn has_unread_input(terminal: impl AsFd) -> bool {
     /// The idle time that marks the end of a paste, even over a slow connection.
     const PASTE_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
     let mut waiting = [PollFd::new(&terminal, PollFlags::IN)];
@@ -173,7 +174,7 @@ fn is_typed(terminal: impl AsFd) -> bool {
     let found = retry_on_intr(|| poll(&mut waiting, quiet.as_ref()));
     let seen = waiting[0].revents();
     if found.is_err() || seen.contains(PollFlags::NVAL) {
-        // This system cannot poll terminals, so just wait. Whatever arrives meanwhile is discarded, including pasted messages.
+        // This system cannot poll terminals, so just wait. Any input that arrives during the wait is discarded, even a paste.
         #[expect(clippy::disallowed_methods, reason = "there is no condition to wait for")]
         thread::sleep(PASTE_IDLE_TIMEOUT);
     }
@@ -196,12 +197,12 @@ impl<T: Read + AsFd + Send> LineInput for TerminalInput<T> {
     }
 
     fn has_pending_input(&mut self) -> bool {
-        !self.0.buffer().is_empty() || is_typed(self.0.get_ref())
+        !self.0.buffer().is_empty() || has_unread_input(self.0.get_ref())
     }
 
     fn discard_pending(&mut self) {
         self.0.consume(self.0.buffer().len());
-        // If flushing fails, the leftover input becomes the start of the answer, which then is not a yes.
+        // If flushing fails, the leftover input is prepended to the user's next response, which is then not accepted as "yes".
         let _ = tcflush(self.0.get_ref(), QueueSelector::IFlush);
     }
 }

@@ -24,7 +24,7 @@ use tokio::{
 
 use super::LineInput;
 
-/// The environment variable that holds the home directory. `HOME` differs between shells.
+/// The environment variable that holds the home directory. `HOME` is not used, because its value differs between shells.
 pub const HOME: &str = "USERPROFILE";
 
 /// Intercepts the console events that would otherwise terminate this process.
@@ -50,8 +50,8 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Windows delivers console events to the child process itself. Once the console is closed, this process has only seconds left
-    /// for its own cleanup, so it cannot wait for the child.
+    /// Kills the child if the console was closed, because this process then has only seconds for its own cleanup and cannot wait. Nothing
+    /// else needs forwarding: Windows delivers console events directly to the child.
     pub fn forward(self, child: &mut Child) {
         if matches!(self, Self::Close)
             && let Err(error) = child.start_kill()
@@ -61,7 +61,7 @@ impl Signal {
     }
 }
 
-/// Always false: a console assembles lines only during a read, so this cannot be known in advance.
+/// Always false. A Windows console assembles lines only during a read, so there is no way to check for a complete line beforehand.
 pub fn stdin_is_idle() -> bool {
     false
 }
@@ -80,10 +80,10 @@ pub fn parent_pid() -> u32 {
 /// Not needed on Windows, where administrators have their own home directories.
 pub fn reexec_as_home_owner(_: &Path, _: bool) {}
 
-/// Opens a URL with a detached program. Windows launches it, because a child of this process would hold kubectl's pipe open and
-/// make kubectl wait. An argument that contains a space must include its own quotes.
+/// Opens a URL with a detached program. The Windows shell launches the program, because a direct child of this process would hold
+/// kubectl's pipe open and make kubectl wait. An argument that contains a space must include its own quotes.
 pub fn launch_browser(program: &str, arguments: &[String], address: &str, _: Duration) -> io::Result<()> {
-    // Windows searches the current directory first, and its contents are untrusted.
+    // Switch to the plugin's own directory, because Windows searches the current directory for the program first, and it is untrusted.
     let here = current_dir()?;
     set_current_dir(current_exe()?.parent().ok_or(io::ErrorKind::NotFound)?)?;
     let opened = open::with_detached(format!("{} \"{address}\"", arguments.join(" ")), program);
@@ -130,7 +130,7 @@ pub fn can_read_stdin() -> bool {
 }
 
 /// Consumes unread console input until no more arrives.
-fn typed() -> String {
+fn read_pending_input() -> String {
     /// The idle time that marks the end of a paste.
     const PASTE_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
     let mut text = String::new();
@@ -174,13 +174,13 @@ impl LineInput for TerminalInput {
 
     fn has_pending_input(&mut self) -> bool {
         if self.ahead.is_empty() {
-            self.ahead.extend(typed().bytes());
+            self.ahead.extend(read_pending_input().bytes());
         }
         !self.ahead.is_empty()
     }
 
     fn discard_pending(&mut self) {
-        typed();
+        read_pending_input();
         self.ahead.clear();
     }
 }
