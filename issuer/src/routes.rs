@@ -1,4 +1,4 @@
-//! The issuer's HTTP routes, with one module for each path or group of paths. `gatepass-core` makes the decisions.
+//! The issuer's HTTP routes, with one module for each path or group of paths. Token verification and authorization are in `gatepass-core`.
 //!
 //! All handlers share three modules: `body` reads request bodies, `request_context` verifies and audits requests that carry tokens, and
 //! `problem` writes error responses. The tests in `routes/tests/` go through the real router.
@@ -34,7 +34,7 @@ use problem::Problem;
 
 pub use health::{Health, health_router};
 
-/// Builds the router for clients and identity providers. With a gateway, all other paths are proxied to the API server.
+/// Builds the router for clients and identity providers. If there is a gateway, it forwards Kubernetes API requests to the API server.
 pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let paths = Router::new()
         .route("/", get(page::page))
@@ -51,14 +51,17 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
             .merge(web::paths().layer(Extension(Arc::clone(gateway)))),
         None => paths,
     };
-    let served = "this issuer serves /v1/cluster, /v1/authority, /v1/certificates, /v1/sudo, /v1/logout and /v1/backchannel-logout";
-    let own = with_request_ids(with_fallbacks(paths, served), app);
-    let Some(gateway) = gateway else { return own };
+    let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, /v1/certificates, /v1/sudo, /v1/logout and \
+                            /v1/backchannel-logout";
+    let issuer_routes = with_request_ids(with_fallbacks(paths, not_found_detail), app);
+    let Some(gateway) = gateway else {
+        return issuer_routes;
+    };
     Router::new().fallback(async move |request: Request| {
         if Gateway::is_for_api_server(&request) {
             gateway.handle(request).await
         } else {
-            own.oneshot(request).await.into_response()
+            issuer_routes.oneshot(request).await.into_response()
         }
     })
 }
@@ -69,19 +72,20 @@ pub fn webhooks_router(app: App) -> Router {
     let paths = Router::new()
         .route(path::AUTHORIZE, post(authorize_webhook::authorize))
         .route(path::AUDIT, post(audit_webhook::receive).layer(slots));
-    let served = "this listener is for API servers and serves /v1/authorize and /v1/audit; other clients use `listen.address`";
+    let not_found_detail = "unknown path: this port serves only the API server webhooks /v1/authorize and /v1/audit; other clients must \
+                            connect to the issuer's `listen.address`";
     let client_check = from_fn_with_state(app.clone(), authorize_webhook::require_allowed_client);
-    with_request_ids(with_fallbacks(paths, served).layer(client_check), app)
+    with_request_ids(with_fallbacks(paths, not_found_detail).layer(client_check), app)
 }
 
 /// Adds error responses for unknown paths and methods.
-fn with_fallbacks(paths: Router<App>, served: &'static str) -> Router<App> {
+fn with_fallbacks(paths: Router<App>, not_found_detail: &'static str) -> Router<App> {
     paths
-        .fallback(async move || Problem::new(Code::NotFound, served))
+        .fallback(async move || Problem::new(Code::NotFound, not_found_detail))
         .method_not_allowed_fallback(async || {
             Problem::new(
                 Code::MethodNotAllowed,
-                "see the `Allow` header for the methods that this path supports",
+                "this path does not support the HTTP method; the `Allow` header lists the supported methods",
             )
         })
 }

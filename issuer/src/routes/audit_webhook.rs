@@ -13,11 +13,11 @@ use super::body;
 use super::problem::Problem;
 use crate::app::App;
 
-/// How long the API server waits for a response.
+/// The timeout for reading a request body. It matches how long the API server waits for a response.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of bodies read concurrently. Each uses as much memory as its largest event.
 const MAX_CONCURRENT_BODIES: usize = 4;
-/// How long a request waits for a slot.
+/// How long a request waits if `MAX_CONCURRENT_BODIES` other bodies are already being read.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Bounds how many bodies are read at once.
@@ -39,13 +39,13 @@ pub(super) async fn receive(
     let Ok(Ok(_slot)) = timeout(SLOT_TIMEOUT, slots.acquire()).await else {
         return Err(Problem::new(
             Code::RateLimited,
-            "too many concurrent audit batches; try again",
+            "the issuer is already processing too many batches of audit events; try again",
         ));
     };
     let (parts, body) = request.into_parts();
-    let expected = body::BodyLimits {
+    let limits = body::BodyLimits {
         media_type: "application/json",
-        // `EventList` limits the length of each event instead.
+        // The body has no size limit, because `EventList` limits the size of each event.
         limit: usize::MAX,
         timeout: BODY_TIMEOUT,
     };
@@ -57,7 +57,7 @@ pub(super) async fn receive(
             None => unreadable += 1,
         }
     };
-    let read_result = body::read_into(&parts.headers, body, expected, &mut |part: &[u8]| {
+    let read_result = body::read_into(&parts.headers, body, limits, &mut |part: &[u8]| {
         list.feed(part, &mut take_event);
     })
     .await;
@@ -66,7 +66,7 @@ pub(super) async fn receive(
         tracing::error!(
             unreadable,
             of = count,
-            "failed to parse some audit events, so they were not analyzed"
+            "failed to parse some of the API server's audit events, so they were not checked for suspicious certificates"
         );
     }
     read_result?;

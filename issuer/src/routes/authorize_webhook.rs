@@ -1,4 +1,4 @@
-//! The authorization webhook, which denies revoked users, and the client check for the webhook listener.
+//! The authorization webhook, which denies revoked users, and the client certificate check for the webhook listener.
 
 use std::time::Duration;
 
@@ -16,19 +16,20 @@ use super::problem::{Problem, RequestId};
 use crate::app::App;
 use crate::server::ClientName;
 
-/// Maximum size of a SubjectAccessReview. A user can exceed it with long selectors in a URL. Such a review is denied, because after an
-/// error `failurePolicy: NoOpinion` would allow a revoked user.
+/// Maximum size of a SubjectAccessReview, in bytes. A user can exceed it with long selectors in a URL. The webhook denies an oversized
+/// review instead of returning an error, because with `failurePolicy: NoOpinion` an error would let a revoked user through.
 const MAX_REVIEW: usize = 1024 * 1024;
-/// Limits how many reviews of that size are read concurrently. Hundreds would exhaust memory, and a crashed issuer cannot deny anyone.
+/// Limits how many reviews of up to `MAX_REVIEW` bytes are read concurrently. Hundreds of them would exhaust memory, and a crashed issuer
+/// cannot deny revoked users.
 static LONG_REVIEWS: Semaphore = Semaphore::const_new(32);
-/// Maximum size of a review while `LONG_REVIEWS` is exhausted. A user with the maximum number of groups still fits.
+/// Maximum size of a review while `LONG_REVIEWS` has no free permit. It is large enough for a user with the maximum number of groups.
 const MAX_SHORT_REVIEW: usize = 2 * limit::NAMES;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum logged length of a name, in bytes.
 const MAX_LOGGED_LEN: usize = 1024;
 
-/// Rejects clients whose certificate has none of the configured common names, and logs this listener's refusals with a rate limit. Trusting
-/// the CA is not enough, because it may also sign certificates for other clients.
+/// Rejects a client unless its certificate has one of the configured common names. Verifying the certificate is not enough, because its CA
+/// may also sign certificates for other clients. Also logs this listener's error responses, with a rate limit.
 pub(super) async fn require_allowed_client(State(app): State<App>, request: Request, next: Next) -> Response {
     let id = request.extensions().get::<RequestId>().cloned();
     let name = request.extensions().get::<ClientName>().cloned();
@@ -68,7 +69,7 @@ pub(super) async fn authorize(
 async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem> {
     let (parts, body) = request.into_parts();
     let slot = LONG_REVIEWS.try_acquire();
-    let expected = body::BodyLimits {
+    let limits = body::BodyLimits {
         media_type: "application/json",
         limit: if slot.is_ok() {
             MAX_REVIEW
@@ -77,7 +78,7 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
         },
         timeout: BODY_TIMEOUT,
     };
-    let text = match body::read(&parts.headers, body, expected).await {
+    let text = match body::read(&parts.headers, body, limits).await {
         Err(body::Error::TooLarge(_)) => return Ok(Decision::Deny(DenyReason::TooLong)),
         text => text?,
     };
@@ -98,7 +99,7 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
         && app.audit.rate_limiter.allow("revoked", now).is_some()
     {
         let revoked = match why {
-            // The kind of target helps an operator to find the revocation.
+            // Log the revocation's target type, such as user or group, to help an operator find the revocation.
             DenyReason::Revoked { target, .. } => Some(target),
             DenyReason::Forged | DenyReason::Expired(_) | DenyReason::TooLong => None,
         };

@@ -10,8 +10,9 @@ use hyper::body::Body as _;
 
 use super::problem::Problem;
 
-/// How many bytes beyond the limit are read and discarded. Closing the connection while the client is still sending would give it a reset
-/// instead of the response. An API server must receive its denial, and a 1 MiB URL produces a review of about 16 MiB.
+/// The number of bytes beyond the size limit that are read and discarded. If the connection were closed while the client is still sending,
+/// the client would get a TCP reset instead of the response. The value is large because the API server must receive the denial of an
+/// oversized SubjectAccessReview, and a 1 MiB URL produces a review of about 16 MiB.
 const MAX_DISCARDED: usize = 32 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -46,25 +47,25 @@ impl From<Error> for Problem {
     }
 }
 
-/// Reads and discards a body. A client that is still sending could otherwise get a reset instead of the response.
+/// Reads and discards a body, so that a client that is still sending receives the response instead of a TCP reset.
 pub(super) async fn drain(mut body: Body, deadline: Duration) {
     let read_all = async { while let Some(Ok(_)) = body.frame().await {} };
-    let _late = tokio::time::timeout(deadline, read_all).await;
+    let _timed_out = tokio::time::timeout(deadline, read_all).await;
 }
 
 /// Reads a whole body.
-pub(super) async fn read(headers: &HeaderMap, body: Body, expected: BodyLimits) -> Result<Vec<u8>, Error> {
+pub(super) async fn read(headers: &HeaderMap, body: Body, limits: BodyLimits) -> Result<Vec<u8>, Error> {
     // Reserve the declared length up front: a vector that grows incrementally uses up to twice as much memory.
     let declared_len = body.size_hint().exact().and_then(|length| length.try_into().ok());
     let declared_len: usize = declared_len
-        .filter(|length| *length <= expected.limit)
+        .filter(|length| *length <= limits.limit)
         .unwrap_or_default();
     let mut bytes = Vec::new();
     let mut take = |part: &[u8]| {
         bytes.reserve_exact(declared_len.saturating_sub(bytes.len()));
         bytes.extend_from_slice(part);
     };
-    read_into(headers, body, expected, &mut take).await?;
+    read_into(headers, body, limits, &mut take).await?;
     Ok(bytes)
 }
 
@@ -73,34 +74,34 @@ pub(super) async fn read(headers: &HeaderMap, body: Body, expected: BodyLimits) 
 pub(super) async fn read_into(
     headers: &HeaderMap,
     mut body: Body,
-    expected: BodyLimits,
+    limits: BodyLimits,
     take: &mut (impl FnMut(&[u8]) + Send),
 ) -> Result<(), Error> {
-    if !is(expected.media_type, headers) {
-        return Err(Error::MediaType(expected.media_type));
+    if !has_media_type(limits.media_type, headers) {
+        return Err(Error::MediaType(limits.media_type));
     }
     let mut length = 0_usize;
     let read_all = async {
         while let Some(frame) = body.frame().await {
             let Ok(data) = frame?.into_data() else { continue };
             length = length.saturating_add(data.len());
-            if length <= expected.limit {
+            if length <= limits.limit {
                 take(&data);
-            } else if length - expected.limit > MAX_DISCARDED {
+            } else if length - limits.limit > MAX_DISCARDED {
                 break;
             }
         }
         Ok::<_, axum::Error>(())
     };
-    match tokio::time::timeout(expected.timeout, read_all).await {
-        _ if length > expected.limit => Err(Error::TooLarge(expected.limit)),
+    match tokio::time::timeout(limits.timeout, read_all).await {
+        _ if length > limits.limit => Err(Error::TooLarge(limits.limit)),
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(Error::Incomplete),
         Err(_) => Err(Error::Timeout),
     }
 }
 
-fn is(media_type: &str, headers: &HeaderMap) -> bool {
+fn has_media_type(media_type: &str, headers: &HeaderMap) -> bool {
     let mut values = headers.get_all(header::CONTENT_TYPE).iter();
     let (Some(value), None) = (values.next(), values.next()) else {
         return false;
@@ -125,24 +126,24 @@ mod tests {
 
     use super::*;
 
-    const PIECES: usize = 1000;
+    const CHUNKS: usize = 1000;
 
-    /// A body of many chunks that records how many of them are alive at once.
-    struct Pieces {
-        left: usize,
-        kept: Arc<()>,
-        most: Arc<std::sync::Mutex<usize>>,
+    /// A body of many chunks. It records the highest number of its chunks that were in memory at the same time.
+    struct Chunks {
+        remaining: usize,
+        alive: Arc<()>,
+        max_alive: Arc<std::sync::Mutex<usize>>,
     }
 
-    struct Piece(#[expect(dead_code, reason = "counted while the piece is kept")] Arc<()>);
+    struct Chunk(#[expect(dead_code, reason = "held only to raise the reference count")] Arc<()>);
 
-    impl AsRef<[u8]> for Piece {
+    impl AsRef<[u8]> for Chunk {
         fn as_ref(&self) -> &[u8] {
             b"x"
         }
     }
 
-    impl hyper::body::Body for Pieces {
+    impl hyper::body::Body for Chunks {
         type Data = Bytes;
         type Error = Infallible;
 
@@ -150,32 +151,32 @@ mod tests {
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-            let mut most = self.most.lock().unwrap();
-            *most = (*most).max(Arc::strong_count(&self.kept) - 1);
-            drop(most);
-            Poll::Ready(self.left.checked_sub(1).map(|left| {
-                self.left = left;
-                Ok(Frame::data(Bytes::from_owner(Piece(Arc::clone(&self.kept)))))
+            let mut max_alive = self.max_alive.lock().unwrap();
+            *max_alive = (*max_alive).max(Arc::strong_count(&self.alive) - 1);
+            drop(max_alive);
+            Poll::Ready(self.remaining.checked_sub(1).map(|remaining| {
+                self.remaining = remaining;
+                Ok(Frame::data(Bytes::from_owner(Chunk(Arc::clone(&self.alive)))))
             }))
         }
     }
 
     #[tokio::test]
     async fn does_not_retain_body_chunks() {
-        let most = Arc::default();
-        let pieces = Pieces {
-            left: PIECES,
-            kept: Arc::new(()),
-            most: Arc::clone(&most),
+        let max_alive = Arc::default();
+        let chunks = Chunks {
+            remaining: CHUNKS,
+            alive: Arc::new(()),
+            max_alive: Arc::clone(&max_alive),
         };
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
-        let expected = BodyLimits {
+        let limits = BodyLimits {
             media_type: "text/plain",
-            limit: PIECES,
+            limit: CHUNKS,
             timeout: Duration::MAX,
         };
-        let bytes = read(&headers, Body::new(pieces), expected).await.unwrap();
-        assert_eq!(bytes, [b'x'; PIECES]);
-        assert!(*most.lock().unwrap() <= 1, "{most:?}");
+        let bytes = read(&headers, Body::new(chunks), limits).await.unwrap();
+        assert_eq!(bytes, [b'x'; CHUNKS]);
+        assert!(*max_alive.lock().unwrap() <= 1, "{max_alive:?}");
     }
 }

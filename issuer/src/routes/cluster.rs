@@ -7,7 +7,7 @@ use gatepass_core::encoding::timestamp::rfc3339;
 use super::Problem;
 use crate::app::App;
 
-/// `GET /v1/cluster`: describes the cluster and its identity providers, with one element for each client.
+/// `GET /v1/cluster`: describes the cluster and its identity providers. A provider is listed once for each of its OIDC clients.
 pub(super) async fn cluster(State(app): State<App>) -> Json<Discovery> {
     let active = app.config.load();
     let cluster = &active.cluster;
@@ -15,14 +15,14 @@ pub(super) async fn cluster(State(app): State<App>) -> Json<Discovery> {
         .authenticators
         .iter()
         .enumerate()
-        .flat_map(|(position, users)| {
-            let (idp, supported_scopes) = (&users.idp, active.jwks.supported_scopes(position));
+        .flat_map(|(position, authenticator)| {
+            let (idp, supported_scopes) = (&authenticator.idp, active.jwks.supported_scopes(position));
             idp.clients.iter().map(move |client| IdentityProvider {
                 issuer: idp.issuer.clone(),
                 certificate_authority: idp.certificate_authority.clone(),
                 client_id: client.id.clone(),
                 client_secret: client.public_secret.clone(),
-                scopes: users.scopes(client, supported_scopes.as_deref()),
+                scopes: authenticator.scopes(client, supported_scopes.as_deref()),
                 parameters: client.parameters.clone(),
                 redirect_port: client.redirect_port,
                 flows: client.flows.clone(),
@@ -57,5 +57,10 @@ pub(super) async fn cluster(State(app): State<App>) -> Json<Discovery> {
 /// `GET /v1/authority`: returns the CA certificate that `kubectl gatepass setup --ca-hash` verifies before it trusts this issuer.
 pub(super) async fn ca_certificate(State(app): State<App>) -> Result<String, Problem> {
     let ca = app.config.load().cluster.issuer_ca.clone();
-    ca.ok_or_else(|| Problem::new(Code::NotFound, "this issuer does not use a private CA"))
+    ca.ok_or_else(|| {
+        Problem::new(
+            Code::NotFound,
+            "this issuer does not use a private CA, so it has no CA certificate to download",
+        )
+    })
 }

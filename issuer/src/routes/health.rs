@@ -25,10 +25,11 @@ pub struct Health {
     pub readiness: Readiness,
     /// How the active configuration differs from the one on disk.
     pub config_status: Arc<ArcSwap<ConfigurationStatus>>,
-    /// This replica's cached view of the revocations.
+    /// This replica's cache of the revocations.
     pub revocations: Arc<RevocationCache>,
     pub metrics: Arc<Metrics>,
-    /// True until this installation first reaches all of its identity providers. Until then, no user can depend on it.
+    /// True while a new installation has not yet fetched the keys of all its identity providers. No user depends on the installation yet,
+    /// so it can safely report that it is not ready.
     pub is_new: Arc<AtomicBool>,
     pub clock: Clock,
 }
@@ -71,7 +72,7 @@ impl Revocation {
     }
 }
 
-/// `/livez`, `/readyz` and `/metrics`, which have their own listener.
+/// Builds the router for `/livez`, `/readyz` and `/metrics`, which have their own listener.
 pub fn health_router(health: Health) -> Router {
     Router::new()
         .route("/livez", get(async || "ok\n"))
@@ -80,21 +81,22 @@ pub fn health_router(health: Health) -> Router {
         .with_state(health)
 }
 
-/// Reports ready once the listeners are bound, the revocations are loaded and each identity provider has been tried, until shutdown begins.
+/// Reports ready once the listeners are bound, the revocations are loaded, and the issuer has tried to fetch each identity provider's keys.
+/// Reports not ready once shutdown begins.
 ///
 /// The issuer stays ready while an identity provider is down: users of other providers can still get certificates, and existing
 /// certificates keep working. Only a new installation waits for its providers, so that `helm install --wait` fails if they are unreachable.
-/// With a break-glass kit it does not wait, because the gateway may be the only way in during that outage. The issuer also stays ready if a
-/// new configuration is rejected, because the previous one remains active.
+/// Even a new installation does not wait if break-glass access is configured, because the gateway may be the only route to the cluster
+/// during the outage. The issuer also stays ready if a new configuration is rejected, because the previous one remains active.
 async fn ready(State(health): State<Health>) -> Response {
-    let can_decide = health.revocations.query((health.clock)(), |_| ()).is_ok();
+    let has_revocations = health.revocations.query((health.clock)(), |_| ()).is_ok();
     let active = health.config.load();
     let without_keys = active.jwks.without_keys();
     if without_keys.is_empty() {
         health.is_new.store(false, Ordering::Relaxed);
     }
     let waits_for_providers = health.is_new.load(Ordering::Relaxed) && active.cluster.break_glass.is_empty();
-    let ready = health.readiness.is_ready() && can_decide && !waits_for_providers;
+    let ready = health.readiness.is_ready() && has_revocations && !waits_for_providers;
     let status = if ready {
         StatusCode::OK
     } else {

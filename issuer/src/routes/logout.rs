@@ -19,7 +19,7 @@ use crate::telemetry::audit::Event;
 pub(super) async fn log_out(State(app): State<App>, request: Request) -> Result<StatusCode, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
     let mut audit_context = AuditContext::default();
-    match end_session(&app, &context, &mut audit_context).await {
+    match revoke_session(&app, &context, &mut audit_context).await {
         Ok(()) => {
             app.audit
                 .record_best_effort(&context.record(&app, Event::SessionEnded, &audit_context));
@@ -29,7 +29,7 @@ pub(super) async fn log_out(State(app): State<App>, request: Request) -> Result<
     }
 }
 
-async fn end_session(
+async fn revoke_session(
     app: &App,
     context: &RequestContext,
     audit_context: &mut AuditContext,
@@ -58,7 +58,7 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
         }
     };
     let mut audit_context = AuditContext::default();
-    match end_sessions(&app, &context, &mut audit_context).await {
+    match revoke_subject_sessions(&app, &context, &mut audit_context).await {
         Ok(()) => {
             app.audit
                 .record_best_effort(&context.record(&app, Event::SubjectLoggedOut, &audit_context));
@@ -70,22 +70,23 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
     }
 }
 
-async fn end_sessions(
+async fn revoke_subject_sessions(
     app: &App,
     context: &RequestContext,
     audit_context: &mut AuditContext,
 ) -> Result<(), Refusal> {
     let token = request_body::parse_logout_token(&context.body)?;
     let cluster = &context.config.cluster;
-    let ended = context
+    let revocation = context
         .verify(app, audit_context, |keys, now, audit_context| {
             cluster.backchannel_logout(&token, keys, now, audit_context)
         })
         .await?;
-    Ok(app.store.put(&ended.name, &ended.spec).await?)
+    Ok(app.store.put(&revocation.name, &revocation.spec).await?)
 }
 
-/// Formats an error response as in section 2.8. A failure of the issuer gets a 5xx status so that the provider retries.
+/// Formats an error response as in section 2.8 of OpenID Connect Back-Channel Logout 1.0. A failure in the issuer gets a 5xx status, so
+/// that the identity provider retries.
 fn backchannel_error(problem: &Problem) -> Response {
     let (status, error) = match problem.code.status() {
         429 | 503 => (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable"),

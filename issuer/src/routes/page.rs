@@ -26,7 +26,8 @@ pub(super) async fn page(State(app): State<App>) -> Response {
         Some(url) => format!("<a href=\"{}\">Download it</a>", text(url)),
         None => "Get it from your platform team".into(),
     };
-    // Never show a private CA's hash here: a user who bypasses the browser's certificate warning may be reading an attacker's page.
+    // Never show a private CA's hash here. A user who bypasses the browser's certificate warning may be reading an attacker's page, so
+    // users must not learn to copy the hash from this page.
     let setup = match &cluster.issuer_ca {
         Some(_) => {
             "<p>Run the full command that your platform team sent you. It begins with <code>kubectl gatepass setup</code> and ends \
@@ -37,7 +38,7 @@ pub(super) async fn page(State(app): State<App>) -> Response {
         }
         None => format!(
             "<pre>{}</pre>\
-             <p class=\"soft\">Click the command to select it. It asks for confirmation before it changes anything.</p>",
+             <p class=\"soft\">Click the command to select it. The command asks for confirmation before it changes anything.</p>",
             text(&setup_line(&cluster.url, None))
         ),
     };
@@ -52,19 +53,19 @@ pub(super) async fn page(State(app): State<App>) -> Response {
     html_page(&format!("Cluster {name}"), &body)
 }
 
-/// The name that `kubectl gatepass setup` gives the cluster's context, unless that is taken.
+/// Returns the name that `kubectl gatepass setup` gives the cluster's context, unless the kubeconfig already uses that name.
 fn context_name(cluster: &str) -> String {
     cluster.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "-")
 }
 
-/// A page with one sentence. Handlers put it into the response's extensions, and [`super::problem::finish_response`] renders it.
+/// A page that shows a short message. Handlers put it into the response's extensions, and [`super::problem::finish_response`] renders it.
 #[derive(Clone)]
 pub(super) struct Notice {
-    /// HTML.
+    /// The heading, as HTML.
     pub(super) title: String,
-    /// Plain text.
+    /// The message, as plain text.
     pub(super) message: String,
-    /// What to do next, as HTML.
+    /// Links to the next steps, as HTML.
     pub(super) links: String,
 }
 
@@ -94,10 +95,11 @@ impl Notice {
 pub(super) fn html_page(title: &str, body: &str) -> Response {
     let style = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
     let headers = [
-        // Browsers also apply this policy to login redirects, wherever the provider sends them.
+        // Allow forms to target any HTTPS URL, because browsers also apply `form-action` to the redirects of a login, and the identity
+        // provider may redirect to any host.
         ("content-security-policy", policy(&style, "https:")),
         ("referrer-policy", "no-referrer".into()),
-        // Prevents a script in Headlamp from opening this page and reading it.
+        // Prevents a script in the dashboard (Headlamp), which has the same origin, from opening this page in a window and reading it.
         ("cross-origin-opener-policy", "same-origin".into()),
     ];
     (headers, Html(html(title, body))).into_response()

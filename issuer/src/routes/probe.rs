@@ -11,7 +11,7 @@ use hyper::upgrade::OnUpgrade;
 use crate::gateway::websocket_accept;
 use crate::server::{ClientName, Connection};
 
-/// The request is not authenticated, so the response repeats none of its headers' values.
+/// The request is not authenticated, so the response must not echo any request header values.
 pub(super) async fn probe(request: Request) -> Response {
     let (headers, extensions) = (request.headers(), request.extensions());
     if extensions.get::<OnUpgrade>().is_some() {
@@ -26,7 +26,8 @@ pub(super) async fn probe(request: Request) -> Response {
     Json(received).into_response()
 }
 
-/// Completes the handshake, because some proxies verify it. Nothing takes over the connection, so it is closed after the response.
+/// Completes the WebSocket or SPDY handshake, because some proxies verify it. The upgraded connection is not used, so it is closed after
+/// the response.
 fn switch_protocols(request: &HeaderMap) -> Response {
     let mut headers = HeaderMap::from_iter([(CONNECTION, HeaderValue::from_static("upgrade"))]);
     let protocol = match websocket_accept(request) {

@@ -15,8 +15,8 @@ use gatepass_core::refusal::Refusal;
 use super::page::Notice;
 use crate::app::App;
 
-/// The request ID used in the response, the log and the audit record. It is always generated here, because a client could reuse another
-/// request's ID.
+/// The request ID used in the response, the log and the audit record. The issuer always generates it, because a client that could choose
+/// the ID could reuse another request's ID.
 #[derive(Clone, Debug)]
 pub(super) struct RequestId(pub(super) String);
 
@@ -26,7 +26,7 @@ pub(super) struct Problem {
     pub(super) code: Code,
     pub(super) detail: String,
     login_after: Option<i64>,
-    /// The key service that failed to sign. Clients may learn its name, but not the cause.
+    /// The name of the external signer that failed, such as Vault. The response includes this name, but not the cause of the failure.
     failed_signer: Option<&'static str>,
 }
 
@@ -40,7 +40,7 @@ impl Problem {
         }
     }
 
-    /// The message for the client. If the issuer itself failed, it has no details; those are in the log.
+    /// Returns the message for the client. For a 5xx error, the message omits the details, which are in the issuer's log.
     pub(super) fn client_message(&self) -> String {
         if let Some(service) = self.failed_signer {
             format!("{service} failed to sign")
@@ -101,7 +101,8 @@ pub(super) async fn finish_response(State(app): State<App>, mut request: Request
     );
     if let Some(notice) = response.extensions_mut().remove::<Notice>() {
         let is_refusal = !response.status().is_success();
-        // The page shows the ID, so the log must have it. Anyone can cause these lines, so they are rate-limited.
+        // The page shows the request ID, so log it for the operator to find. The log line is rate-limited, because unauthenticated clients
+        // can trigger it.
         if is_refusal
             && app
                 .audit

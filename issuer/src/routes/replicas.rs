@@ -1,4 +1,5 @@
-//! Collects activity from all replicas. Each tracks only its own users, so the one that receives a request queries the others.
+//! Collects the active users from all replicas. Each replica tracks only the users that it serves, so the replica that receives a request
+//! for the list queries the other replicas.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,15 +26,17 @@ use crate::https;
 use crate::kubernetes::api_server;
 
 pub(super) const PATH: &str = "/v1/people/here";
-/// The header that carries the request's timestamp with a MAC. It is valid for `MAX_PROOF_AGE` seconds.
+/// The header that authenticates a request from another replica. It contains a timestamp and its MAC, and is valid for `MAX_PROOF_AGE`
+/// seconds.
 const PROOF: &str = "gatepass-replica";
 const MAX_PROOF_AGE: u64 = 60;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Identifies this process, to deduplicate responses: the replica list includes it, and a replica may have several addresses.
+/// A random ID of this process, used to deduplicate responses. Duplicates occur because a replica also queries its own address, and because
+/// a replica may have several addresses.
 static REPLICA_ID: LazyLock<u64> = LazyLock::new(|| HasherRng::new().next_u64());
 
-/// Returns this replica's activity to another replica.
+/// Returns this replica's active sessions and recent refusals to another replica.
 pub(super) async fn local_activity(
     State(app): State<App>,
     Extension(gateway): Extension<Arc<Gateway>>,
@@ -67,20 +70,20 @@ pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: 
             .map(|address| fetch_activity(*address, cluster, now)),
     )
     .await;
-    let mut each = BTreeMap::from([(*REPLICA_ID, gateway.activity())]);
+    let mut replicas = BTreeMap::from([(*REPLICA_ID, gateway.activity())]);
     for (address, response) in addresses.iter().zip(responses) {
         match response {
-            Ok(response) => each.extend([response]),
+            Ok(response) => replicas.extend([response]),
             Err(error) => missing.push(format!("{address}: {}", https::root_cause(&*error))),
         }
     }
     People {
         missing,
-        ..merge(each.into_values())
+        ..merge(replicas.into_values())
     }
 }
 
-/// Queries one replica. It is authenticated by its serving certificate.
+/// Queries one replica, and authenticates that replica by its serving certificate.
 async fn fetch_activity(address: SocketAddr, cluster: &Cluster, now: i64) -> Result<(u64, People), BoxError> {
     let mut config =
         api_server::anonymous_config(&format!("https://{address}"), cluster.replicas.ca.as_deref())?;
@@ -92,9 +95,9 @@ async fn fetch_activity(address: SocketAddr, cluster: &Cluster, now: i64) -> Res
 }
 
 /// Merges the replicas' activity into one entry per session, sorted by user.
-fn merge(each: impl Iterator<Item = People>) -> People {
+fn merge(replicas: impl Iterator<Item = People>) -> People {
     let (mut sessions, mut refused) = (BTreeMap::<_, Present>::new(), Vec::new());
-    for activity in each {
+    for activity in replicas {
         refused.extend(activity.refused);
         for mut entry in activity.sessions {
             let key = (entry.user.clone(), entry.session.clone());

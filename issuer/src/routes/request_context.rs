@@ -21,7 +21,7 @@ use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
 pub(super) struct RequestContext {
     pub(super) body: Vec<u8>,
-    /// The configuration for this request. A reload in the meantime does not change it.
+    /// The configuration that was active when the request was read. A later reload does not affect the request.
     pub(super) config: Arc<ActiveConfig>,
     id: String,
     remote: String,
@@ -30,7 +30,7 @@ pub(super) struct RequestContext {
 
 impl RequestContext {
     pub(super) async fn read(app: &App, request: Request, media_type: &'static str) -> Result<Self, Problem> {
-        let expected = body::BodyLimits {
+        let limits = body::BodyLimits {
             media_type,
             limit: limit::BODY,
             timeout: app.body_timeout,
@@ -50,7 +50,7 @@ impl RequestContext {
             },
             None => None,
         };
-        let body = body::read(&parts.headers, body, expected).await?;
+        let body = body::read(&parts.headers, body, limits).await?;
         Ok(Self {
             body,
             ..Self::without_body(app, parts)
@@ -73,8 +73,8 @@ impl RequestContext {
         }
     }
 
-    /// Calls `verify` with the providers' keys. If a key is missing, refreshes the keys and retries once, because the provider may have
-    /// rotated them.
+    /// Calls `verify` with the identity providers' signing keys. If no cached key verifies the token, refreshes the keys and retries once,
+    /// because the provider may have rotated them.
     pub(super) async fn verify<T>(
         &self,
         app: &App,
@@ -89,10 +89,10 @@ impl RequestContext {
         let Some(provider) = audit_context.idp else {
             return Err(refusal);
         };
-        let is_published = keys.refresh(provider).await;
+        let is_refreshed = keys.refresh(provider).await;
         *audit_context = AuditContext::default();
         match verify(&keys.snapshot(), (app.clock)(), audit_context) {
-            Err(refusal) if !is_published => Err(refusal.with_provider_unreachable()),
+            Err(refusal) if !is_refreshed => Err(refusal.with_provider_unreachable()),
             outcome => outcome,
         }
     }
@@ -136,7 +136,8 @@ impl RequestContext {
         }
     }
 
-    /// Audits and logs a refusal. Above the rate limit it is only counted, because anonymous clients could otherwise fill the disk.
+    /// Writes an audit record and a log line for a refused request. Above the rate limit, refusals are only counted, because anonymous
+    /// clients could otherwise fill the disk.
     pub(super) fn refuse(
         &self,
         app: &App,
@@ -146,7 +147,8 @@ impl RequestContext {
     ) -> Problem {
         let problem = Problem::from(refusal);
         let (code, detail) = (&problem.code, &problem.detail);
-        // Leave routine refusals out of the activity list, such as a stale token that the plugin replaces automatically.
+        // Show only notable refusals on the active-users page. Omit routine ones, such as a stale token that the plugin replaces
+        // automatically.
         let is_notable = code.status() == 403 || [Code::BindingMismatch, Code::TooLarge].contains(code);
         if let (true, Some(SubjectKind::User), Some(RemoteAddr(from))) = (
             is_notable,
@@ -156,7 +158,8 @@ impl RequestContext {
             app.activity
                 .record_refusal(&audit_context.display_name, from.ip(), detail, (app.clock)());
         }
-        // Use separate rate limits, so that anonymous requests cannot hide the use of a stolen user token.
+        // Use a separate rate limit for each kind of caller, so that a flood of anonymous requests cannot suppress the audit records that
+        // show the use of a stolen user token.
         let kind = match audit_context.subject_kind() {
             Some(SubjectKind::User) => "refused with a user's token",
             Some(SubjectKind::Workload) => "refused with a workload's token",

@@ -23,11 +23,11 @@ use crate::telemetry::audit::Event;
 
 /// Maximum number of requests in a list response.
 const MAX_LISTED: usize = 500;
-/// Maximum number of requests per user per day. Each stays in etcd for a month.
+/// Maximum number of role requests per user per day. It limits storage, because each request stays in etcd for a month.
 const MAX_DAILY: usize = 200;
 const DAY: i64 = 24 * 3600;
 
-/// Performs sudo actions for an authenticated participant.
+/// Performs sudo actions for an authenticated requester or approver.
 pub(super) struct SudoHandler<'a> {
     pub(super) app: &'a App,
     pub(super) context: &'a RequestContext,
@@ -41,7 +41,7 @@ pub(super) async fn handle(State(app): State<App>, request: extract::Request) ->
     result.map_err(|refusal| context.refuse(&app, Event::SudoRefused, &audit_context, refusal))
 }
 
-/// `POST /v1/sudo/wait`. A successful wait is not audited.
+/// `POST /v1/sudo/wait`: waits for a pending role request to change, and returns it. Only refusals are audited.
 pub(super) async fn wait(
     State(app): State<App>,
     request: extract::Request,
@@ -55,7 +55,8 @@ pub(super) async fn wait(
             .and_then(|ticket| cluster.decode_with_mac(MacDomain::SudoTicket, ticket.as_str()?));
         let (id, session): (String, String) = ticket.ok_or(Error::NotFound)?;
         let stored = requests.get(&id, cluster).await?;
-        // IDs are short, so an attacker could find terms of their own that produce the same ID.
+        // Compare the session too. The ID is only a short hash of the request, so an attacker could craft a request with the same ID as
+        // another user's, and use its ticket to read that user's request.
         if stored.request.terms().session != session {
             return Err(Error::NotFound.into());
         }
@@ -116,7 +117,8 @@ impl<'a> SudoHandler<'a> {
         let step = self.participant.request_role(parameters, now)?;
         let (NextStep::Store(request) | NextStep::Confirm(request, _)) = &step;
         audit_context.add_sudo_request(&request.id(), request.terms());
-        // Check this before re-authentication too, so that the user does not log in only to be refused.
+        // Check for a duplicate request and the daily limit before re-authentication as well as after it, so that the user does not log in
+        // again only to be refused.
         let earlier = requests.list(Some(request.requester()), cluster).await?;
         if let Some(same) = earlier.iter().find(|earlier| earlier.terms() == request.terms()) {
             return self.to_api(same);
@@ -190,7 +192,7 @@ impl<'a> SudoHandler<'a> {
             }
         }
         Err(Refusal::Internal(format!(
-            "failed to update request {id}: every attempt conflicted with another update"
+            "failed to update sudo request {id}: it was modified concurrently on every attempt"
         )))
     }
 
@@ -222,7 +224,7 @@ impl<'a> SudoHandler<'a> {
             Ok(outcome)
         });
         task.await
-            .map_err(|error| Refusal::Internal(format!("failed to store the request: {error}")))?
+            .map_err(|error| Refusal::Internal(format!("failed to store the sudo request: {error}")))?
     }
 
     async fn list(&self) -> Result<Vec<SudoRequest>, Refusal> {

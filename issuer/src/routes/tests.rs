@@ -1,6 +1,6 @@
-//! Fixtures for tests that go through the real router. Each rejection has one test, which checks the exact status and code. Behaviour
-//! shared by several routes is tested once: JWS syntax next to its parser, ID tokens in `exchange/token.rs`, and proofs in
-//! `exchange/proof.rs`.
+//! Fixtures for tests that go through the real router. Each way to reject a request has one test, which checks the exact status and error
+//! code. Behavior that several routes share is tested only once: JWS syntax in the JWS parser's unit tests, ID tokens in
+//! `exchange/token.rs`, and proofs of possession in `exchange/proof.rs`.
 
 mod audit;
 mod authorize;
@@ -52,7 +52,7 @@ pub(super) static IDP: LazyLock<Idp> = LazyLock::new(|| Idp::new(ISSUER));
 pub(super) static OTHER_IDP: LazyLock<Idp> = LazyLock::new(|| Idp::new(OTHER_ISSUER));
 static CSR: LazyLock<String> = LazyLock::new(|| fakes::csr(CsrKey::P256));
 
-/// An in-memory audit sink. Writes fail if it is `broken`.
+/// An in-memory audit sink. Writes fail if `broken` is set.
 #[derive(Clone, Default)]
 pub(super) struct MemorySink {
     pub(super) lines: Arc<Mutex<Vec<u8>>>,
@@ -102,7 +102,7 @@ impl TestIssuer {
     }
 
     pub(super) fn with_sink(change: impl Fn(String) -> String, memory: MemorySink) -> Self {
-        // Another test may have installed the provider already.
+        // Ignore the error if another test has already installed the rustls crypto provider.
         drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap();
@@ -151,8 +151,8 @@ impl TestIssuer {
         let clock = Arc::new(AtomicI64::new(NOW));
         let now = Arc::clone(&clock);
         let time: Clock = Arc::new(move || now.load(Ordering::Relaxed));
-        let objects = FakeApiServer::default();
-        let store = Arc::new(objects.store(&revocations, Arc::clone(&time)));
+        let api_server = FakeApiServer::default();
+        let store = Arc::new(api_server.store(&revocations, Arc::clone(&time)));
         let current = Arc::new(ArcSwap::from_pointee(active));
         let metrics = Arc::<Metrics>::default();
         let (notifier, outbox) = Notifier::new(Arc::clone(&current), Arc::clone(&metrics));
@@ -175,7 +175,7 @@ impl TestIssuer {
             clock,
             ca_pem,
             outbox,
-            api_server: objects,
+            api_server,
             cluster_id,
             dir,
         }
@@ -270,7 +270,7 @@ impl Outcome {
     }
 }
 
-/// An exchange request that is valid until a test modifies it.
+/// A request for a certificate. It is valid unless a test modifies it.
 pub(super) struct ExchangeRequest {
     pub(super) login: ClientSession,
     /// Claims of the ID token.
@@ -278,7 +278,7 @@ pub(super) struct ExchangeRequest {
     pub(super) alg: &'static str,
     /// If set, sent instead of a token signed over `claims`.
     pub(super) token: Option<String>,
-    /// Claims of the login token.
+    /// Claims of the login token, which is the session's first ID token and contains the nonce.
     pub(super) login_claims: Option<Value>,
     /// If set, sent instead of a token signed over `login_claims`.
     pub(super) login_token: Option<String>,
@@ -326,7 +326,8 @@ impl ExchangeRequest {
         exchange_request
     }
 
-    /// A request for a provider that omits the nonce on refresh, so that only the login token carries the key binding.
+    /// A valid request for an identity provider that omits the nonce from refreshed ID tokens. Only the login token is then bound to the
+    /// session key. `changes` is merged into the login token's claims.
     pub(super) fn with_login_token(changes: Value) -> Self {
         let mut exchange_request = Self::with_claims(json!({"nonce": null}));
         let mut login_claims = claims(&exchange_request.login);

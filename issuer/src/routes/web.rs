@@ -1,8 +1,9 @@
-//! Browser access. The credential is in a cookie, so each route first checks which site made the browser send the request.
+//! The routes for browsers. The credential is in a cookie, which browsers also attach to requests that other sites trigger, so each route
+//! that accepts the cookie first checks the request's `Sec-Fetch-*` or `Origin` headers.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `dashboard` | `/ui`: Headlamp's files and its API calls |
+//! | `dashboard` | `/ui`: the files and API calls of Headlamp, the Kubernetes dashboard |
 //! | `active_users` | `/v1/people`: active users, recent refusals and revocation |
 //! | `approval` | `/v1/approve/ID`: approving or denying a sudo request |
 //! | `login`, `callback` | the start and the end of an OIDC login |

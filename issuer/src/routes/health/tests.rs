@@ -10,21 +10,21 @@ use super::*;
 use crate::config::active::ActiveConfig;
 use crate::oidc::jwks::JwksSources;
 
-struct Probed {
+struct Replica {
     health: Health,
     clock: Arc<AtomicI64>,
-    _issuance: TestIssuer,
+    _issuer: TestIssuer,
 }
 
 /// A replica that is listening but has not read the revocations yet.
-fn started(mode: Mode) -> Probed {
-    let issuance = TestIssuer::new();
+fn started(mode: Mode) -> Replica {
+    let issuer = TestIssuer::new();
     let clock = Arc::new(AtomicI64::new(NOW));
     let now = Arc::clone(&clock);
     let readiness = Readiness::default();
     readiness.set(true);
     let health = Health {
-        config: Arc::clone(&issuance.app.config),
+        config: Arc::clone(&issuer.app.config),
         readiness,
         config_status: Arc::new(ArcSwap::from_pointee(ConfigurationStatus {
             loaded_at: NOW,
@@ -36,14 +36,14 @@ fn started(mode: Mode) -> Probed {
         is_new: Arc::default(),
         clock: Arc::new(move || now.load(Ordering::Relaxed)),
     };
-    Probed {
+    Replica {
         health,
         clock,
-        _issuance: issuance,
+        _issuer: issuer,
     }
 }
 
-impl Probed {
+impl Replica {
     async fn get(&self, path: &str) -> (u16, String, Vec<u8>) {
         let request = Request::get(path).body(Body::empty()).unwrap();
         let response = health_router(self.health.clone()).oneshot(request).await.unwrap();
@@ -127,13 +127,13 @@ async fn break_glass_kit_skips_waiting_for_providers() {
     let kit = tempfile::NamedTempFile::new().unwrap();
     let url = TestIssuer::new().app.config.load().cluster.url.clone();
     std::fs::write(&kit, fakes::quorum::Quorum::new(&url, None).kit.write()).unwrap();
-    let issuance = TestIssuer::configured(|config| {
+    let issuer = TestIssuer::configured(|config| {
         format!(
             "{config}\ngateway: {{}}\nbreakGlass: [{{kit: {:?}}}]\n",
             kit.path()
         )
     });
-    let active = issuance.app.config.load_full();
+    let active = issuer.app.config.load_full();
     let replica = started(Mode::BestEffort);
     replica.health.revocations.mark_synced(NOW);
     replica.health.is_new.store(true, Ordering::Relaxed);

@@ -20,35 +20,35 @@ fn list(events: &[Value]) -> String {
     json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events}).to_string()
 }
 
-async fn posted_by(issuance: &TestIssuer, name: Option<&str>, body: impl Into<Body>) -> Response {
+async fn post_as(issuer: &TestIssuer, name: Option<&str>, body: impl Into<Body>) -> Response {
     let mut request = Request::post("/v1/audit?timeout=30s").header("Content-Type", "application/json");
     if let Some(name) = name {
         request = request.extension(ClientName(name.into()));
     }
     let request = request.body(body.into()).unwrap();
-    webhooks_router(issuance.app.clone())
+    webhooks_router(issuer.app.clone())
         .oneshot(request)
         .await
         .unwrap()
 }
 
-async fn posted(issuance: &TestIssuer, body: impl Into<Body>) -> StatusCode {
-    posted_by(issuance, Some("kube-apiserver"), body).await.status()
+async fn post_events(issuer: &TestIssuer, body: impl Into<Body>) -> StatusCode {
+    post_as(issuer, Some("kube-apiserver"), body).await.status()
 }
 
-fn counted(issuance: &TestIssuer, line: &str) -> bool {
-    let text = issuance.app.metrics.render(&issuance.app.revocations, NOW);
-    text.lines().any(|counted| counted == line)
+fn has_metric(issuer: &TestIssuer, line: &str) -> bool {
+    let text = issuer.app.metrics.render(&issuer.app.revocations, NOW);
+    text.lines().any(|metric| metric == line)
 }
 
 #[tokio::test]
 async fn counts_each_finding_once() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let mallory = event("idp:mallory", &["sre", "system:authenticated"]);
     let control_plane = event("system:kube-scheduler", &["system:authenticated"]);
     let body = list(&[mallory.clone(), json!({"user": 7}), control_plane, mallory]);
-    assert_eq!(posted(&issuance, body.clone()).await, 200);
-    assert_eq!(posted(&issuance, body).await, 200);
+    assert_eq!(post_events(&issuer, body.clone()).await, 200);
+    assert_eq!(post_events(&issuer, body).await, 200);
     for line in [
         r#"gatepass_findings_total{finding="foreign-certificate"} 1"#,
         r#"gatepass_findings_total{finding="unexpected-group"} 0"#,
@@ -56,13 +56,13 @@ async fn counts_each_finding_once() {
         "gatepass_audit_events_total 8",
         "gatepass_audit_events_unreadable_total 2",
     ] {
-        assert!(counted(&issuance, line), "{line}");
+        assert!(has_metric(&issuer, line), "{line}");
     }
 }
 
 #[tokio::test]
 async fn stale_cache_still_flags_revoked_credentials() {
-    let issuance = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
+    let issuer = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
     let spec = RevocationSpec {
         target: Target::CredentialId(CREDENTIAL.into()),
         logged_in_before: None,
@@ -70,20 +70,20 @@ async fn stale_cache_still_flags_revoked_credentials() {
         reason: None,
         expires_at: None,
     };
-    let revocations = &issuance.app.revocations;
+    let revocations = &issuer.app.revocations;
     revocations.update(|view| view.insert("r", &ValidRevocation::new(&spec, Some(NOW)).unwrap()));
     revocations.mark_synced(NOW - 60);
     let body = list(&[event("system:kube-scheduler", &["system:authenticated"])]);
-    assert_eq!(posted(&issuance, body).await, 200);
-    assert!(counted(
-        &issuance,
+    assert_eq!(post_events(&issuer, body).await, 200);
+    assert!(has_metric(
+        &issuer,
         r#"gatepass_findings_total{finding="known-bad-credential"} 1"#
     ));
 }
 
 #[tokio::test]
 async fn rejects_body_that_is_not_an_event_list() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for body in [
         "",
         "{",
@@ -91,13 +91,13 @@ async fn rejects_body_that_is_not_an_event_list() {
         r#"{"kind":"EventList","apiVersion":"audit.k8s.io/v2","items":[]}"#,
         r#"{"kind":"SubjectAccessReview","apiVersion":"authorization.k8s.io/v1"}"#,
     ] {
-        assert_eq!(posted(&issuance, body).await, 400, "{body}");
+        assert_eq!(post_events(&issuer, body).await, 400, "{body}");
     }
 }
 
 #[tokio::test]
 async fn invalid_utf8_does_not_hide_events() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let body = list(&[
         json!({"requestObject": "PATCH"}),
         event("idp:mallory", &["system:authenticated"]),
@@ -105,9 +105,9 @@ async fn invalid_utf8_does_not_hide_events() {
     let at = body.find("PATCH").unwrap();
     let mut body = body.into_bytes();
     body[at] = 0xff;
-    assert_eq!(posted(&issuance, body).await, 200);
-    assert!(counted(
-        &issuance,
+    assert_eq!(post_events(&issuer, body).await, 200);
+    assert!(has_metric(
+        &issuer,
         r#"gatepass_findings_total{finding="foreign-certificate"} 1"#
     ));
 }
@@ -121,16 +121,16 @@ async fn limits_event_size_but_not_batch_size() {
     const MIB: usize = 1024 * 1024;
     let mut batch = vec![long(6 * MIB); 12];
     batch.push(mallory.clone());
-    let issuance = TestIssuer::new();
-    assert_eq!(posted(&issuance, list(&batch)).await, 200);
-    assert!(counted(&issuance, found));
+    let issuer = TestIssuer::new();
+    assert_eq!(post_events(&issuer, list(&batch)).await, 200);
+    assert!(has_metric(&issuer, found));
 
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     assert_eq!(
-        posted(&issuance, list(&[mallory.clone(), long(33 * MIB)])).await,
+        post_events(&issuer, list(&[mallory.clone(), long(33 * MIB)])).await,
         400
     );
-    assert!(counted(&issuance, found), "earlier events were analyzed");
+    assert!(has_metric(&issuer, found), "earlier events were analyzed");
 }
 
 #[tokio::test]
@@ -141,22 +141,22 @@ async fn handles_utf8_split_across_chunks() {
     let at = body.windows(5).position(|window| window == b"PATCH").unwrap();
     body[at] = 0xf0;
     for length in 1..7 {
-        let issuance = TestIssuer::new();
+        let issuer = TestIssuer::new();
         let parts: Vec<_> = body
             .chunks(length)
             .map(|part| Ok::<_, std::convert::Infallible>(axum::body::Bytes::copy_from_slice(part)))
             .collect();
         let body = Body::from_stream(futures_util::stream::iter(parts));
-        assert_eq!(posted(&issuance, body).await, 200, "{length}");
+        assert_eq!(post_events(&issuer, body).await, 200, "{length}");
         let found = r#"gatepass_findings_total{finding="foreign-certificate"} 1"#;
-        assert!(counted(&issuance, found), "{length}");
+        assert!(has_metric(&issuer, found), "{length}");
     }
 }
 
 /// A body that never arrives.
-struct Never;
+struct PendingBody;
 
-impl hyper::body::Body for Never {
+impl hyper::body::Body for PendingBody {
     type Data = axum::body::Bytes;
     type Error = std::convert::Infallible;
 
@@ -170,45 +170,46 @@ impl hyper::body::Body for Never {
 
 #[tokio::test(start_paused = true)]
 async fn reads_at_most_four_bodies_concurrently() {
-    let issuance = TestIssuer::new();
-    let router = webhooks_router(issuance.app.clone());
+    let issuer = TestIssuer::new();
+    let router = webhooks_router(issuer.app.clone());
     let send = |body: Body| {
         let request = Request::post("/v1/audit")
             .header("Content-Type", "application/json")
             .extension(ClientName("kube-apiserver".into()));
         router.clone().oneshot(request.body(body).unwrap())
     };
-    let begun = tokio::time::Instant::now();
-    let waiting: Vec<_> = (0..4).map(|_| tokio::spawn(send(Body::new(Never)))).collect();
+    let started = tokio::time::Instant::now();
+    let waiting: Vec<_> = (0..4)
+        .map(|_| tokio::spawn(send(Body::new(PendingBody))))
+        .collect();
     tokio::task::yield_now().await;
     let fifth = send(Body::from(list(&[]))).await.unwrap();
-    assert_eq!((fifth.status().as_u16(), begun.elapsed().as_secs()), (429, 10));
+    assert_eq!((fifth.status().as_u16(), started.elapsed().as_secs()), (429, 10));
     for one in waiting {
         assert_eq!(one.await.unwrap().unwrap().status(), 400);
     }
-    assert_eq!(begun.elapsed().as_secs(), 30);
+    assert_eq!(started.elapsed().as_secs(), 30);
     assert_eq!(send(Body::from(list(&[]))).await.unwrap().status(), 200);
 }
 
 #[tokio::test]
 async fn accepts_only_configured_clients() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for name in [None, Some("kube-apiserver2"), Some("")] {
-        let response = posted_by(&issuance, name, list(&[])).await;
+        let response = post_as(&issuer, name, list(&[])).await;
         Outcome::read(response).await.assert_refused(403, "not_permitted");
     }
-    // The listener for users does not serve this path to any client.
+    // The main listener does not serve this path, even to the API server.
     let request = Request::post("/v1/audit").extension(ClientName("kube-apiserver".into()));
-    let response = issuance.send(request.body(Body::empty()).unwrap()).await;
+    let response = issuer.send(request.body(Body::empty()).unwrap()).await;
     Outcome::read(response).await.assert_refused(404, "not_found");
 }
 
 #[tokio::test]
 async fn notifies_once_of_break_glass_only() {
-    let mut issuance =
-        TestIssuer::configured(|yaml| yaml + "\nnotifications: {format: teams, urlFile: url}\n");
+    let mut issuer = TestIssuer::configured(|yaml| yaml + "\nnotifications: {format: teams, urlFile: url}\n");
     let emergency = event("break-glass:bob", &["gatepass:break-glass"]);
     let body = list(&[event("idp:mallory", &[]), emergency.clone(), emergency]);
-    assert_eq!(posted(&issuance, body).await, 200);
-    assert_eq!(issuance.outbox.drain(), ["break_glass.used"]);
+    assert_eq!(post_events(&issuer, body).await, 200);
+    assert_eq!(issuer.outbox.drain(), ["break_glass.used"]);
 }

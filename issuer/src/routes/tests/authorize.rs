@@ -22,7 +22,7 @@ fn review() -> Value {
     })
 }
 
-async fn send_review(issuance: &TestIssuer, name: Option<&str>, body: impl Into<Body>) -> Outcome {
+async fn send_review(issuer: &TestIssuer, name: Option<&str>, body: impl Into<Body>) -> Outcome {
     let mut request = Request::post("/v1/authorize?timeout=3s")
         .header("Content-Type", "application/json")
         .body(body.into())
@@ -30,15 +30,15 @@ async fn send_review(issuance: &TestIssuer, name: Option<&str>, body: impl Into<
     if let Some(name) = name {
         request.extensions_mut().insert(ClientName(name.into()));
     }
-    let router = webhooks_router(issuance.app.clone());
+    let router = webhooks_router(issuer.app.clone());
     Outcome::read(router.oneshot(request).await.unwrap()).await
 }
 
-async fn asked(issuance: &TestIssuer, review: &Value) -> Outcome {
-    send_review(issuance, Some("kube-apiserver"), review.to_string()).await
+async fn post_review(issuer: &TestIssuer, review: &Value) -> Outcome {
+    send_review(issuer, Some("kube-apiserver"), review.to_string()).await
 }
 
-fn revoke(issuance: &TestIssuer, target: Target) {
+fn revoke(issuer: &TestIssuer, target: Target) {
     let spec = RevocationSpec {
         target,
         logged_in_before: None,
@@ -47,13 +47,13 @@ fn revoke(issuance: &TestIssuer, target: Target) {
         expires_at: None,
     };
     let checked = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    issuance.app.revocations.update(|view| view.insert("r", &checked));
+    issuer.app.revocations.update(|view| view.insert("r", &checked));
 }
 
 #[tokio::test]
 async fn only_denials_carry_an_escaped_reason() {
-    let issuance = TestIssuer::new();
-    let response = asked(&issuance, &review()).await;
+    let issuer = TestIssuer::new();
+    let response = post_review(&issuer, &review()).await;
     assert_eq!(
         response.body,
         json!({
@@ -66,9 +66,9 @@ async fn only_denials_carry_an_escaped_reason() {
         Target::Uid("u-1".into()),
         Target::CredentialId(CREDENTIAL.into()),
     ] {
-        let issuance = TestIssuer::new();
-        revoke(&issuance, target);
-        let response = asked(&issuance, &review()).await;
+        let issuer = TestIssuer::new();
+        revoke(&issuer, target);
+        let response = post_review(&issuer, &review()).await;
         assert_eq!(
             response.body["status"],
             json!({
@@ -80,19 +80,19 @@ async fn only_denials_carry_an_escaped_reason() {
 
 #[tokio::test]
 async fn tolerates_unknown_or_missing_fields() {
-    let issuance = TestIssuer::new();
-    revoke(&issuance, Target::User("mallory".into()));
+    let issuer = TestIssuer::new();
+    revoke(&issuer, Target::User("mallory".into()));
     let mut review = review();
     review["spec"]["conditionsMode"] = json!({"new": [1, 2, {"deep": null}]});
     review["future"] = json!("x");
-    assert_eq!(asked(&issuance, &review).await.body["status"]["denied"], true);
+    assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
     review["spec"] = json!({"user": "mallory", "nonResourceAttributes": {"path": "/version", "verb": "get"}});
-    assert_eq!(asked(&issuance, &review).await.body["status"]["denied"], true);
+    assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
 }
 
 #[tokio::test]
 async fn rejects_malformed_review() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for (member, value) in [
         ("kind", json!("TokenReview")),
         ("apiVersion", json!("authorization.k8s.io/v1beta1")),
@@ -101,12 +101,12 @@ async fn rejects_malformed_review() {
     ] {
         let mut review = review();
         review[member] = value;
-        asked(&issuance, &review)
+        post_review(&issuer, &review)
             .await
             .assert_refused(400, "malformed_request");
     }
     for body in ["", "{}", "[]", "not json"] {
-        send_review(&issuance, Some("kube-apiserver"), body)
+        send_review(&issuer, Some("kube-apiserver"), body)
             .await
             .assert_refused(400, "malformed_request");
     }
@@ -114,7 +114,7 @@ async fn rejects_malformed_review() {
 
 #[tokio::test]
 async fn accepts_only_configured_clients() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for name in [
         None,
         Some(""),
@@ -122,12 +122,12 @@ async fn accepts_only_configured_clients() {
         Some("kube-apiserver2"),
         Some("Kube-apiserver"),
     ] {
-        send_review(&issuance, name, review().to_string())
+        send_review(&issuer, name, review().to_string())
             .await
             .assert_refused(403, "not_permitted");
     }
     let unknown = Request::get("/v1/certificates").body(Body::empty()).unwrap();
-    let router = webhooks_router(issuance.app.clone());
+    let router = webhooks_router(issuer.app.clone());
     Outcome::read(router.oneshot(unknown).await.unwrap())
         .await
         .assert_refused(403, "not_permitted");
@@ -135,14 +135,14 @@ async fn accepts_only_configured_clients() {
 
 #[tokio::test]
 async fn is_not_served_on_the_user_listener() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let mut request = Request::post("/v1/authorize")
         .body(Body::from(review().to_string()))
         .unwrap();
     request
         .extensions_mut()
         .insert(ClientName("kube-apiserver".into()));
-    Outcome::read(issuance.send(request).await)
+    Outcome::read(issuer.send(request).await)
         .await
         .assert_refused(404, "not_found");
 }
@@ -151,22 +151,22 @@ async fn is_not_served_on_the_user_listener() {
 async fn fails_when_revocations_are_unknown() {
     let strict = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
     strict.app.revocations.mark_synced(NOW - 11);
-    asked(&strict, &review())
+    post_review(&strict, &review())
         .await
         .assert_refused(503, "revocation_view_stale");
     let mut fresh = TestIssuer::new();
     fresh.app.revocations = Arc::new(RevocationCache::new(
         gatepass_core::policy::revocation::Mode::BestEffort,
     ));
-    asked(&fresh, &review())
+    post_review(&fresh, &review())
         .await
         .assert_refused(503, "revocation_view_stale");
 }
 
 #[tokio::test]
 async fn treats_null_as_empty_list() {
-    let issuance = TestIssuer::new();
-    revoke(&issuance, Target::User("mallory".into()));
+    let issuer = TestIssuer::new();
+    revoke(&issuer, Target::User("mallory".into()));
     for (groups, extra) in [
         (json!(null), json!(null)),
         (json!([]), json!({"a": null, CREDENTIAL.split_at(3).0: []})),
@@ -178,7 +178,7 @@ async fn treats_null_as_empty_list() {
         let mut review = review();
         review["spec"]["groups"] = groups;
         review["spec"]["extra"] = extra;
-        assert_eq!(asked(&issuance, &review).await.body["status"]["denied"], true);
+        assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
     }
 }
 
@@ -188,11 +188,11 @@ fn long_review(length: usize) -> String {
     " ".repeat(length - text.len()) + &text
 }
 
-/// This is a single test because all issuers in a process share the slots for long reviews.
+/// These cases share one test, because the `LONG_REVIEWS` semaphore is global and parallel tests would compete for its permits.
 #[tokio::test(start_paused = true)]
 async fn denies_reviews_above_size_limits() {
     const MIB: usize = 1024 * 1024;
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let is_denied = async |text: &str| {
         // Delay the last chunk until all reviews have started.
         let (end, is_read) = tokio::sync::oneshot::channel();
@@ -203,7 +203,7 @@ async fn denies_reviews_above_size_limits() {
                 .map_err(|()| "the receiver was dropped")
         };
         let body = stream::iter([Ok(text.to_owned())]).chain(stream::once(last));
-        let response = send_review(&issuance, Some("kube-apiserver"), Body::from_stream(body)).await;
+        let response = send_review(&issuer, Some("kube-apiserver"), Body::from_stream(body)).await;
         assert!(
             is_read.await.is_ok(),
             "the API server would see a reset, not the response"

@@ -32,22 +32,22 @@ fn signed(claims: &Value) -> String {
     )
 }
 
-async fn post_form(issuance: &TestIssuer, body: String) -> (u16, Value) {
+async fn post_form(issuer: &TestIssuer, body: String) -> (u16, Value) {
     let request = Request::post(PATH).header("Content-Type", "application/x-www-form-urlencoded");
-    let response = issuance.send(request.body(Body::from(body)).unwrap()).await;
+    let response = issuer.send(request.body(Body::from(body)).unwrap()).await;
     assert_eq!(response.headers()["cache-control"], "no-store");
     let status = response.status().as_u16();
     let bytes = response.into_body().collect().await.unwrap().to_bytes();
     (status, serde_json::from_slice(&bytes).unwrap_or_default())
 }
 
-async fn post(issuance: &TestIssuer, token: &str) -> (u16, Value) {
-    post_form(issuance, format!("logout_token={token}")).await
+async fn post(issuer: &TestIssuer, token: &str) -> (u16, Value) {
+    post_form(issuer, format!("logout_token={token}")).await
 }
 
 /// Asserts that the error description contains `expected` and that nothing was revoked.
 #[track_caller]
-fn assert_refused(issuance: &TestIssuer, (status, body): &(u16, Value), expected: impl Display) {
+fn assert_refused(issuer: &TestIssuer, (status, body): &(u16, Value), expected: impl Display) {
     assert_eq!(
         (*status, &body["error"]),
         (400, &json!("invalid_request")),
@@ -58,13 +58,13 @@ fn assert_refused(issuance: &TestIssuer, (status, body): &(u16, Value), expected
         description.contains(&expected.to_string()),
         "{description:?} does not contain {expected}"
     );
-    assert!(issuance.revoked().is_empty());
+    assert!(issuer.revoked().is_empty());
 }
 
 async fn refused(token: &str, expected: impl Display) {
-    let issuance = TestIssuer::new();
-    let outcome = post(&issuance, token).await;
-    assert_refused(&issuance, &outcome, expected);
+    let issuer = TestIssuer::new();
+    let outcome = post(&issuer, token).await;
+    assert_refused(&issuer, &outcome, expected);
 }
 
 async fn refused_claims(changes: Value, expected: impl Display) {
@@ -72,20 +72,20 @@ async fn refused_claims(changes: Value, expected: impl Display) {
 }
 
 async fn accepted(token: &str) -> Revocation {
-    let issuance = TestIssuer::new();
-    assert_eq!(post(&issuance, token).await.0, 200);
-    issuance.revoked().remove(0)
+    let issuer = TestIssuer::new();
+    assert_eq!(post(&issuer, token).await.0, 200);
+    issuer.revoked().remove(0)
 }
 
 #[tokio::test]
 async fn revokes_subject_for_session_lifetime() {
-    let issuance = TestIssuer::new();
-    let uid = issuance.exchange(&ExchangeRequest::new()).await.assert_issued()["uid"]
+    let issuer = TestIssuer::new();
+    let uid = issuer.exchange(&ExchangeRequest::new()).await.assert_issued()["uid"]
         .as_str()
         .unwrap()
         .to_owned();
-    assert_eq!(post(&issuance, &signed(&claims())).await, (200, Value::Null));
-    let [revocation] = &issuance.revoked()[..] else {
+    assert_eq!(post(&issuer, &signed(&claims())).await, (200, Value::Null));
+    let [revocation] = &issuer.revoked()[..] else {
         panic!()
     };
     assert_eq!(revocation.metadata.name, format!("backchannel-{uid}"));
@@ -102,7 +102,7 @@ async fn revokes_subject_for_session_lifetime() {
 
 #[tokio::test]
 async fn revocation_cutoff_only_moves_forward() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for (iat, before) in [
         (NOW - 100, "14:11:40"),
         (NOW, "14:13:20"),
@@ -110,10 +110,10 @@ async fn revocation_cutoff_only_moves_forward() {
         (NOW, "14:13:20"),
     ] {
         assert_eq!(
-            post(&issuance, &signed(&changed(&json!({"iat": iat})))).await.0,
+            post(&issuer, &signed(&changed(&json!({"iat": iat})))).await.0,
             200
         );
-        let [revocation] = &issuance.revoked()[..] else {
+        let [revocation] = &issuer.revoked()[..] else {
             panic!()
         };
         let expected = format!("2026-09-21T{before}Z");
@@ -123,15 +123,15 @@ async fn revocation_cutoff_only_moves_forward() {
 
 #[tokio::test]
 async fn ignores_unknown_parameters_or_claims() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let token = signed(&changed(&json!({"typ": "Logout", "acr": "x"})));
     assert_eq!(
-        post_form(&issuance, format!("a=b&logout_token={token}&c=d"))
+        post_form(&issuer, format!("a=b&logout_token={token}&c=d"))
             .await
             .0,
         200
     );
-    assert_eq!(issuance.revoked().len(), 1);
+    assert_eq!(issuer.revoked().len(), 1);
 }
 
 #[tokio::test]
@@ -152,21 +152,21 @@ async fn requires_exactly_one_token() {
         format!("logout_token={token}&logout_token={token}"),
         json!({"logout_token": token}).to_string(),
     ] {
-        let issuance = TestIssuer::new();
-        let outcome = post_form(&issuance, body).await;
-        assert_refused(&issuance, &outcome, request_body::Error::LogoutForm);
+        let issuer = TestIssuer::new();
+        let outcome = post_form(&issuer, body).await;
+        assert_refused(&issuer, &outcome, request_body::Error::LogoutForm);
     }
 }
 
 #[tokio::test]
 async fn rejects_wrong_media_type_or_oversized_body() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let body = format!("logout_token={}", signed(&claims()));
     let request = Request::post(PATH).header("Content-Type", "application/json");
-    let response = issuance.send(request.body(Body::from(body)).unwrap()).await;
+    let response = issuer.send(request.body(Body::from(body)).unwrap()).await;
     assert_eq!(response.status(), StatusCode::BAD_REQUEST);
-    let outcome = post(&issuance, &"a".repeat(257 * 1024)).await;
-    assert_refused(&issuance, &outcome, "larger than 256 KiB");
+    let outcome = post(&issuer, &"a".repeat(257 * 1024)).await;
+    assert_refused(&issuer, &outcome, "larger than 256 KiB");
 }
 
 #[tokio::test]
@@ -262,35 +262,35 @@ async fn requires_subject() {
 
 #[tokio::test]
 async fn returns_503_without_provider_keys() {
-    let issuance = TestIssuer::new();
-    let active = issuance.app.config.load_full();
+    let issuer = TestIssuer::new();
+    let active = issuer.app.config.load_full();
     let keys = JwksSources::with_keys(active.cluster.idps(), |_| None);
-    issuance.app.config.store(Arc::new(ActiveConfig {
+    issuer.app.config.store(Arc::new(ActiveConfig {
         jwks: Arc::new(keys),
         ..ActiveConfig::clone(&active)
     }));
-    let (status, body) = post(&issuance, &signed(&claims())).await;
+    let (status, body) = post(&issuer, &signed(&claims())).await;
     assert_eq!((status, &body["error"]), (503, &json!("temporarily_unavailable")));
 }
 
 #[tokio::test]
 async fn store_failure_returns_500_without_details() {
-    let issuance = TestIssuer::new();
-    issuance.api_server.state().broken = true;
-    let (status, body) = post(&issuance, &signed(&claims())).await;
+    let issuer = TestIssuer::new();
+    issuer.api_server.state().broken = true;
+    let (status, body) = post(&issuer, &signed(&claims())).await;
     assert_eq!((status, &body["error"]), (500, &json!("server_error")));
     assert!(!body.to_string().contains("revocations"), "{body}");
 }
 
 #[tokio::test]
 async fn audits_both_outcomes() {
-    let issuance = TestIssuer::new();
-    post(&issuance, &signed(&claims())).await;
-    post(&issuance, &signed(&changed(&json!({"nonce": "n"})))).await;
+    let issuer = TestIssuer::new();
+    post(&issuer, &signed(&claims())).await;
+    post(&issuer, &signed(&changed(&json!({"nonce": "n"})))).await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     let another = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
-    issuance.exchange(&another).await.assert_issued();
-    let records = issuance.memory.records();
+    issuer.exchange(&another).await.assert_issued();
+    let records = issuer.memory.records();
     assert_eq!(records[0]["event"], "subject.logged-out");
     assert_eq!(
         (&records[0]["subject"], &records[0]["tokenId"]),
@@ -304,10 +304,10 @@ async fn audits_both_outcomes() {
 #[tokio::test]
 async fn accepts_token_for_browser_client() {
     let token = signed(&changed(&json!({"aud": "browsers"})));
-    let issuance = browser::issuer();
-    assert_eq!(post(&issuance, &token).await.0, 200);
+    let issuer = browser::issuer();
+    assert_eq!(post(&issuer, &token).await.0, 200);
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     let colleague = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
-    issuance.exchange(&colleague).await.assert_issued();
-    assert_eq!(issuance.memory.records()[0]["client"], "browsers");
+    issuer.exchange(&colleague).await.assert_issued();
+    assert_eq!(issuer.memory.records()[0]["client"], "browsers");
 }

@@ -74,16 +74,16 @@ async fn issues_one_hour_token_for_matching_nonce() {
 async fn login_continues_only_own_unrevoked_session() {
     let issuer = issuer();
     let first = browser_credential(&issuer, "one", json!({}), None).await;
-    let goes_on = async |changes| {
+    let continues_session = async |changes| {
         browser_credential(&issuer, "two", changes, Some(&first))
             .await
             .session_id()
             == first.session_id()
     };
-    assert!(goes_on(json!({})).await);
-    assert!(!goes_on(json!({"sub": "bob"})).await);
+    assert!(continues_session(json!({})).await);
+    assert!(!continues_session(json!({"sub": "bob"})).await);
     issuer.revoke(Target::Session(first.session_id().into())).await;
-    assert!(!goes_on(json!({})).await);
+    assert!(!continues_session(json!({})).await);
 }
 
 #[tokio::test]

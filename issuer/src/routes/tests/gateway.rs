@@ -31,7 +31,7 @@ const SLOTS: usize = 8;
 
 /// A gateway, and the credential of Alice, who has just logged in.
 struct GatewayFixture {
-    issuance: TestIssuer,
+    issuer: TestIssuer,
     gateway: Arc<Gateway>,
     token: String,
     key: String,
@@ -63,7 +63,7 @@ pub(super) fn csr_key() -> String {
     key_id(&csr.certification_request_info.subject_pki.subject_public_key.data)
 }
 
-/// A connection whose client proved possession of `key`. Its certificate is empty and authenticates no user.
+/// A connection whose client proved possession of `key` in the TLS handshake. Its certificate is empty and authenticates no user.
 fn connection_with_key(key: Option<&str>) -> Connection {
     let certificate = key.map(|key| ClientCertificate {
         der: Box::default(),
@@ -88,33 +88,33 @@ impl GatewayFixture {
         Self::with_issuer(sudo::issuer(), routes).await
     }
 
-    async fn with_issuer(issuance: TestIssuer, routes: impl FnOnce(&App) -> Router) -> Self {
-        Self::with_connection_limit(issuance, SLOTS, routes).await
+    async fn with_issuer(issuer: TestIssuer, routes: impl FnOnce(&App) -> Router) -> Self {
+        Self::with_connection_limit(issuer, SLOTS, routes).await
     }
 
     async fn with_connection_limit(
-        issuance: TestIssuer,
+        issuer: TestIssuer,
         slots: usize,
         routes: impl FnOnce(&App) -> Router,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let api_server = routes(&issuance.app).fallback(echo);
+        let api_server = routes(&issuer.app).fallback(echo);
         tokio::spawn(async { axum::serve(listener, api_server).await });
         let config = kube::Config::new(url.parse().unwrap());
-        let gateway = Gateway::new(issuance.app.clone(), &config, slots, None).unwrap();
-        let outcome = issuance.exchange(&ExchangeRequest::new()).await;
+        let gateway = Gateway::new(issuer.app.clone(), &config, slots, None).unwrap();
+        let outcome = issuer.exchange(&ExchangeRequest::new()).await;
         let gateway_token = outcome.assert_issued()["pass"].as_str().unwrap().to_owned();
         let key = csr_key();
         Self {
             gateway: Arc::new(gateway),
-            issuance,
+            issuer,
             token: gateway_token,
             key,
         }
     }
 
-    /// Sends a request with the gateway token and these headers. `key` is the key that the client proved in the handshake.
+    /// Sends a request with the gateway token and `headers`. `key` is the ID of the client's key in the TLS handshake.
     async fn send(&self, path: &str, key: Option<&str>, headers: &[(&str, &str)]) -> (u16, Value) {
         self.exchange(Request::get(path), key, headers, Body::empty())
             .await
@@ -136,7 +136,7 @@ impl GatewayFixture {
         read(self.respond(request, key, headers, body).await).await
     }
 
-    /// The request stays open until the response body is read.
+    /// Sends a request and returns the unread response. The request stays open until the response body is read.
     async fn response(&self, request: Builder, headers: &[(&str, &str)]) -> Response {
         self.respond(request, Some(&self.key), headers, Body::empty())
             .await
@@ -161,7 +161,7 @@ impl GatewayFixture {
     async fn respond_on(&self, request: Builder, connection: Connection, body: Body) -> Response {
         let remote: SocketAddr = "203.0.113.9:1234".parse().unwrap();
         let request = request.extension(connection).extension(RemoteAddr(remote));
-        let router = router(self.issuance.app.clone(), Some(Arc::clone(&self.gateway)));
+        let router = router(self.issuer.app.clone(), Some(Arc::clone(&self.gateway)));
         router.oneshot(request.body(body).unwrap()).await.unwrap()
     }
 
@@ -173,13 +173,13 @@ impl GatewayFixture {
 #[tokio::test]
 async fn only_short_requests_hold_dedicated_slots() {
     let alice = GatewayFixture::new().await;
-    let room = || alice.gateway.dedicated_slots.available_permits();
+    let free_slots = || alice.gateway.dedicated_slots.available_permits();
     let list = alice.response(Request::get("/api/v1/pods"), &[]).await;
-    assert_eq!(room(), 63);
+    assert_eq!(free_slots(), 63);
     list.into_body().collect().await.unwrap();
-    assert_eq!(room(), 64);
+    assert_eq!(free_slots(), 64);
     let watch = alice.response(Request::get("/api/v1/pods?watch=1"), &[]).await;
-    assert_eq!((watch.status(), room()), (StatusCode::OK, 64));
+    assert_eq!((watch.status(), free_slots()), (StatusCode::OK, 64));
 }
 
 #[tokio::test]
@@ -296,8 +296,8 @@ async fn rejects_unbound_forged_or_expired_token() {
             .await,
         "neither a token nor a client certificate",
     );
-    alice.issuance.clock.store(NOW + 600, Ordering::Relaxed);
-    alice.issuance.app.revocations.mark_synced(NOW + 600);
+    alice.issuer.clock.store(NOW + 600, Ordering::Relaxed);
+    alice.issuer.app.revocations.mark_synced(NOW + 600);
     refused(alice.send_with_headers(&[]).await, "has expired");
 }
 
@@ -333,14 +333,15 @@ async fn rechecks_revocation_after_impersonation_review() {
 #[tokio::test]
 async fn revocation_closes_open_request_within_a_second() {
     let (arrived, mut has_arrived) = tokio::sync::mpsc::unbounded_channel();
-    let silent = async move || {
+    let never_responds = async move || {
         arrived.send(()).unwrap();
         std::future::pending::<()>().await;
     };
-    let alice =
-        Arc::new(GatewayFixture::in_front_of(|_| Router::new().route("/api/v1/pods", get(silent))).await);
+    let alice = Arc::new(
+        GatewayFixture::in_front_of(|_| Router::new().route("/api/v1/pods", get(never_responds))).await,
+    );
     tokio::spawn(Arc::clone(&alice.gateway).reauthorize_streams());
-    let revocations = Arc::clone(&alice.issuance.app.revocations);
+    let revocations = Arc::clone(&alice.issuer.app.revocations);
     let request = tokio::spawn(async move { alice.send_with_headers(&[]).await.0 });
     has_arrived.recv().await;
     // Pause time so that the result does not depend on machine load.
@@ -353,27 +354,27 @@ async fn revocation_closes_open_request_within_a_second() {
 #[tokio::test]
 async fn denies_when_revoked_or_cache_is_stale() {
     let alice = GatewayFixture::new().await;
-    let target = revoke_dev(&alice.issuance.app.revocations);
+    let target = revoke_dev(&alice.issuer.app.revocations);
     let (status, body) = alice.send_with_headers(&[]).await;
     assert_eq!(
         (status, &body["message"]),
         (401, &json!("Gatepass: access was revoked: team closed"))
     );
     alice
-        .issuance
+        .issuer
         .app
         .revocations
         .update(|view| view.remove("dev", &target));
-    alice.issuance.clock.store(NOW + 30, Ordering::Relaxed);
+    alice.issuer.clock.store(NOW + 30, Ordering::Relaxed);
     assert_eq!(alice.send_with_headers(&[]).await.0, 200);
-    alice.issuance.clock.store(NOW + 31, Ordering::Relaxed);
+    alice.issuer.clock.store(NOW + 31, Ordering::Relaxed);
     assert_eq!(alice.send_with_headers(&[]).await.0, 503);
 }
 
 #[tokio::test]
 async fn rejects_requests_while_watch_is_disconnected() {
     let alice = GatewayFixture::new().await;
-    let TestIssuer { app, clock, .. } = &alice.issuance;
+    let TestIssuer { app, clock, .. } = &alice.issuer;
     app.revocations.mark_disconnected("connection refused");
     clock.store(NOW + 10, Ordering::Relaxed);
     assert_eq!(alice.send_with_headers(&[]).await.0, 200);
@@ -381,7 +382,8 @@ async fn rejects_requests_while_watch_is_disconnected() {
     let (status, body) = alice.send_with_headers(&[]).await;
     let reason = "Gatepass: the issuer cannot read revocations, so it rejects all requests: connection refused; contact your platform team";
     assert_eq!((status, &body["message"]), (503, &json!(reason)));
-    // The list call was slow, so the cache is still stale, but the new watch delivers any later revocations.
+    // Simulate a reconnect with a slow list call. The cache's timestamp is still old, but the gateway accepts requests again, because the
+    // new watch delivers any later revocations.
     app.revocations.mark_synced(NOW);
     assert_eq!(alice.send_with_headers(&[]).await.0, 200);
 }
@@ -418,7 +420,7 @@ async fn forwards_cookies_only_to_pod_or_service_proxy() {
     let alice = GatewayFixture::new().await;
     // HTTP/2 sends each cookie as a separate header.
     let cookies = [("cookie", "login=alice"), ("cookie", "theme=dark")];
-    for (path, arrives) in [
+    for (path, is_forwarded) in [
         ("/api/v1/namespaces/default/pods/dashboard:3000/proxy/", true),
         (
             "/api/v1/namespaces/default/services/https:dashboard:/proxy/a/b",
@@ -430,7 +432,7 @@ async fn forwards_cookies_only_to_pod_or_service_proxy() {
         ("/apis/example.com/v1/namespaces/default/pods/a/proxy/", false),
     ] {
         let (_, sent) = alice.send(path, Some(&alice.key), &cookies).await;
-        let expected = if arrives {
+        let expected = if is_forwarded {
             json!(["login=alice; theme=dark"])
         } else {
             Value::Null
@@ -448,7 +450,7 @@ async fn cleans_up_after_abandoned_upgrade() {
         ("x-status", "101"),
     ];
     assert_eq!(alice.send_with_headers(&upgrade).await.0, 101);
-    let app = &alice.issuance.app;
+    let app = &alice.issuer.app;
     let metrics = app.metrics.render(&app.revocations, NOW);
     assert!(
         metrics.contains("gatepass_gateway_open_requests 0\n"),
@@ -516,7 +518,7 @@ async fn rejects_reserved_or_malformed_impersonation() {
 const SELF_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
-/// An API server that answers access reviews with the result of `may`.
+/// A fake API server that allows a SelfSubjectAccessReview if `may` returns true for its resource attributes.
 fn authorizing_api_server(may: impl Fn(&Value) -> bool + Clone + Send + Sync + 'static) -> Router {
     let review = async move |Json(mut review): Json<Value>| {
         let allowed = may(&review["spec"]["resourceAttributes"]);
@@ -553,12 +555,12 @@ async fn reviews_service_account_without_impersonating() {
         (201, &json!("SelfSubjectAccessReview"))
     );
     assert_eq!(outcome["status"]["allowed"], true);
-    let asked = json!({
+    let expected_spec = json!({
         "user": "system:serviceaccount:build:runner", "uid": "", "resourceAttributes": {"verb": "list", "resource": "secrets"},
         "nonResourceAttributes": null, "groups": ["system:serviceaccounts", "system:serviceaccounts:build", "system:authenticated"],
     });
-    assert_eq!(outcome["spec"], asked);
-    // kubectl runs discovery first.
+    assert_eq!(outcome["spec"], expected_spec);
+    // kubectl runs API discovery before the review, so the gateway forwards discovery requests as Alice.
     let (status, sent) = alice.send("/apis", Some(&alice.key), &[account]).await;
     assert_eq!((status, &sent["impersonate-user"]), (200, &json!(["idp:alice"])));
 
@@ -646,7 +648,7 @@ async fn enforces_constrained_impersonation_verbs() {
 #[tokio::test]
 async fn does_not_proxy_issuer_paths() {
     let alice = GatewayFixture::new().await;
-    let router = router(alice.issuance.app.clone(), Some(alice.gateway));
+    let router = router(alice.issuer.app.clone(), Some(alice.gateway));
     for (path, is_own) in [
         ("/", true),
         ("/v1/cluster", true),
@@ -669,13 +671,13 @@ async fn does_not_proxy_issuer_paths() {
 /// Returns Alice with the `debug` role for an hour, and the IDs of her regular and elevated sessions.
 async fn elevated() -> (GatewayFixture, [String; 2]) {
     let mut alice = GatewayFixture::new().await;
-    let mut requester = sudo::test_user(&alice.issuance, "alice", &["dev"]);
+    let mut requester = sudo::test_user(&alice.issuer, "alice", &["dev"]);
     let id = requester.request_role("debug").await;
     alice.token = requester.request_token(&id).await.assert_issued()["pass"]
         .as_str()
         .unwrap()
         .to_owned();
-    let spec = alice.issuance.api_server.state().by_name[&id]["spec"].clone();
+    let spec = alice.issuer.api_server.state().by_name[&id]["spec"].clone();
     (
         alice,
         ["asker", "terms"].map(|part| spec[part]["session"].as_str().unwrap().to_owned()),
@@ -687,11 +689,11 @@ async fn adds_sudo_group_only_while_role_is_available() {
     let (alice, _) = elevated().await;
     let (_, sent) = alice.send_with_headers(&[]).await;
     assert_eq!(sent["impersonate-group"], json!(["dev", "gatepass:sudo:debug"]));
-    let by_herself = [
+    let self_impersonation = [
         ("impersonate-user", "idp:alice"),
         ("impersonate-group", "gatepass:sudo:root"),
     ];
-    let (_, refusal) = alice.send_with_headers(&by_herself).await;
+    let (_, refusal) = alice.send_with_headers(&self_impersonation).await;
     assert!(
         refusal["message"]
             .as_str()
@@ -700,7 +702,7 @@ async fn adds_sudo_group_only_while_role_is_available() {
         "{refusal}"
     );
     alice
-        .issuance
+        .issuer
         .reload(|yaml| yaml.replace("role: debug, for: [dev]", "role: debug, for: [dba]"));
     assert_eq!(alice.send_with_headers(&[]).await.0, 401);
 }
@@ -710,7 +712,7 @@ async fn revoking_either_session_ends_sudo() {
     for which in 0..2 {
         let (alice, sessions) = elevated().await;
         alice
-            .issuance
+            .issuer
             .revoke(Target::Session(sessions[which].clone()))
             .await;
         assert_eq!(alice.send_with_headers(&[]).await.0, 403);
@@ -754,20 +756,21 @@ async fn intercepts_only_service_account_reviews() {
 
 #[tokio::test]
 async fn impersonation_review_times_out() {
-    let silent = async || {
+    let never_responds = async || {
         // From here on, the clock advances automatically to the next timer.
         tokio::time::pause();
         std::future::pending::<()>().await;
     };
-    let alice = GatewayFixture::in_front_of(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(silent))).await;
-    let asked = tokio::time::Instant::now();
+    let alice =
+        GatewayFixture::in_front_of(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))).await;
+    let started = tokio::time::Instant::now();
     let outcome = alice
         .response(Request::get("/api/v1/pods"), &[("impersonate-user", "bob")])
         .await;
     assert_eq!(outcome.status(), 503);
     assert!(outcome.headers().contains_key("retry-after"));
     assert!(
-        asked.elapsed().as_secs() < 60,
+        started.elapsed().as_secs() < 60,
         "the gateway has no deadline of its own"
     );
 }
@@ -775,8 +778,8 @@ async fn impersonation_review_times_out() {
 #[tokio::test]
 async fn sends_retry_after_only_when_retry_is_safe() {
     let alice = GatewayFixture::in_front_of(|_| {
-        let breaks_off = async || -> () { panic!("the API server closes the connection") };
-        let routes = Router::new().route("/api/v1/pods", get(breaks_off).post(breaks_off));
+        let disconnects = async || -> () { panic!("the API server closes the connection") };
+        let routes = Router::new().route("/api/v1/pods", get(disconnects).post(disconnects));
         routes.route(
             SELF_ACCESS_REVIEWS,
             post(async || StatusCode::INTERNAL_SERVER_ERROR),
@@ -787,9 +790,9 @@ async fn sends_retry_after_only_when_retry_is_safe() {
         let outcome = alice
             .response(Request::get("/api/v1/pods").method(method), &[])
             .await;
-        let is_told = outcome.headers().contains_key("retry-after");
+        let has_retry_after = outcome.headers().contains_key("retry-after");
         assert_eq!(
-            (outcome.status().as_u16(), is_told),
+            (outcome.status().as_u16(), has_retry_after),
             (503, may_be_repeated),
             "{method}"
         );
@@ -806,13 +809,13 @@ async fn strips_hop_by_hop_response_headers() {
     let outcome = async || [("keep-alive", "timeout=5"), ("audit-id", "1")];
     let alice = GatewayFixture::in_front_of(|_| Router::new().route("/api", get(outcome))).await;
     let outcome = alice.response(Request::get("/api"), &[]).await;
-    let arrives = ["keep-alive", "audit-id"].map(|name| outcome.headers().contains_key(name));
-    assert_eq!(arrives, [false, true]);
+    let is_forwarded = ["keep-alive", "audit-id"].map(|name| outcome.headers().contains_key(name));
+    assert_eq!(is_forwarded, [false, true]);
 }
 
 #[tokio::test]
 async fn suggests_sudo_to_eligible_users_on_403() {
-    let offer = async |alice: &GatewayFixture, headers: &[(&str, &str)]| {
+    let sudo_hint = async |alice: &GatewayFixture, headers: &[(&str, &str)]| {
         let outcome = alice.response(Request::get("/api"), headers).await;
         let warning = outcome.headers().get("warning");
         warning.map(|warning| warning.to_str().unwrap().to_owned())
@@ -822,23 +825,23 @@ async fn suggests_sudo_to_eligible_users_on_403() {
         ("x-status", "403"),
     );
     assert!(
-        offer(&alice, &[forbidden])
+        sudo_hint(&alice, &[forbidden])
             .await
             .unwrap()
             .contains("sudo --role admin|root|debug|lax --reason")
     );
-    assert_eq!(offer(&alice, &[]).await, None);
+    assert_eq!(sudo_hint(&alice, &[]).await, None);
     assert_eq!(
-        offer(&alice, &[forbidden, ("impersonate-user", "bob")]).await,
+        sudo_hint(&alice, &[forbidden, ("impersonate-user", "bob")]).await,
         None
     );
     assert_eq!(
-        offer(&delegation::with_delegation(alice).await, &[forbidden]).await,
+        sudo_hint(&delegation::with_delegation(alice).await, &[forbidden]).await,
         None
     );
     let with_roles = async |roles| {
         let issuer = TestIssuer::configured(|yaml| format!("{yaml}gateway: {{}}\nsudo: [{roles}]\n"));
-        offer(
+        sudo_hint(
             &GatewayFixture::with_issuer(issuer, |_| Router::new()).await,
             &[forbidden],
         )
@@ -856,14 +859,14 @@ async fn suggests_sudo_to_eligible_users_on_403() {
 #[tokio::test]
 async fn browser_token_expires() {
     let alice = GatewayFixture::with_issuer(browser::issuer(), |_| Router::new()).await;
-    let gateway_token = browser::log_in(&alice.issuance, "one", json!({}), None)
+    let gateway_token = browser::log_in(&alice.issuer, "one", json!({}), None)
         .await
         .unwrap();
     let mut headers = HeaderMap::new();
     cookie::set_token(&mut headers, &gateway_token);
     let cookie = headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
-    let is_let_in = |seconds| {
-        alice.issuance.advance_clock(seconds);
+    let is_authenticated = |seconds| {
+        alice.issuer.advance_clock(seconds);
         let request = Request::get("/api").header("cookie", cookie);
         let request = request.extension(Connection::new(None, None, CancelHandle::default()));
         let request = request.extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
@@ -873,13 +876,13 @@ async fn browser_token_expires() {
             .authenticate(headers, extensions, CredentialSource::Cookie)
             .is_ok()
     };
-    assert_eq!([3599, 3600].map(is_let_in), [true, false]);
+    assert_eq!([3599, 3600].map(is_authenticated), [true, false]);
 }
 
 #[tokio::test]
 async fn enforces_authenticated_connection_limit() {
     let alice = GatewayFixture::new().await;
-    let admit = |connection: &Connection| {
+    let authenticates = |connection: &Connection| {
         let request = Request::get("/api").header("authorization", format!("Bearer {}", alice.token));
         let request = request
             .extension(connection.clone())
@@ -891,6 +894,6 @@ async fn enforces_authenticated_connection_limit() {
             .is_ok()
     };
     let [one_more, all @ ..] = [(); SLOTS + 1].map(|()| connection_with_key(Some(&alice.key)));
-    assert!(all.iter().chain(&all).all(admit));
-    assert!(!admit(&one_more));
+    assert!(all.iter().chain(&all).all(authenticates));
+    assert!(!authenticates(&one_more));
 }

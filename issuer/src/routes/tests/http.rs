@@ -1,4 +1,4 @@
-//! HTTP behaviour: routing, methods, media types, body limits, discovery and problem documents.
+//! HTTP behavior: routing, methods, media types, body limits, discovery and problem documents.
 
 use std::sync::atomic::AtomicBool;
 
@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use super::*;
 use crate::server::{CancelHandle, Connection, Limits, serve};
 
-async fn sent(request: Request<Body>) -> Outcome {
+async fn send(request: Request<Body>) -> Outcome {
     Outcome::read(TestIssuer::new().send(request).await).await
 }
 
@@ -35,7 +35,7 @@ async fn unknown_path_returns_404() {
         "/v1/authorize",
         "/v1//cluster",
     ] {
-        sent(Request::get(path).body(Body::empty()).unwrap())
+        send(Request::get(path).body(Body::empty()).unwrap())
             .await
             .assert_refused(404, "not_found");
     }
@@ -43,14 +43,14 @@ async fn unknown_path_returns_404() {
 
 #[tokio::test]
 async fn landing_page_escapes_configured_strings() {
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         let url = "download: 'https://x.test/\"><script>'";
         yaml.replace("name: \"demo\"", "name: '<b>&'")
             .replace("# download: https://…", url)
     });
     let exchange_request = async |method| {
         let request = Request::builder().method(method).uri("/").body(Body::empty());
-        let response = issuance.send(request.unwrap()).await;
+        let response = issuer.send(request.unwrap()).await;
         assert_eq!(response.status(), StatusCode::OK);
         assert_eq!(response.headers()["Content-Type"], "text/html; charset=utf-8");
         let policy = response.headers()["Content-Security-Policy"].to_str().unwrap();
@@ -91,7 +91,7 @@ async fn drains_body_of_rate_limited_request() {
     let body = Body::from_stream(futures_util::stream::once(part));
     let mut request = post(Some("application/json"), body);
     request.extensions_mut().insert(connection.clone());
-    sent(request).await.assert_refused(429, "rate_limited");
+    send(request).await.assert_refused(429, "rate_limited");
     assert!(is_read.load(Ordering::Relaxed));
 }
 
@@ -109,7 +109,7 @@ async fn wrong_method_returns_405() {
             .uri(path)
             .body(Body::empty())
             .unwrap();
-        sent(request).await.assert_refused(405, "method_not_allowed");
+        send(request).await.assert_refused(405, "method_not_allowed");
     }
 }
 
@@ -122,7 +122,7 @@ async fn rejects_non_json_media_type() {
         Some("application/json; charset=latin1"),
         Some(""),
     ] {
-        sent(post(content_type, Body::from("{}")))
+        send(post(content_type, Body::from("{}")))
             .await
             .assert_refused(415, "unsupported_media_type");
     }
@@ -136,7 +136,7 @@ async fn accepts_json_with_utf8_charset() {
         "application/json; charset=utf-8",
         "application/json;charset=UTF-8",
     ] {
-        sent(post(Some(content_type), Body::from("{}")))
+        send(post(Some(content_type), Body::from("{}")))
             .await
             .assert_refused(401, "missing_proof");
     }
@@ -198,16 +198,16 @@ async fn oversized_request_receives_413() {
 
 #[tokio::test(start_paused = true)]
 async fn body_read_times_out() {
-    let begun = tokio::time::Instant::now();
-    sent(post(Some("application/json"), Body::new(Never)))
+    let started = tokio::time::Instant::now();
+    send(post(Some("application/json"), Body::new(PendingBody)))
         .await
         .assert_refused(400, "malformed_request");
-    assert!(begun.elapsed() < Duration::from_secs(2));
+    assert!(started.elapsed() < Duration::from_secs(2));
 }
 
-struct Never;
+struct PendingBody;
 
-impl axum::body::HttpBody for Never {
+impl axum::body::HttpBody for PendingBody {
     type Data = Bytes;
     type Error = std::convert::Infallible;
 
@@ -221,14 +221,14 @@ impl axum::body::HttpBody for Never {
 
 #[tokio::test]
 async fn discovery_matches_documented_format() {
-    let issuance = TestIssuer::new();
-    let response = issuance
+    let issuer = TestIssuer::new();
+    let response = issuer
         .send(Request::get("/v1/cluster").body(Body::empty()).unwrap())
         .await;
     let outcome = Outcome::read(response).await;
     assert_eq!(outcome.status, StatusCode::OK);
     let expected = json!({
-        "clusterId": issuance.cluster_id(), "name": "demo", "url": URL, "serverTime": "2026-09-21T14:13:20Z",
+        "clusterId": issuer.cluster_id(), "name": "demo", "url": URL, "serverTime": "2026-09-21T14:13:20Z",
         "identityProviders": [{
             "issuer": ISSUER, "clientId": CLIENT, "scopes": ["openid", "offline_access", "profile"], "flows": ["browser"],
             "binding": "required", "maxTokenAgeSeconds": 600,
@@ -240,9 +240,9 @@ async fn discovery_matches_documented_format() {
 
 #[tokio::test]
 async fn serves_connection_details_for_setup() {
-    let get = async |issuance: &TestIssuer, path: &str| {
+    let get = async |issuer: &TestIssuer, path: &str| {
         let request = Request::get(path).body(Body::empty()).unwrap();
-        let response = issuance.send(request).await;
+        let response = issuer.send(request).await;
         let status = response.status();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX)
             .await
@@ -256,7 +256,7 @@ async fn serves_connection_details_for_setup() {
     let (status, _) = get(&public, "/v1/authority").await;
     assert_eq!(status, StatusCode::NOT_FOUND);
 
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         let server = "apiServer: {url: 'https://api.test:6443', certificateAuthority: ca.crt}";
         yaml.replace("serving-ca.crt", "ca.crt")
             .replace("serving-ca.key", "ca.key")
@@ -265,9 +265,9 @@ async fn serves_connection_details_for_setup() {
                 server,
             )
     });
-    let (status, ca) = get(&issuance, "/v1/authority").await;
-    assert_eq!((status, ca.trim()), (StatusCode::OK, issuance.ca_pem.trim()));
-    let (_, cluster) = get(&issuance, "/v1/cluster").await;
+    let (status, ca) = get(&issuer, "/v1/authority").await;
+    assert_eq!((status, ca.trim()), (StatusCode::OK, issuer.ca_pem.trim()));
+    let (_, cluster) = get(&issuer, "/v1/cluster").await;
     let cluster: serde_json::Value = serde_json::from_str(&cluster).unwrap();
     assert_eq!(cluster["apiServer"]["url"], "https://api.test:6443");
     assert_eq!(cluster["apiServer"]["certificateAuthority"], ca);
@@ -275,7 +275,7 @@ async fn serves_connection_details_for_setup() {
 
 #[tokio::test]
 async fn discovery_includes_client_settings() {
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(
             "binding: required",
             "parameters: {prompt: consent}\n      redirectPort: 8000",
@@ -283,7 +283,7 @@ async fn discovery_includes_client_settings() {
         .replace("flows: [browser]", "flows: [device, browser]")
     });
     let request = Request::get("/v1/cluster").body(Body::empty()).unwrap();
-    let outcome = Outcome::read(issuance.send(request).await).await;
+    let outcome = Outcome::read(issuer.send(request).await).await;
     let idp = &outcome.body["identityProviders"][0];
     assert_eq!(idp["parameters"], json!({"prompt": "consent"}));
     assert_eq!(idp["redirectPort"], 8000);
@@ -309,12 +309,12 @@ async fn discovery_lists_each_client() {
 
 #[tokio::test]
 async fn hides_problem_detail_only_for_5xx() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for code in Code::ALL {
         let problem = Problem::new(code.clone(), "secret cause");
         let router = with_request_ids(
             Router::new().fallback(move || async { problem }),
-            issuance.app.clone(),
+            issuer.app.clone(),
         );
         let request = Request::get("/").body(Body::empty()).unwrap();
         let response = router.oneshot(request).await.unwrap();

@@ -8,8 +8,8 @@ use super::*;
 
 const PATH: &str = "/v1/logout";
 
-/// A valid logout request for `ask`'s session, with a token signed over its claims.
-fn leaving(mut request: ExchangeRequest) -> ExchangeRequest {
+/// Turns `request` into a valid logout request for the same session, with a token signed over the request's claims.
+fn logout_request(mut request: ExchangeRequest) -> ExchangeRequest {
     let token = request
         .token
         .clone()
@@ -36,18 +36,18 @@ fn logged_in_at(login_time: i64) -> ExchangeRequest {
 }
 
 #[track_caller]
-fn is_done(response: &Outcome) {
+fn assert_logged_out(response: &Outcome) {
     assert_eq!(response.status, StatusCode::NO_CONTENT, "{}", response.body);
 }
 
 /// Asserts that the logout is refused and that nothing was revoked.
 async fn refused(request: ExchangeRequest, status: u16, code: &str) {
-    let issuance = TestIssuer::new();
-    issuance
-        .post_to(PATH, &leaving(request))
+    let issuer = TestIssuer::new();
+    issuer
+        .post_to(PATH, &logout_request(request))
         .await
         .assert_refused(status, code);
-    assert!(issuance.revoked().is_empty(), "{code}");
+    assert!(issuer.revoked().is_empty(), "{code}");
 }
 
 /// Returns a distinct session ID of `subject` for each `number`.
@@ -59,75 +59,82 @@ fn session_of(subject: &str, number: usize) -> String {
     )
 }
 
-fn ending_pass(lent: &str) -> ExchangeRequest {
+fn revoke_delegation_request(lent: &str) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
     request.raw_body =
         Some(json!({"token": IDP.sign(request.alg, &request.claims), "lent": lent}).to_string());
     request
 }
 
-/// Logs out as a browser does.
-async fn log_out(issuance: &TestIssuer, session: String, login_time: i64) -> bool {
-    let logout = issuance
+/// Revokes a session directly in the store, as the dashboard's logout does. Returns whether it succeeded.
+async fn log_out(issuer: &TestIssuer, session: String, login_time: i64) -> bool {
+    let logout = issuer
         .app
         .config
         .load()
         .cluster
         .session_logout(session, login_time);
-    issuance.app.store.log_out(&logout).await.is_ok()
+    issuer.app.store.log_out(&logout).await.is_ok()
 }
 
 #[tokio::test]
 async fn users_revoke_only_their_own_delegations() {
-    let (issuance, lent) = (TestIssuer::new(), session_of("subject-1", 0));
-    is_done(&issuance.post_to(PATH, &ending_pass(&lent)).await);
-    assert_eq!(issuance.revoked()[0].spec.target, Target::Session(lent));
-    refused(ending_pass(&session_of("subject-2", 0)), 403, "not_permitted").await;
+    let (issuer, lent) = (TestIssuer::new(), session_of("subject-1", 0));
+    assert_logged_out(&issuer.post_to(PATH, &revoke_delegation_request(&lent)).await);
+    assert_eq!(issuer.revoked()[0].spec.target, Target::Session(lent));
+    refused(
+        revoke_delegation_request(&session_of("subject-2", 0)),
+        403,
+        "not_permitted",
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn rejects_malformed_delegation_id() {
     let own = subject_id(ISSUER, "subject-1");
     for lent in [format!("{own}-/"), format!("{own}-"), own] {
-        refused(ending_pass(&lent), 400, "malformed_request").await;
+        refused(revoke_delegation_request(&lent), 400, "malformed_request").await;
     }
 }
 
 #[tokio::test]
 async fn delegation_limit_does_not_block_login_or_logout() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for number in 1..MAX_REVOKED_TOKENS {
-        assert!(log_out(&issuance, session_of("subject-1", number), NOW).await);
+        assert!(log_out(&issuer, session_of("subject-1", number), NOW).await);
     }
-    let last = ending_pass(&session_of("subject-1", 0));
-    is_done(&issuance.post_to(PATH, &last).await);
-    let one_more = ending_pass(&session_of("subject-1", MAX_REVOKED_TOKENS));
-    issuance
+    let last = revoke_delegation_request(&session_of("subject-1", 0));
+    assert_logged_out(&issuer.post_to(PATH, &last).await);
+    let one_more = revoke_delegation_request(&session_of("subject-1", MAX_REVOKED_TOKENS));
+    issuer
         .post_to(PATH, &one_more)
         .await
         .assert_refused(403, "not_permitted");
-    is_done(&issuance.post_to(PATH, &last).await);
-    assert_eq!(issuance.revoked().len(), MAX_REVOKED_TOKENS);
-    issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
-    is_done(&issuance.post_to(PATH, &leaving(ExchangeRequest::new())).await);
+    assert_logged_out(&issuer.post_to(PATH, &last).await);
+    assert_eq!(issuer.revoked().len(), MAX_REVOKED_TOKENS);
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    assert_logged_out(
+        &issuer
+            .post_to(PATH, &logout_request(ExchangeRequest::new()))
+            .await,
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn enforces_logout_limit_across_replicas() {
-    let (issuance, mut replica) = (TestIssuer::new(), TestIssuer::new());
+    let (issuer, mut replica) = (TestIssuer::new(), TestIssuer::new());
     let app = &mut replica.app;
-    app.store = Arc::new(
-        issuance
-            .api_server
-            .store(&app.revocations, Arc::clone(&app.clock)),
-    );
-    // These revocations have already expired, but they count against the limit until the next sweep.
-    let log_out_old = |number| log_out(&issuance, session_of("subject-1", number), NOW - 13 * 3600);
+    app.store = Arc::new(issuer.api_server.store(&app.revocations, Arc::clone(&app.clock)));
+    // These revocations have already expired, but they count against the limit until the periodic cleanup deletes them.
+    let log_out_old = |number| log_out(&issuer, session_of("subject-1", number), NOW - 13 * 3600);
     futures_util::future::join_all((0..MAX_REVOKED_SESSIONS + 50).map(log_out_old)).await;
-    assert_eq!(issuance.revoked().len(), MAX_REVOKED_SESSIONS);
-    let _never_ends =
+    assert_eq!(issuer.revoked().len(), MAX_REVOKED_SESSIONS);
+    let _never_returns =
         tokio::time::timeout(Duration::from_secs(5), Arc::clone(&app.store).watch_forever()).await;
-    let response = replica.post_to(PATH, &leaving(ExchangeRequest::new())).await;
+    let response = replica
+        .post_to(PATH, &logout_request(ExchangeRequest::new()))
+        .await;
     response.assert_refused(403, "not_permitted");
     for other in ["subject-2", "subject-3", "subject-4"] {
         assert!(log_out(&replica, session_of(other, 0), NOW).await);
@@ -136,14 +143,14 @@ async fn enforces_logout_limit_across_replicas() {
 
 #[tokio::test]
 async fn revokes_session_for_its_lifetime() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let request = ExchangeRequest::new();
-    let session = issuance.exchange(&request).await.assert_issued()["session"]
+    let session = issuer.exchange(&request).await.assert_issued()["session"]
         .as_str()
         .unwrap()
         .to_owned();
-    is_done(&issuance.post_to(PATH, &leaving(request)).await);
-    let [revocation] = &issuance.revoked()[..] else {
+    assert_logged_out(&issuer.post_to(PATH, &logout_request(request)).await);
+    let [revocation] = &issuer.revoked()[..] else {
         panic!()
     };
     assert_eq!(revocation.metadata.name, format!("logout-{session}"));
@@ -156,8 +163,8 @@ async fn revokes_session_for_its_lifetime() {
         (false, Some("logged out"))
     );
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
-    let record = issuance
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    let record = issuer
         .memory
         .records()
         .into_iter()
@@ -171,67 +178,77 @@ async fn revokes_session_for_its_lifetime() {
 
 #[tokio::test]
 async fn blocks_issuance_only_for_that_session() {
-    let issuance = TestIssuer::new();
-    let leave = ExchangeRequest::new();
-    let claims = leave.claims.clone();
-    let mut leave = leaving(leave);
-    is_done(&issuance.post_to(PATH, &leave).await);
-    (leave.raw_body, leave.claims) = (None, claims);
-    issuance.exchange(&leave).await.assert_refused(403, "revoked");
-    issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
+    let issuer = TestIssuer::new();
+    let request = ExchangeRequest::new();
+    let claims = request.claims.clone();
+    let mut request = logout_request(request);
+    assert_logged_out(&issuer.post_to(PATH, &request).await);
+    (request.raw_body, request.claims) = (None, claims);
+    issuer.exchange(&request).await.assert_refused(403, "revoked");
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
 }
 
 #[tokio::test]
 async fn logout_is_idempotent() {
-    let issuance = TestIssuer::new();
-    let request = leaving(ExchangeRequest::new());
-    is_done(&issuance.post_to(PATH, &request).await);
-    let written = issuance.api_server.state().version;
-    is_done(&issuance.post_to(PATH, &request).await);
-    assert_eq!(issuance.api_server.state().version, written);
-    assert_eq!(issuance.revoked().len(), 1);
+    let issuer = TestIssuer::new();
+    let request = logout_request(ExchangeRequest::new());
+    assert_logged_out(&issuer.post_to(PATH, &request).await);
+    let written = issuer.api_server.state().version;
+    assert_logged_out(&issuer.post_to(PATH, &request).await);
+    assert_eq!(issuer.api_server.state().version, written);
+    assert_eq!(issuer.revoked().len(), 1);
 }
 
 #[tokio::test]
 async fn accepts_expired_token() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let mut request = logged_in_at(NOW - 3600);
     request.claims["exp"] = json!(NOW - 3000);
-    is_done(&issuance.post_to(PATH, &leaving(request)).await);
+    assert_logged_out(&issuer.post_to(PATH, &logout_request(request)).await);
     assert_eq!(
-        issuance.revoked()[0].spec.logged_in_before.as_deref(),
+        issuer.revoked()[0].spec.logged_in_before.as_deref(),
         Some("2026-09-21T13:13:20Z")
     );
 }
 
 #[tokio::test]
 async fn revokes_session_despite_clock_skew() {
-    let issuance = TestIssuer::new();
-    let ended_by_this_clock = logged_in_at(NOW - 13 * 3600);
-    is_done(&issuance.post_to(PATH, &leaving(ended_by_this_clock)).await);
-    assert_eq!(issuance.revoked().len(), 1);
+    let issuer = TestIssuer::new();
+    let expired_by_issuer_clock = logged_in_at(NOW - 13 * 3600);
+    assert_logged_out(
+        &issuer
+            .post_to(PATH, &logout_request(expired_by_issuer_clock))
+            .await,
+    );
+    assert_eq!(issuer.revoked().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn sweeps_expired_revocations() {
-    let issuance = TestIssuer::new();
-    is_done(&issuance.post_to(PATH, &leaving(ExchangeRequest::new())).await);
-    let following = tokio::spawn(Arc::clone(&issuance.app.store).watch_forever());
+    let issuer = TestIssuer::new();
+    assert_logged_out(
+        &issuer
+            .post_to(PATH, &logout_request(ExchangeRequest::new()))
+            .await,
+    );
+    let watch_task = tokio::spawn(Arc::clone(&issuer.app.store).watch_forever());
     let minutes = async |n: u64| tokio::time::sleep(Duration::from_secs(60 * n)).await;
     // The webhook accepts a session marker for 30 s past its expiry, so the revocation must last that long too.
     for (time, count) in [(0, 1), (12 * 3600 + 29, 1), (12 * 3600 + 30, 0)] {
-        issuance.clock.store(NOW + time, Ordering::Relaxed);
+        issuer.clock.store(NOW + time, Ordering::Relaxed);
         minutes(3).await;
-        assert_eq!(issuance.revoked().len(), count, "{time}");
+        assert_eq!(issuer.revoked().len(), count, "{time}");
     }
-    following.abort();
+    watch_task.abort();
 }
 
 #[tokio::test]
 async fn store_failure_returns_500_without_details() {
-    let issuance = TestIssuer::new();
-    issuance.api_server.state().broken = true;
-    let response = issuance.post_to(PATH, &leaving(ExchangeRequest::new())).await;
+    let issuer = TestIssuer::new();
+    issuer.api_server.state().broken = true;
+    let response = issuer
+        .post_to(PATH, &logout_request(ExchangeRequest::new()))
+        .await;
     response.assert_refused(500, "internal");
     assert!(
         !response.body.to_string().contains("revocations"),
@@ -243,11 +260,11 @@ async fn store_failure_returns_500_without_details() {
 #[tokio::test]
 async fn rejects_stolen_token() {
     let victim = ExchangeRequest::new();
-    let thief = ExchangeRequest {
+    let attacker = ExchangeRequest {
         claims: victim.claims,
         ..ExchangeRequest::new()
     };
-    refused(thief, 401, "binding_mismatch").await;
+    refused(attacker, 401, "binding_mismatch").await;
 }
 
 #[tokio::test]
@@ -293,7 +310,7 @@ async fn rejects_malformed_body() {
 
 #[tokio::test]
 async fn allows_logout_after_backchannel_logout() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let spec = gatepass_api::revocation::RevocationSpec {
         target: Target::Subject(Subject {
             issuer: ISSUER.into(),
@@ -304,8 +321,12 @@ async fn allows_logout_after_backchannel_logout() {
         reason: None,
         expires_at: None,
     };
-    issuance.app.store.put("s", &spec).await.unwrap();
-    is_done(&issuance.post_to(PATH, &leaving(ExchangeRequest::new())).await);
+    issuer.app.store.put("s", &spec).await.unwrap();
+    assert_logged_out(
+        &issuer
+            .post_to(PATH, &logout_request(ExchangeRequest::new()))
+            .await,
+    );
     // The session stays revoked even if the subject's revocation is deleted.
-    assert_eq!(issuance.revoked().len(), 2);
+    assert_eq!(issuer.revoked().len(), 2);
 }

@@ -81,7 +81,7 @@ impl TestUser<'_> {
             .await
     }
 
-    /// Returns the claims of a re-authentication that confirms the displayed terms.
+    /// Returns the claims of an ID token whose nonce confirms the role request in `shown`.
     fn confirming(&self, shown: &Value) -> Value {
         let terms: Terms = serde_json::from_value(shown.clone()).unwrap();
         let nonce = digest(&SHA256, terms.preimage(self.issuer.cluster_id()).as_bytes());
@@ -100,7 +100,7 @@ impl TestUser<'_> {
         .await
     }
 
-    /// Makes both calls of an action, re-authenticating between them.
+    /// Performs an action in two calls: the first returns the request's terms, and the second confirms them with a new ID token.
     async fn confirm(&mut self, action: &Value) -> Outcome {
         let shown = self.call(action).await;
         if shown.status != StatusCode::OK {
@@ -265,7 +265,7 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("admin").await;
     let request = role_request(json!({"reason": "INC-43"}));
-    for (who, action, oldest, not_in_group) in [
+    for (user, action, oldest, not_in_group) in [
         (&mut alice, request, 600, Error::NotEligible),
         (&mut bob, json!({"approve": id}), 300, Error::NotAnApprover),
     ] {
@@ -282,7 +282,7 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
             (json!({"auth_time": null}), StepUpError::MissingAuthTime.into()),
             (json!({"sub": "mallory"}), StepUpError::OtherAccount.into()),
             (
-                json!({"nonce": who.session.login.nonce()}),
+                json!({"nonce": user.session.login.nonce()}),
                 StepUpError::NonceMismatch.into(),
             ),
             (json!({"nonce": null}), StepUpError::NonceMismatch.into()),
@@ -296,16 +296,16 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
             ),
             (json!({"groups": []}), not_in_group.into()),
         ] {
-            who.new_login = claims;
-            who.confirm(&action).await.assert_denied(expected);
+            user.new_login = claims;
+            user.confirm(&action).await.assert_denied(expected);
         }
-        who.new_login = json!({"auth_time": NOW - oldest});
-        let shown = who.call(&action).await.body;
-        let forged = OTHER_IDP.sign("ES256", &who.confirming(&shown));
-        who.call_with(&action, &forged)
+        user.new_login = json!({"auth_time": NOW - oldest});
+        let shown = user.call(&action).await.body;
+        let forged = OTHER_IDP.sign("ES256", &user.confirming(&shown));
+        user.call_with(&action, &forged)
             .await
             .assert_denied(StepUpError::Token(id_token::Error::BadSignature));
-        assert_eq!(who.confirm(&action).await.status, StatusCode::OK);
+        assert_eq!(user.confirm(&action).await.status, StatusCode::OK);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The pages and the logout, as a browser with a cookie sees them.
+//! The web pages and logout, tested with a simulated browser that stores cookies.
 
 mod active_users;
 
@@ -21,7 +21,7 @@ struct Browser<'a> {
     api_server: String,
 }
 
-/// An issuer with roles and the dashboard.
+/// An issuer with sudo roles and the dashboard.
 fn issuer() -> TestIssuer {
     let issuer = browser::issuer();
     let headlamp = issuer.dir.path().join("headlamp");
@@ -186,7 +186,7 @@ async fn refusal_pages_show_a_request_id() {
     let issuer = issuer();
     let mut browser = Browser::log_in(&issuer, "bob").await;
     let page = browser.open("/v1/approve/aaaaaaaa").await;
-    // Issuing a certificate waits for the audit log.
+    // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let records = issuer.memory.records();
     let id = records[0]["requestId"].as_str().unwrap();

@@ -1,5 +1,5 @@
-//! `/v1/people`: shows active users and recent refusals to anyone who may list revocations. *Revoke* creates a revocation as the
-//! viewer, so RBAC authorizes it.
+//! `/v1/people`: shows active users and recent refusals to any user who may list revocations. The *Revoke* button creates a revocation by
+//! impersonating the logged-in user, so the API server's RBAC decides whether it is allowed.
 
 mod tables;
 
@@ -36,9 +36,10 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
         return page(&browser, None).await;
     }
     let response = match browser.authenticate(CredentialSource::Token) {
-        Ok(credential) if credential.delegation().is_some() => {
-            Rejection::forbidden("Gatepass: lent access cannot list active users").into_response(false)
-        }
+        Ok(credential) if credential.delegation().is_some() => Rejection::forbidden(
+            "Gatepass: a credential from `kubectl gatepass lend` cannot list active users",
+        )
+        .into_response(false),
         Ok(_) => call_revocations_api(&browser, CredentialSource::Token, None).await,
         Err(refusal) => refusal.into_response(false),
     };
@@ -51,7 +52,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     )
 }
 
-/// Revokes the user rather than one session, because a new login would start another session.
+/// Revokes the user named in the form. The target is the user rather than one session, because a new login would start another session.
 pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Response, EarlyResponse> {
     browser.read_form(body).await?;
     let operator = browser
@@ -84,13 +85,14 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     page(&browser, Some(user)).await
 }
 
-/// Catches names whose revocation would be invalid, have no effect, or lock the operator out.
+/// Returns an error message if revoking `user` would be invalid, have no effect, or lock the operator out.
 fn why_not_revocable(user: &str, operator: &str) -> Option<String> {
     if user == operator {
-        Some("that is your own username. To revoke your own access, run `kubectl gatepass revoke`".into())
+        Some("you cannot revoke your own access on this page. To do so, run `kubectl gatepass revoke`".into())
     } else if user.starts_with(USER_PREFIX) {
         Some(
-            "break-glass access cannot be revoked by name. Run `kubectl gatepass revoke --credential-id ID`"
+            "break-glass access cannot be revoked by username. Run `kubectl gatepass revoke --credential-id ID` with the \
+             certificate's ID, which the list of active users shows"
                 .into(),
         )
     } else {
@@ -101,7 +103,7 @@ fn why_not_revocable(user: &str, operator: &str) -> Option<String> {
     }
 }
 
-/// Lists revocations, or creates `new`, through the gateway as the requesting user.
+/// Sends a request through the gateway as the requesting user. It creates the revocation `new`, or lists revocations if `new` is `None`.
 async fn call_revocations_api(
     browser: &BrowserRequest,
     source: CredentialSource,
@@ -144,14 +146,14 @@ async fn page(browser: &BrowserRequest, revoked_user: Option<&str>) -> Result<Re
     )
     .await?;
     let mut activity = replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
-    // The replicas may not have seen the new revocation yet.
+    // Hide the user who was just revoked, because the replicas may not have received the revocation yet.
     activity
         .sessions
         .retain(|entry| Some(&*entry.user) != revoked_user);
     let mut notices = revoked_user.map_or(String::new(), |user| revocation_notices(browser, user));
     for cause in &activity.missing {
         notices += &warning(&format!(
-            "A replica did not respond, so its users are not listed: {cause}"
+            "An issuer replica did not respond, so its users are not listed: {cause}"
         ));
     }
     let filter = browser.field("filter");
@@ -168,7 +170,8 @@ async fn page(browser: &BrowserRequest, revoked_user: Option<&str>) -> Result<Re
     Ok(html_page("Active users", &body))
 }
 
-/// Confirms a revocation. A mistyped name is revoked like any other, which would leave the intended user's access intact.
+/// Returns the HTML that confirms a revocation. It includes a warning if the operator typed an unknown name, because revoking a mistyped
+/// name succeeds but leaves the intended user's access intact.
 fn revocation_notices(browser: &BrowserRequest, user: &str) -> String {
     let mut notices = format!(
         r#"<p class="notice" role="status">Revoked access for {}. To undo this, run: kubectl gatepass unrevoke --user {}</p>"#,
@@ -179,7 +182,7 @@ fn revocation_notices(browser: &BrowserRequest, user: &str) -> String {
     if is_typed(browser) && !names.contains(&target) {
         let details = names.unknown_name_warning(&target, browser.now());
         notices += &warning(&format!(
-            "Check the spelling and the prefix, because this replica does not know the name. {details}"
+            "Check the username's spelling and prefix, because the issuer replica that served this page has no record of it. {details}"
         ));
     }
     notices

@@ -23,7 +23,8 @@ use crate::routes::page::html_page;
 use crate::routes::sudo::SudoHandler;
 use crate::telemetry::audit::Event;
 
-/// Proves that this request was displayed to this session. It appears only in the page, which no script can read.
+/// A hidden form field, protected by a MAC, which proves that the sudo request was displayed to this browser session. The value appears
+/// only in the approval page, which scripts cannot read.
 #[derive(Deserialize, Serialize)]
 struct ApprovalForm {
     session: String,
@@ -51,16 +52,17 @@ async fn page(
     let request = sudo.to_api(&stored)?;
     let notice = |message: &str| format!(r#"<p class="notice" role="status">{message}</p>"#);
     let has_valid_approval = request.approved_by.contains(&credential.username);
-    let lost = (stored.was_approved_by(&credential.username) && !has_valid_approval).then(|| {
+    let invalidated_notice = (stored.was_approved_by(&credential.username) && !has_valid_approval).then(|| {
         notice(
-            "Your earlier approval is no longer valid because of a logout, a revocation or a changed rule.",
+            "Your earlier approval is no longer valid because you logged out, your access was revoked, or the role's rules changed.",
         )
     });
     let next = match request.state {
         State::Waiting if request.terms.user == credential.username => {
-            notice("This is your own request. Send the link to an approver.")
+            notice("This is your own request. Send the link to this page to an approver.")
         }
-        // If the role now needs fewer approvals, repeating one grants the request.
+        // If a configuration change lowered the number of required approvals, this arm may not match. The form is then shown again, because
+        // approving a second time grants the request.
         State::Waiting if has_valid_approval && request.approved_by.len() < request.needed => {
             notice("You have approved this request. It still needs more approvals.")
         }
@@ -68,7 +70,7 @@ async fn page(
             r#"{}<form class="actions" method="post"><input type="hidden" name="shown" value="{}">
             <button name="agree" value="yes">Approve</button><button class="danger plain">Deny</button></form>
             <p class="soft">Approving requires you to log in again, to confirm your identity.</p>"#,
-            lost.unwrap_or_default(),
+            invalidated_notice.unwrap_or_default(),
             cluster.encode_with_mac(
                 MacDomain::ApprovalForm,
                 &ApprovalForm {
@@ -101,7 +103,8 @@ async fn page(
     Ok(html_page("Role request", &body))
 }
 
-/// *Deny* takes effect immediately. *Approve* starts a login whose nonce is bound to the request that the page displayed.
+/// Handles the approval form. *Deny* takes effect immediately. *Approve* starts a new login, whose nonce is bound to the request that the
+/// page displayed.
 pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Response, EarlyResponse> {
     browser.read_form(body).await?;
     let (credential, mut audit_context) = (browser.require_login()?, AuditContext::default());
@@ -113,7 +116,7 @@ pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Re
         return Err(EarlyResponse::new(
             StatusCode::FORBIDDEN,
             "No changes were made",
-            "open the link to the request again",
+            "this form is not valid for your current login. Open the link to the role request again",
         ));
     };
     let sudo = sudo(&browser, &credential, None, &mut audit_context)
@@ -128,14 +131,14 @@ pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Re
     result.map_err(|refusal| refused(&browser, &audit_context, refusal))?
 }
 
-/// Completes an approval with the ID token from that login.
+/// Completes an approval with the ID token from the login that `submit` started.
 pub(super) async fn confirm(
     browser: &BrowserRequest,
     id: &str,
     token: Claims,
     mut audit_context: AuditContext,
 ) -> Result<Response, EarlyResponse> {
-    // If the cookie expired during the login, the approval page logs the user in and prompts again.
+    // If the cookie expired during the login, return to the approval page, which logs the user in and shows the form again.
     let Ok(credential) = browser.authenticate(CredentialSource::Cookie) else {
         return Ok(back_to(id));
     };

@@ -73,7 +73,8 @@ impl BrowserRequest {
             .unwrap_or_default()
     }
 
-    /// Reads a same-origin form. `SameSite` is not enough, because browsers also send cookies with a sibling host's form.
+    /// Reads a form, and rejects it if another origin submitted it. `SameSite` cookies are not enough, because browsers also send them with
+    /// a form from another subdomain of the same site.
     pub(super) async fn read_form(&mut self, body: Body) -> Result<(), EarlyResponse> {
         if self.header("sec-fetch-site") != "same-origin" {
             return Err(EarlyResponse::new(
@@ -93,9 +94,11 @@ impl BrowserRequest {
             .authenticate(&self.context.head.headers, &self.context.head.extensions, source)
     }
 
-    /// The token in the cookie, even if it has expired or was revoked, because shells that it opened may still run. `None` once its
-    /// session has reached `session.maxAge` or its signing key is retired: later cookies have the same session ID, so an old copy
-    /// could otherwise log its owner out at any time.
+    /// Returns the credential in the cookie, even if it has expired or was revoked, because shells that were opened with it may still be
+    /// running.
+    ///
+    /// Returns `None` once the session has reached `session.maxAge` or the credential's signing key is retired. Later cookies have the same
+    /// session ID, so without this limit an attacker could use a copy of an old cookie to log the user out at any time.
     pub(super) fn last_credential(&self) -> Option<Arc<GatewayCredential>> {
         let RequestContext {
             head, config: active, ..
@@ -111,7 +114,7 @@ impl BrowserRequest {
 }
 
 impl EarlyResponse {
-    /// A page with one sentence.
+    /// Creates a page that shows a short message.
     pub(super) fn new(status: StatusCode, title: &str, message: impl Display) -> Self {
         Self::with_links(status, title, message, "")
     }

@@ -123,13 +123,14 @@ async fn issue(
     Ok(leaf.to_token(&receipt))
 }
 
-/// `GET /v1/welcome`: checks that the browser stored its cookies. Otherwise it would loop through the login forever.
+/// `GET /v1/welcome`: checks that the browser stored the login cookies. Without this check, a browser that rejects them would be redirected
+/// to the login forever.
 pub(super) async fn welcome(browser: BrowserRequest) -> Result<Redirect, EarlyResponse> {
     let next = browser.field("next");
     match browser.authenticate(CredentialSource::Cookie) {
         Err(refusal) if refusal.status == 401 => Err(login_failed(
-            "this browser did not store the login cookies. Allow cookies for this site. If you are in hundreds of groups, try \
-             another browser",
+            "this browser did not store the login cookies. Allow cookies for this site. If you are a member of hundreds of \
+             groups, the cookies may be too large for this browser, so try another browser",
             &next,
         )),
         _ => Ok(Redirect::to(safe_redirect_path(&next))),

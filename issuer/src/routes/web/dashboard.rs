@@ -1,4 +1,5 @@
-//! `/ui`: serves Headlamp's files, emulates the few endpoints of its backend, and proxies its API requests.
+//! `/ui`: serves the files of Headlamp, a Kubernetes dashboard. Also emulates the few backend endpoints that Headlamp needs, and proxies
+//! its Kubernetes API requests.
 
 use std::sync::Arc;
 
@@ -22,10 +23,10 @@ use crate::telemetry::audit::Event;
 
 /// Path prefix of Kubernetes API requests.
 const API: &str = "/ui/clusters/main";
-/// Makes Headlamp reload its page, which starts a login or shows why access is denied.
+/// A response header that makes Headlamp reload its page. The reload starts a login or shows why access is denied.
 const RELOAD: [(&str, &str); 1] = [("x-reload", "reload")];
-/// The response headers that are forwarded to the browser. A pod may have written the response, and other headers could affect the issuer's
-/// whole origin.
+/// The response headers that are forwarded to the browser. All others are dropped, because the response may come from a pod, and a header
+/// such as `Set-Cookie` would affect the issuer's whole origin.
 const FORWARDED_HEADERS: [&str; 9] = [
     "connection",
     "content-encoding",
@@ -59,11 +60,11 @@ pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, Ea
         browser.require_login()?;
         return Ok((policy, Html(headlamp.page.clone())).into_response());
     }
-    let takes_brotli = browser
+    let accepts_brotli = browser
         .header("accept-encoding")
         .split(',')
         .any(|one| one.trim() == "br");
-    let compressed = takes_brotli
+    let compressed = accepts_brotli
         .then(|| headlamp.file(&format!("{path}.br")))
         .flatten();
     let encoding = compressed.is_some().then_some([(CONTENT_ENCODING, "br")]);
@@ -87,7 +88,8 @@ pub(super) async fn plugins(browser: BrowserRequest) -> Result<Json<Value>, Earl
     headlamp(&browser).map(|_| Json(json!([])))
 }
 
-/// Headlamp's *Sign in* opens this in a popup, which its `auth` page then closes. Open shells are unaffected.
+/// `GET /ui/oidc`: Headlamp's *Sign in* button opens this path in a popup. It redirects to Headlamp's `auth` page, which starts a login if
+/// needed and then closes the popup. The main window does not reload, so its shells stay open.
 pub(super) async fn sign_in(browser: BrowserRequest) -> Result<Redirect, EarlyResponse> {
     headlamp(&browser).map(|_| Redirect::to("/ui/auth?cluster=main"))
 }
@@ -103,15 +105,15 @@ pub(super) async fn me(browser: BrowserRequest) -> Result<Json<Value>, EarlyResp
 pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     refuse_other_pages(&browser)?;
     let revoked = revoke_session(&browser).await;
-    // The page that Headlamp loads next reports a failure.
-    let seconds = revoked.is_ok().then_some(0);
+    // If the revocation failed, set a cookie that makes the logged-out page report the failure. Otherwise, delete that cookie.
+    let max_age = revoked.is_ok().then_some(0);
     let mut response = (RELOAD, revoked.map(|()| Json(json!({})))).into_response();
     cookie::set_token(response.headers_mut(), cookie::LOGGED_OUT);
-    cookie::set(response.headers_mut(), cookie::NOT_REVOKED, "1", seconds);
+    cookie::set(response.headers_mut(), cookie::NOT_REVOKED, "1", max_age);
     Ok(response)
 }
 
-/// Invalidates copies of the cookie, and closes the session's shells.
+/// Revokes the browser's session, which invalidates any copies of the cookie and closes the session's shells.
 async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let BrowserRequest { app, context, .. } = browser;
     let Some(credential) = browser.last_credential() else {
@@ -120,7 +122,7 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let mut audit_context = AuditContext::default();
     audit_context.add("username", &credential.username);
     audit_context.add("session", credential.session_id());
-    // Use the current time, because a newer token may exist for this session.
+    // Revoke as of the current time, not this cookie's login time, because a newer token may exist for the same session.
     let logout = browser
         .cluster()
         .session_logout(credential.session_id().to_owned(), browser.now());
@@ -159,11 +161,11 @@ pub(super) async fn api(browser: BrowserRequest, mut request: Request) -> Result
     Ok(response)
 }
 
-/// Accepts only requests from scripts on the issuer's own pages. This keeps a pod's page from opening on the issuer's origin, and other
-/// sites from calling the API.
+/// Accepts only requests from scripts on the issuer's own pages. This prevents other sites from calling the API. It also prevents a browser
+/// from navigating to a page that a pod serves, which would then run on the issuer's origin.
 fn refuse_other_pages(browser: &BrowserRequest) -> Result<(), EarlyResponse> {
     headlamp(browser)?;
-    let is_ours = match browser.header("upgrade") {
+    let is_allowed = match browser.header("upgrade") {
         "" => {
             browser.header("sec-fetch-site") == "same-origin" && browser.header("sec-fetch-dest") == "empty"
         }
@@ -171,7 +173,7 @@ fn refuse_other_pages(browser: &BrowserRequest) -> Result<(), EarlyResponse> {
         _ => browser.header("origin") == browser.cluster().url,
     };
     let refusal = || Rejection::forbidden("Gatepass: only the dashboard may call this endpoint");
-    is_ours
+    is_allowed
         .then_some(())
         .ok_or_else(|| reject(browser, refusal(), false))
 }
@@ -189,7 +191,7 @@ async fn authenticate_api_call(browser: &BrowserRequest) -> Result<Arc<GatewayCr
     Err(reject(browser, refusal, reloads))
 }
 
-/// Whether the session has an open shell on any replica. Reloading the page would close it.
+/// Whether the session has an open shell on any replica. If so, the page must not be reloaded, because that would close the shell.
 async fn has_shell(browser: &BrowserRequest) -> bool {
     let Some(credential) = browser.last_credential() else {
         return false;

@@ -1,4 +1,4 @@
-//! Requires a credential for pages, and starts a login if there is none.
+//! Authenticates requests for web pages, and starts an OIDC login if the browser has no valid credential.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,14 +22,15 @@ use crate::oidc::jwks::supported_scopes;
 /// Time allowed to complete a login, in seconds.
 const LOGIN_TIMEOUT: i64 = 900;
 
-/// A login in progress. Each has its own cookie, so two tabs can log in concurrently and no other browser can complete it.
+/// A login in progress. Each login is stored in its own cookie, so two tabs can log in concurrently, and only the browser that started a
+/// login can complete it.
 #[derive(Deserialize, Serialize)]
 pub(super) struct PendingLogin {
     pub(super) begun: FlowState,
     pub(super) goal: LoginGoal,
 }
 
-/// What happens when a login completes.
+/// The action to take when a login completes.
 #[derive(Deserialize, Serialize)]
 pub(super) enum LoginGoal {
     /// Issue a gateway token and redirect to this path.
@@ -97,8 +98,8 @@ impl BrowserRequest {
 
     pub(super) fn code_flow(&self) -> Result<CodeFlow<'_>, EarlyResponse> {
         let (auth, active) = (self.browser_auth()?, &self.context.config);
-        let contact = active.jwks.client_and_metadata(auth.provider);
-        let (http, metadata) = contact.ok_or_else(|| {
+        let provider = active.jwks.client_and_metadata(auth.provider);
+        let (http, metadata) = provider.ok_or_else(|| {
             login_failed(
                 "the issuer cannot reach the identity provider; contact your platform team",
                 "/",
@@ -117,7 +118,8 @@ impl BrowserRequest {
         cookie::token(&self.context.head.headers).as_deref() == Some(cookie::LOGGED_OUT)
     }
 
-    /// Renders the logged-out page. Logging out at the provider is optional, because that may also end kubectl's sessions.
+    /// Renders the logged-out page. It only links to the identity provider's logout instead of redirecting there, because logging out of
+    /// the provider may also revoke the user's kubectl sessions.
     fn logged_out(&self, here: &str) -> EarlyResponse {
         let at_provider = self.code_flow().ok().and_then(|flow| {
             let url = flow.endpoint("end_session_endpoint").ok();
@@ -130,7 +132,9 @@ impl BrowserRequest {
         });
         let links = link_to_login(here) + &at_provider.unwrap_or_default();
         let message = match cookie::get(&self.context.head.headers, cookie::NOT_REVOKED) {
-            None => "this browser may still be logged in at your identity provider",
+            None => {
+                "you are logged out of this cluster in this browser, but you may still be logged in at your identity provider"
+            }
             Some(_) => {
                 "this browser is logged out, but its session could not be revoked, so open shells and stolen copies of the cookie may \
                  still work. Close the dashboard's other tabs, and ask your platform team to revoke your access if you suspect a theft. \
@@ -141,8 +145,8 @@ impl BrowserRequest {
     }
 }
 
-/// Whether a logout endpoint rejects requests without `id_token_hint`, which we cannot send because we keep no ID tokens. Okta's does,
-/// and its path identifies it on custom domains too.
+/// Whether a logout endpoint requires `id_token_hint`, which the issuer cannot send because it stores no ID tokens. Okta's endpoint
+/// requires it. The check uses the path rather than the host, so that it also recognizes Okta on a custom domain.
 fn requires_id_token(endpoint: &Url) -> bool {
     endpoint.path().starts_with("/oauth2/") && endpoint.path().ends_with("/v1/logout")
 }

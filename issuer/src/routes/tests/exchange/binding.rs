@@ -1,4 +1,4 @@
-//! Key binding: stolen tokens, the login time and session expiry.
+//! The binding of ID tokens to the session key: stolen tokens, the login time and session expiry.
 
 use fakes::b64;
 
@@ -7,33 +7,33 @@ use super::*;
 #[tokio::test]
 async fn rejects_stolen_id_token() {
     let victim = ExchangeRequest::new();
-    let thief = ExchangeRequest {
+    let attacker = ExchangeRequest {
         claims: victim.claims.clone(),
         ..ExchangeRequest::new()
     };
-    assert_refusal(thief, 401, "binding_mismatch").await;
+    assert_refusal(attacker, 401, "binding_mismatch").await;
 }
 
 #[tokio::test]
 async fn rejects_stolen_id_token_with_victims_salt() {
     let victim = ExchangeRequest::new();
-    let mut thief = ExchangeRequest {
+    let mut attacker = ExchangeRequest {
         claims: victim.claims.clone(),
         ..ExchangeRequest::new()
     };
-    thief.login.salt = victim.login.salt;
-    assert_refusal(thief, 401, "binding_mismatch").await;
+    attacker.login.salt = victim.login.salt;
+    assert_refusal(attacker, 401, "binding_mismatch").await;
 }
 
 #[tokio::test]
 async fn rejects_stolen_token_pair() {
     let victim = ExchangeRequest::with_login_token(json!({}));
-    let thief = ExchangeRequest {
+    let attacker = ExchangeRequest {
         claims: victim.claims,
         login_claims: victim.login_claims,
         ..ExchangeRequest::new()
     };
-    assert_refusal(thief, 401, "binding_mismatch").await;
+    assert_refusal(attacker, 401, "binding_mismatch").await;
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn rejects_wrong_nonce_in_id_token() {
     assert_refusal(request, 401, "binding_mismatch").await;
 }
 
-/// A login whose salt encodes `login_time`.
+/// Returns a request for a session that started at `login_time`. The time is encoded in the salt from which the nonce is derived.
 fn logged_in_at(login_time: i64) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
     request.login = ClientSession::new(login_time.unsigned_abs());
@@ -142,18 +142,18 @@ async fn rejects_login_time_after_iat() {
 #[tokio::test]
 async fn allows_for_entra_backdating_iat() {
     const ENTRA: &str = "https://login.microsoftonline.com/11111111-2222-3333-4444-555555555555/v2.0";
-    let issuance = TestIssuer::configured(|yaml| yaml.replace(ISSUER, ENTRA));
+    let issuer = TestIssuer::configured(|yaml| yaml.replace(ISSUER, ENTRA));
     let request = async |login_time, iat| {
         let mut request = logged_in_at(login_time);
         merge(&mut request.claims, &json!({"iss": ENTRA, "iat": iat}));
         request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
-        issuance.exchange(&request).await
+        issuer.exchange(&request).await
     };
     request(NOW, NOW - 330).await.assert_issued();
     request(NOW, NOW - 331)
         .await
         .assert_refused(401, "login_time_invalid");
-    // The maximum token age is also measured from the corrected `iat`.
+    // Entra ID backdates `iat` by five minutes. The issuer also corrects for that when it checks the maximum token age.
     request(NOW - 3600, NOW - 900).await.assert_issued();
     request(NOW - 3600, NOW - 901)
         .await
@@ -170,7 +170,8 @@ async fn rejects_overflowing_login_time() {
 
 #[tokio::test]
 async fn checks_login_time_against_login_token() {
-    // The login was an hour ago, the salt says half an hour, and the refreshed token is from now.
+    // The login token was issued an hour ago, but the client claims to have logged in half an hour ago. The refreshed ID token is new, so
+    // only the login token reveals the false claim.
     for id_token in [json!({}), json!({"nonce": null})] {
         let mut request = logged_in_at(NOW - 1800);
         request.login_claims = Some(request.claims.clone());
@@ -189,18 +190,18 @@ async fn session_expires_after_12_hours_without_leeway() {
     assert_refusal(logged_in_at(NOW - hours), 401, "session_ended").await;
     // A session with less than a minute left is treated as expired.
     assert_refusal(logged_in_at(NOW - hours + 59), 401, "session_ended").await;
-    let issuance = TestIssuer::new();
-    let response = issuance.exchange(&logged_in_at(NOW - hours + 60)).await;
+    let issuer = TestIssuer::new();
+    let response = issuer.exchange(&logged_in_at(NOW - hours + 60)).await;
     assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:14:20Z");
     assert_eq!(response.body["sessionEnd"], "2026-09-21T14:14:20Z");
 }
 
 #[tokio::test]
 async fn session_max_age_is_configurable() {
-    let issuance = TestIssuer::configured(|yaml| yaml.replace("maxAge: 12h", "maxAge: 1h"));
-    issuance
+    let issuer = TestIssuer::configured(|yaml| yaml.replace("maxAge: 12h", "maxAge: 1h"));
+    issuer
         .exchange(&logged_in_at(NOW - 3600))
         .await
         .assert_refused(401, "session_ended");
-    issuance.exchange(&logged_in_at(NOW - 3000)).await.assert_issued();
+    issuer.exchange(&logged_in_at(NOW - 3000)).await.assert_issued();
 }

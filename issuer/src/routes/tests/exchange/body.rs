@@ -95,7 +95,7 @@ async fn rejects_malformed_csr() {
 
 #[tokio::test]
 async fn rejects_csr_with_bad_signature() {
-    // The last byte is part of the signature. The subject, which is altered next, is part of the signed data.
+    // First corrupt the signature, which ends at the last byte. Then corrupt the subject, which is part of the signed data.
     let mut der = csr_der(&CsrKey::P256.generate());
     *der.last_mut().unwrap() ^= 1;
     assert_refusal(with_csr(pem(&der)), 400, "bad_csr_signature").await;

@@ -28,8 +28,8 @@ fn subject(certificate: &X509Certificate<'_>) -> Vec<(String, u32, String)> {
 
 #[tokio::test]
 async fn certificate_matches_documented_profile() {
-    let issuance = TestIssuer::new();
-    let response = issuance
+    let issuer = TestIssuer::new();
+    let response = issuer
         .exchange(&ExchangeRequest::with_claims(
             json!({"groups": ["zeta", "alpha", "Zoë"]}),
         ))
@@ -38,13 +38,13 @@ async fn certificate_matches_documented_profile() {
     let der = der(response);
     let (rest, certificate) = X509Certificate::from_der(&der).unwrap();
     assert!(rest.is_empty());
-    let (_, ca) = x509_parser::pem::parse_x509_pem(issuance.ca_pem.as_bytes()).unwrap();
+    let (_, ca) = x509_parser::pem::parse_x509_pem(issuer.ca_pem.as_bytes()).unwrap();
     let ca = ca.parse_x509().unwrap();
     certificate.verify_signature(Some(ca.public_key())).unwrap();
     assert_eq!(certificate.issuer().as_raw(), ca.subject().as_raw());
     assert_eq!(certificate.version(), X509Version::V3);
 
-    // 12 is UTF8String.
+    // In the expected subject, 12 is the ASN.1 tag of UTF8String.
     let uid = response["uid"].as_str().unwrap();
     let subject = subject(&certificate);
     let marker = subject[4].2.clone();
@@ -125,8 +125,8 @@ async fn certificate_matches_documented_profile() {
 
 #[tokio::test]
 async fn response_has_exactly_the_documented_members() {
-    let issuance = TestIssuer::new();
-    let mut response = issuance.exchange(&ExchangeRequest::new()).await.body;
+    let issuer = TestIssuer::new();
+    let mut response = issuer.exchange(&ExchangeRequest::new()).await.body;
     for (member, start) in [
         ("certificate", "-----BEGIN CERTIFICATE-----\n"),
         ("credentialId", "X509SHA256="),
@@ -149,12 +149,9 @@ async fn response_has_exactly_the_documented_members() {
 
 #[tokio::test]
 async fn serial_numbers_differ_for_the_same_key() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let request = ExchangeRequest::new();
-    let (one, two) = (
-        issuance.exchange(&request).await,
-        issuance.exchange(&request).await,
-    );
+    let (one, two) = (issuer.exchange(&request).await, issuer.exchange(&request).await);
     let serial = |response: &Value| {
         X509Certificate::from_der(&der(response))
             .unwrap()
@@ -168,10 +165,10 @@ async fn serial_numbers_differ_for_the_same_key() {
 
 #[tokio::test]
 async fn each_login_starts_new_session_with_same_uid() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let (one, two) = (
-        issuance.exchange(&ExchangeRequest::new()).await,
-        issuance.exchange(&ExchangeRequest::new()).await,
+        issuer.exchange(&ExchangeRequest::new()).await,
+        issuer.exchange(&ExchangeRequest::new()).await,
     );
     assert_ne!(one.assert_issued()["session"], two.assert_issued()["session"]);
     assert_eq!(one.body["uid"], two.body["uid"]);
@@ -192,9 +189,9 @@ async fn caps_lifetime_at_token_expiry_by_default() {
 
 #[tokio::test]
 async fn caps_lifetime_at_ca_expiry() {
-    let issuance = TestIssuer::new();
-    let end = issuance.app.config.load().signer.ca().validity().not_after;
-    issuance.clock.store(end - 59, Ordering::Relaxed);
+    let issuer = TestIssuer::new();
+    let end = issuer.app.config.load().signer.ca().validity().not_after;
+    issuer.clock.store(end - 59, Ordering::Relaxed);
     let request = |now: i64| {
         let login = ClientSession::new(now.unsigned_abs());
         let mut claims = claims(&login);
@@ -206,13 +203,13 @@ async fn caps_lifetime_at_ca_expiry() {
             ..ExchangeRequest::new()
         }
     };
-    let response = issuance.exchange(&request(end - 59)).await;
+    let response = issuer.exchange(&request(end - 59)).await;
     assert_eq!(
         (response.status.as_u16(), &response.body["code"]),
         (500, &json!("internal"))
     );
-    issuance.clock.store(end - 61, Ordering::Relaxed);
-    let response = issuance.exchange(&request(end - 61)).await;
+    issuer.clock.store(end - 61, Ordering::Relaxed);
+    let response = issuer.exchange(&request(end - 61)).await;
     let der = der(response.assert_issued());
     let (_, certificate) = X509Certificate::from_der(&der).unwrap();
     assert_eq!(certificate.validity().not_after.timestamp(), end);
@@ -229,13 +226,13 @@ async fn two_hundred_groups_fit() {
 
 #[tokio::test]
 async fn writes_audit_record_before_responding() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let mut request = ExchangeRequest::new();
     request.claims["jti"] = json!("token-1");
     request.proof_claims = json!({"jti": "proof\u{1b}[2J"});
-    let response = issuance.exchange(&request).await;
+    let response = issuer.exchange(&request).await;
     let response = response.assert_issued();
-    let records = issuance.memory.records();
+    let records = issuer.memory.records();
     assert_eq!(records.len(), 1);
     let mut record = records[0].clone();
     assert_eq!(record["requestId"].as_str().unwrap().len(), 32);
@@ -281,8 +278,8 @@ async fn withholds_certificate_if_audit_fails() {
         broken: true,
         ..MemorySink::default()
     };
-    let issuance = TestIssuer::with_sink(|yaml| yaml, broken);
-    let response = issuance.exchange(&ExchangeRequest::new()).await;
+    let issuer = TestIssuer::with_sink(|yaml| yaml, broken);
+    let response = issuer.exchange(&ExchangeRequest::new()).await;
     response.assert_refused(503, "audit_unavailable");
     assert!(!response.body.to_string().contains("BEGIN CERTIFICATE"));
     assert!(
@@ -293,15 +290,15 @@ async fn withholds_certificate_if_audit_fails() {
 
 #[tokio::test]
 async fn rate_limits_anonymous_refusals_separately() {
-    let issuance = TestIssuer::new();
-    let nothing = ExchangeRequest {
+    let issuer = TestIssuer::new();
+    let anonymous = ExchangeRequest {
         raw_body: Some("{}".into()),
         raw_proofs: Some(Vec::new()),
         ..ExchangeRequest::new()
     };
     for path in ["/v1/certificates", "/v1/logout"].into_iter().cycle().take(2000) {
-        issuance
-            .post_to(path, &nothing)
+        issuer
+            .post_to(path, &anonymous)
             .await
             .assert_refused(401, "missing_proof");
     }
@@ -309,32 +306,32 @@ async fn rate_limits_anonymous_refusals_separately() {
         claims: ExchangeRequest::new().claims,
         ..ExchangeRequest::new()
     };
-    issuance
+    issuer
         .exchange(&stolen)
         .await
         .assert_refused(401, "binding_mismatch");
-    issuance.clock.store(NOW + 1, Ordering::Relaxed);
-    issuance.exchange(&nothing).await;
+    issuer.clock.store(NOW + 1, Ordering::Relaxed);
+    issuer.exchange(&anonymous).await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
-    let records = issuance.memory.records();
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    let records = issuer.memory.records();
     let with = |code: &str| -> Vec<_> { records.iter().filter(|record| record["code"] == code).collect() };
     assert_eq!(with("binding_mismatch").len(), 1);
-    let few = with("missing_proof");
-    assert_eq!((few.len(), &few[10]["leftOut"]), (11, &json!(1990)));
+    let recorded = with("missing_proof");
+    assert_eq!((recorded.len(), &recorded[10]["leftOut"]), (11, &json!(1990)));
 }
 
 #[tokio::test]
 async fn audits_refusals() {
-    let issuance = TestIssuer::new();
-    issuance
+    let issuer = TestIssuer::new();
+    issuer
         .exchange(&ExchangeRequest::with_claims(
             json!({"preferred_username": "x\n"}),
         ))
         .await
         .assert_refused(403, "forbidden_name");
     let records = loop {
-        let records = issuance.memory.records();
+        let records = issuer.memory.records();
         if !records.is_empty() {
             break records;
         }
@@ -348,12 +345,12 @@ async fn audits_refusals() {
 
 #[tokio::test]
 async fn does_not_leak_request_secrets() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let mut request = ExchangeRequest::with_login_token(json!({"sub": "subject-2"}));
     request.raw_body = Some(request.body());
-    let response = issuance.exchange(&request).await;
-    issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
-    let records = String::from_utf8(issuance.memory.lines.lock().unwrap().clone()).unwrap();
+    let response = issuer.exchange(&request).await;
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    let records = String::from_utf8(issuer.memory.lines.lock().unwrap().clone()).unwrap();
     for secret in request.body().split('"').filter(|text| text.len() > 60) {
         for part in secret.split('.') {
             assert!(!response.body.to_string().contains(part) && !records.contains(part));

@@ -1,4 +1,4 @@
-//! Provider outages and key rotation, tested over real TLS.
+//! Identity provider outages and signing key rotation, tested over real TLS.
 
 use fakes::SigningKey;
 
@@ -6,8 +6,8 @@ use super::*;
 use crate::oidc::jwks::tests::{FakeProvider, METADATA, wait};
 
 /// An issuer that trusts this provider but has not contacted it yet.
-fn trusting(provider: &FakeProvider) -> TestIssuer {
-    let issuance = TestIssuer::configured(|yaml| {
+fn issuer_trusting(provider: &FakeProvider) -> TestIssuer {
+    let issuer = TestIssuer::configured(|yaml| {
         let ca: String = provider
             .ca
             .lines()
@@ -19,27 +19,27 @@ fn trusting(provider: &FakeProvider) -> TestIssuer {
         );
         yaml.replacen(&format!("\"{ISSUER}\"\n"), &ca, 1)
     });
-    let active = issuance.app.config.load_full();
+    let active = issuer.app.config.load_full();
     let keys = Arc::new(JwksSources::new(active.cluster.idps()).unwrap());
-    issuance.app.config.store(Arc::new(ActiveConfig {
+    issuer.app.config.store(Arc::new(ActiveConfig {
         jwks: keys,
         ..ActiveConfig::clone(&active)
     }));
-    issuance
+    issuer
 }
 
-fn from(provider: &FakeProvider) -> ExchangeRequest {
+fn request_from(provider: &FakeProvider) -> ExchangeRequest {
     let mut exchange_request = ExchangeRequest::with_claims(json!({"iss": provider.idp.issuer()}));
     exchange_request.token = Some(provider.idp.sign("ES256", &exchange_request.claims));
     exchange_request
 }
 
 /// A request whose token is signed by a key that was not published initially.
-fn by_new_key(provider: &FakeProvider, key: &SigningKey) -> ExchangeRequest {
-    by(provider, key, &json!({"alg": "ES256", "kid": "new"}))
+fn signed_by_new_key(provider: &FakeProvider, key: &SigningKey) -> ExchangeRequest {
+    signed_by(provider, key, &json!({"alg": "ES256", "kid": "new"}))
 }
 
-fn by(provider: &FakeProvider, key: &SigningKey, header: &Value) -> ExchangeRequest {
+fn signed_by(provider: &FakeProvider, key: &SigningKey, header: &Value) -> ExchangeRequest {
     let mut exchange_request = ExchangeRequest::with_claims(json!({"iss": provider.idp.issuer()}));
     let token = fakes::compact(
         &header.to_string(),
@@ -65,31 +65,31 @@ fn publish(provider: &FakeProvider, keys: &[(&str, &SigningKey)]) {
 async fn recovers_from_provider_outage_at_startup() {
     let provider = FakeProvider::start().await;
     provider.respond_with(METADATA, 503, None, "");
-    let issuance = trusting(&provider);
-    issuance
-        .exchange(&from(&provider))
+    let issuer = issuer_trusting(&provider);
+    issuer
+        .exchange(&request_from(&provider))
         .await
         .assert_refused(503, "idp_unavailable");
     let metadata = provider.idp.metadata(&format!("{}/jwks", provider.idp.issuer()));
     provider.respond(METADATA, &metadata.to_string());
     wait(Duration::from_secs(11)).await;
-    issuance.exchange(&from(&provider)).await.assert_issued();
+    issuer.exchange(&request_from(&provider)).await.assert_issued();
 }
 
 #[tokio::test]
 async fn reload_does_not_affect_request_in_flight() {
     let provider = FakeProvider::start().await;
-    let mut issuance = trusting(&provider);
-    let current = Arc::clone(&issuance.app.config);
+    let mut issuer = issuer_trusting(&provider);
+    let current = Arc::clone(&issuer.app.config);
     let without_the_provider = TestIssuer::new().app.config.load_full();
     // Reload when the request first reads the clock, which is before it waits for the keys.
-    issuance.app.clock = Arc::new(move || {
+    issuer.app.clock = Arc::new(move || {
         current.store(Arc::clone(&without_the_provider));
         NOW
     });
-    issuance.exchange(&from(&provider)).await.assert_issued();
-    issuance
-        .exchange(&from(&provider))
+    issuer.exchange(&request_from(&provider)).await.assert_issued();
+    issuer
+        .exchange(&request_from(&provider))
         .await
         .assert_refused(401, "unknown_idp");
 }
@@ -97,22 +97,22 @@ async fn reload_does_not_affect_request_in_flight() {
 #[tokio::test]
 async fn refreshes_keys_on_unknown_kid() {
     let provider = FakeProvider::start().await;
-    let issuance = trusting(&provider);
-    issuance.exchange(&from(&provider)).await.assert_issued();
+    let issuer = issuer_trusting(&provider);
+    issuer.exchange(&request_from(&provider)).await.assert_issued();
     let key = SigningKey::p256();
-    issuance
-        .exchange(&by_new_key(&provider, &key))
+    issuer
+        .exchange(&signed_by_new_key(&provider, &key))
         .await
         .assert_refused(401, "unknown_key");
     publish(&provider, &[("new", &key)]);
-    issuance
-        .exchange(&by_new_key(&provider, &key))
+    issuer
+        .exchange(&signed_by_new_key(&provider, &key))
         .await
         .assert_refused(401, "unknown_key");
     assert_eq!(provider.request_count(), 1, "no second fetch within 10 s");
     wait(Duration::from_secs(11)).await;
-    issuance
-        .exchange(&by_new_key(&provider, &key))
+    issuer
+        .exchange(&signed_by_new_key(&provider, &key))
         .await
         .assert_issued();
     assert_eq!(provider.request_count(), 2);
@@ -122,21 +122,21 @@ async fn refreshes_keys_on_unknown_kid() {
 async fn refreshes_keys_on_bad_signature() {
     let provider = FakeProvider::start().await;
     let (old, new) = (SigningKey::p256(), SigningKey::p256());
-    let exchange_request = |key| by(&provider, key, &json!({"alg": "ES256", "kid": "only"}));
+    let exchange_request = |key| signed_by(&provider, key, &json!({"alg": "ES256", "kid": "only"}));
     publish(&provider, &[("only", &old)]);
-    let issuance = trusting(&provider);
-    issuance.exchange(&exchange_request(&old)).await.assert_issued();
+    let issuer = issuer_trusting(&provider);
+    issuer.exchange(&exchange_request(&old)).await.assert_issued();
     publish(&provider, &[("only", &new)]);
     for _ in 0..3 {
-        issuance
+        issuer
             .exchange(&exchange_request(&new))
             .await
             .assert_refused(401, "bad_signature");
     }
     assert_eq!(provider.request_count(), 1, "no second fetch within 10 s");
     wait(Duration::from_secs(11)).await;
-    issuance.exchange(&exchange_request(&new)).await.assert_issued();
-    issuance
+    issuer.exchange(&exchange_request(&new)).await.assert_issued();
+    issuer
         .exchange(&exchange_request(&old))
         .await
         .assert_refused(401, "bad_signature");
@@ -148,12 +148,12 @@ async fn tries_all_keys_without_kid() {
     let provider = FakeProvider::start().await;
     let (one, two) = (SigningKey::p256(), SigningKey::p256());
     publish(&provider, &[("one", &one), ("two", &two)]);
-    let issuance = trusting(&provider);
-    let exchange_request = |key| by(&provider, key, &json!({"alg": "ES256"}));
-    issuance.exchange(&exchange_request(&one)).await.assert_issued();
-    issuance.exchange(&exchange_request(&two)).await.assert_issued();
+    let issuer = issuer_trusting(&provider);
+    let exchange_request = |key| signed_by(&provider, key, &json!({"alg": "ES256"}));
+    issuer.exchange(&exchange_request(&one)).await.assert_issued();
+    issuer.exchange(&exchange_request(&two)).await.assert_issued();
     let unknown_signer = exchange_request(&SigningKey::p256());
-    issuance
+    issuer
         .exchange(&unknown_signer)
         .await
         .assert_refused(401, "bad_signature");
@@ -162,9 +162,11 @@ async fn tries_all_keys_without_kid() {
 #[tokio::test]
 async fn fetches_keys_for_logouts() {
     let provider = FakeProvider::start().await;
-    let mut exchange_request = from(&provider);
+    let mut exchange_request = request_from(&provider);
     exchange_request.raw_body = Some(json!({"token": exchange_request.token}).to_string());
-    let response = trusting(&provider).post_to("/v1/logout", &exchange_request).await;
+    let response = issuer_trusting(&provider)
+        .post_to("/v1/logout", &exchange_request)
+        .await;
     assert_eq!(response.status, StatusCode::NO_CONTENT, "{}", response.body);
 
     let claims = json!({
@@ -174,7 +176,7 @@ async fn fetches_keys_for_logouts() {
     let request =
         Request::post("/v1/backchannel-logout").header("Content-Type", "application/x-www-form-urlencoded");
     let body = format!("logout_token={}", provider.idp.sign("ES256", &claims));
-    let response = trusting(&provider)
+    let response = issuer_trusting(&provider)
         .send(request.body(Body::from(body)).unwrap())
         .await;
     assert_eq!(response.status(), StatusCode::OK);
@@ -183,14 +185,14 @@ async fn fetches_keys_for_logouts() {
 #[tokio::test]
 async fn uses_only_cached_keys_during_outage() {
     let provider = FakeProvider::start().await;
-    let issuance = trusting(&provider);
-    issuance.exchange(&from(&provider)).await.assert_issued();
+    let issuer = issuer_trusting(&provider);
+    issuer.exchange(&request_from(&provider)).await.assert_issued();
     provider.respond_with(METADATA, 503, None, "");
     wait(Duration::from_secs(11)).await;
-    issuance.exchange(&from(&provider)).await.assert_issued();
+    issuer.exchange(&request_from(&provider)).await.assert_issued();
     let key = SigningKey::p256();
-    issuance
-        .exchange(&by_new_key(&provider, &key))
+    issuer
+        .exchange(&signed_by_new_key(&provider, &key))
         .await
         .assert_refused(503, "idp_unavailable");
 }
@@ -198,10 +200,10 @@ async fn uses_only_cached_keys_during_outage() {
 #[tokio::test]
 async fn unrelated_refusal_does_not_refresh_keys() {
     let provider = FakeProvider::start().await;
-    let issuance = trusting(&provider);
-    issuance.exchange(&from(&provider)).await.assert_issued();
+    let issuer = issuer_trusting(&provider);
+    issuer.exchange(&request_from(&provider)).await.assert_issued();
     wait(Duration::from_secs(11)).await;
-    issuance.advance_clock(86_400);
-    assert_eq!(issuance.exchange(&from(&provider)).await.status, 401);
+    issuer.advance_clock(86_400);
+    assert_eq!(issuer.exchange(&request_from(&provider)).await.status, 401);
     assert_eq!(provider.request_count(), 1);
 }

@@ -1,11 +1,12 @@
-//! The login token carries the key binding. It is fully validated, except for `exp` and freshness.
+//! The login token: a session's first ID token, whose nonce binds the session to its key. The issuer validates it like any other ID token,
+//! except that it may be old or expired.
 
 use fakes::{SigningKey, compact};
 
 use super::*;
 
 /// A request whose login token is the string that `make` returns.
-fn with_text(make: impl FnOnce(&Value) -> String) -> ExchangeRequest {
+fn with_raw_login_token(make: impl FnOnce(&Value) -> String) -> ExchangeRequest {
     let mut request = ExchangeRequest::with_login_token(json!({}));
     request.login_token = request.login_claims.as_ref().map(make);
     request
@@ -27,8 +28,8 @@ async fn expired_login_token_binds_fresh_id_token() {
         &json!({"iat": NOW - 40_000, "exp": NOW - 39_700}),
     );
     request.login_claims = Some(login_claims);
-    let issuance = TestIssuer::new();
-    let response = issuance.exchange(&request).await;
+    let issuer = TestIssuer::new();
+    let response = issuer.exchange(&request).await;
     assert_eq!(response.assert_issued()["bound"], true);
 }
 
@@ -42,7 +43,7 @@ async fn still_requires_unexpired_id_token() {
 #[tokio::test]
 async fn rejects_malformed_login_token() {
     for text in ["", "a.b.c", "e30.e30.e30"] {
-        invalid(with_text(|_| text.to_owned())).await;
+        invalid(with_raw_login_token(|_| text.to_owned())).await;
     }
 }
 
@@ -50,7 +51,7 @@ async fn rejects_malformed_login_token() {
 async fn rejects_bad_signature() {
     let key = SigningKey::p256();
     let header = json!({"alg": "ES256", "kid": "p256"}).to_string();
-    invalid(with_text(|claims| {
+    invalid(with_raw_login_token(|claims| {
         compact(&header, &claims.to_string(), |message| key.sign("ES256", message))
     }))
     .await;
@@ -63,7 +64,7 @@ async fn rejects_different_subject() {
 
 #[tokio::test]
 async fn rejects_different_client() {
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(r#"audiences: ["gatepass"]"#, "audiences: [gatepass, second]")
             .replace(
                 "      binding: required",
@@ -71,7 +72,7 @@ async fn rejects_different_client() {
             )
     });
     let request = ExchangeRequest::with_login_token(json!({"aud": "second"}));
-    issuance
+    issuer
         .exchange(&request)
         .await
         .assert_refused(401, "login_token_invalid");
@@ -79,13 +80,13 @@ async fn rejects_different_client() {
 
 #[tokio::test]
 async fn rejects_different_provider() {
-    let issuance = crate::routes::tests::two_providers();
+    let issuer = crate::routes::tests::two_providers();
     let mut request = ExchangeRequest::with_login_token(json!({"iss": OTHER_ISSUER}));
     request.login_token = request
         .login_claims
         .as_ref()
         .map(|claims| OTHER_IDP.sign("ES256", claims));
-    let response = issuance.exchange(&request).await;
+    let response = issuer.exchange(&request).await;
     response.assert_refused(401, "login_token_invalid");
     assert_eq!(
         response.body["detail"],
@@ -102,17 +103,17 @@ async fn rejects_different_sid() {
 
 #[tokio::test]
 async fn accepts_matching_or_missing_sid() {
-    let issuance = TestIssuer::new();
-    issuance
+    let issuer = TestIssuer::new();
+    issuer
         .exchange(&ExchangeRequest::with_login_token(json!({"sid": "one"})))
         .await
         .assert_issued();
     let mut request = ExchangeRequest::with_login_token(json!({}));
     request.claims["sid"] = json!("one");
-    issuance.exchange(&request).await.assert_issued();
+    issuer.exchange(&request).await.assert_issued();
     let mut request = ExchangeRequest::with_login_token(json!({"sid": "one"}));
     request.claims["sid"] = json!("one");
-    issuance.exchange(&request).await.assert_issued();
+    issuer.exchange(&request).await.assert_issued();
 }
 
 #[tokio::test]

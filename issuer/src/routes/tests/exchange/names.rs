@@ -6,8 +6,8 @@ async fn forbidden(claims: Value) {
     assert_refusal(ExchangeRequest::with_claims(claims), 403, "forbidden_name").await;
 }
 
-/// An issuer whose names have no prefix.
-fn bare() -> TestIssuer {
+/// An issuer that adds no prefix to usernames.
+fn issuer_without_prefix() -> TestIssuer {
     TestIssuer::configured(|yaml| yaml.replace(r#"prefix: "idp:""#, r#"prefix: """#))
 }
 
@@ -35,16 +35,16 @@ const INVALID: [&str; 10] = [
     "alice\u{2800}",
 ];
 
-fn never() -> impl Iterator<Item = &'static str> {
+fn forbidden_names() -> impl Iterator<Item = &'static str> {
     RESERVED.into_iter().chain(INVALID)
 }
 
 #[tokio::test]
 async fn rejects_reserved_or_invalid_usernames() {
-    let issuance = bare();
-    for name in never() {
+    let issuer = issuer_without_prefix();
+    for name in forbidden_names() {
         let request = ExchangeRequest::with_claims(json!({"preferred_username": name}));
-        issuance
+        issuer
             .exchange(&request)
             .await
             .assert_refused(403, "forbidden_name");
@@ -61,11 +61,11 @@ async fn reserved_group_fails_whole_request() {
 
 #[tokio::test]
 async fn drops_invalid_group_with_warning() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let long = "a".repeat(10_000);
     for name in INVALID.into_iter().chain([long.as_str()]) {
         let request = ExchangeRequest::with_claims(json!({"groups": ["sre", name, "dev", name]}));
-        let response = issuance.exchange(&request).await;
+        let response = issuer.exchange(&request).await;
         assert_eq!(
             response.assert_issued()["groups"],
             json!(["sre", "dev"]),
@@ -73,9 +73,9 @@ async fn drops_invalid_group_with_warning() {
         );
         let warnings = &response.body["warnings"];
         assert_eq!(warnings.as_array().unwrap().len(), 1, "{warnings}");
-        assert_eq!(issuance.memory.records().last().unwrap()["warnings"], *warnings);
+        assert_eq!(issuer.memory.records().last().unwrap()["warnings"], *warnings);
     }
-    let response = issuance
+    let response = issuer
         .exchange(&ExchangeRequest::with_claims(json!({"groups": "Platform Team "})))
         .await;
     assert_eq!(
@@ -89,20 +89,20 @@ async fn drops_invalid_group_with_warning() {
 
 #[tokio::test]
 async fn rejects_reserved_or_invalid_uids() {
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(
             "      groups: {claim",
             "      uid: {claim: oid}\n      groups: {claim",
         )
     });
-    for name in never() {
+    for name in forbidden_names() {
         let request = ExchangeRequest::with_claims(json!({"oid": name}));
-        issuance
+        issuer
             .exchange(&request)
             .await
             .assert_refused(403, "forbidden_name");
     }
-    let response = issuance
+    let response = issuer
         .exchange(&ExchangeRequest::with_claims(json!({"oid": "0a1b"})))
         .await;
     assert_eq!(response.assert_issued()["uid"], "0a1b");
@@ -111,17 +111,17 @@ async fn rejects_reserved_or_invalid_uids() {
 #[tokio::test]
 async fn prefix_does_not_make_empty_name_valid() {
     forbidden(json!({"preferred_username": ""})).await;
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(
             r#"claim: "groups", prefix: """#,
             r#"claim: "groups", prefix: "g:""#,
         )
     });
-    let response = issuance
+    let response = issuer
         .exchange(&ExchangeRequest::with_claims(json!({"groups": ["", "x"]})))
         .await;
     assert_eq!(response.assert_issued()["groups"], json!(["g:x"]));
-    let response = issuance
+    let response = issuer
         .exchange(&ExchangeRequest::with_claims(
             json!({"groups": ["system:masters"]}),
         ))
@@ -131,8 +131,8 @@ async fn prefix_does_not_make_empty_name_valid() {
 
 #[tokio::test]
 async fn allows_reserved_name_behind_prefix() {
-    let issuance = TestIssuer::new();
-    let response = issuance
+    let issuer = TestIssuer::new();
+    let response = issuer
         .exchange(&ExchangeRequest::with_claims(
             json!({"preferred_username": "system:admin"}),
         ))
@@ -154,7 +154,7 @@ async fn rejects_username_above_253_bytes() {
 
 #[tokio::test]
 async fn reports_missing_claim_with_advice() {
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(
             "      groups: {claim",
             "      uid: {claim: oid}\n      groups: {claim",
@@ -173,7 +173,7 @@ async fn reports_missing_claim_with_advice() {
              issuer's configuration, or add a mapper for ID tokens at the identity provider",
         ),
     ] {
-        let response = issuance.exchange(&ExchangeRequest::with_claims(claims)).await;
+        let response = issuer.exchange(&ExchangeRequest::with_claims(claims)).await;
         response.assert_refused(403, "claim_rule_failed");
         assert_eq!(
             response.body["detail"],
@@ -183,12 +183,12 @@ async fn reports_missing_claim_with_advice() {
     // Some providers omit the claim for a user who has no groups.
     let request = ExchangeRequest::with_claims(json!({"oid": "0a1b", "groups": null}));
     assert_eq!(
-        issuance.exchange(&request).await.assert_issued()["missingGroupsClaim"],
+        issuer.exchange(&request).await.assert_issued()["missingGroupsClaim"],
         "groups"
     );
-    let records = issuance.memory.records();
+    let records = issuer.memory.records();
     assert_eq!(records.last().unwrap()["missingGroupsClaim"], "groups");
-    let metrics = issuance.app.metrics.render(&issuance.app.revocations, NOW);
+    let metrics = issuer.app.metrics.render(&issuer.app.revocations, NOW);
     for claim in ["username", "uid", "groups"] {
         let line = format!("gatepass_missing_claims_total{{claim=\"{claim}\"}} 1");
         assert!(metrics.lines().any(|l| l == line), "{line} in\n{metrics}");
@@ -197,8 +197,8 @@ async fn reports_missing_claim_with_advice() {
 
 #[tokio::test]
 async fn suggests_scope_that_is_not_requested() {
-    let issuance = TestIssuer::configured(|yaml| yaml.replace("binding: required", "scopes: [openid]"));
-    let response = issuance
+    let issuer = TestIssuer::configured(|yaml| yaml.replace("binding: required", "scopes: [openid]"));
+    let response = issuer
         .exchange(&ExchangeRequest::with_claims(json!({"preferred_username": null})))
         .await;
     let detail = response.body["detail"].as_str().unwrap();
@@ -208,9 +208,9 @@ async fn suggests_scope_that_is_not_requested() {
 #[tokio::test]
 async fn explains_distributed_or_nested_group_claims() {
     // Entra ID sends this for a user with more than 200 groups.
-    let elsewhere = json!({"groups": null, "_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "https://x"}}});
+    let distributed = json!({"groups": null, "_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "https://x"}}});
     let response = TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(elsewhere))
+        .exchange(&ExchangeRequest::with_claims(distributed))
         .await;
     let warning = response.assert_issued()["warnings"][0].as_str().unwrap();
     assert!(
@@ -218,7 +218,7 @@ async fn explains_distributed_or_nested_group_claims() {
         "{warning}"
     );
 
-    // Keycloak nests its roles.
+    // Keycloak puts roles in a nested claim.
     let roles = json!({"realm_access": {"roles": ["dev"]}});
     let of = |claim: &'static str| TestIssuer::configured(move |yaml| yaml.replace("\"groups\"", claim));
     let response = of("realm_access.roles")
@@ -269,25 +269,25 @@ async fn rejects_non_string_groups() {
 
 #[tokio::test]
 async fn normalizes_groups_claim() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for (claims, groups) in [
         (json!({"groups": null}), json!([])),
         (json!({"groups": []}), json!([])),
         (json!({"groups": "sre"}), json!(["sre"])),
         (json!({"groups": ["b", "a", "b", "a"]}), json!(["b", "a"])),
     ] {
-        let response = issuance.exchange(&ExchangeRequest::with_claims(claims)).await;
+        let response = issuer.exchange(&ExchangeRequest::with_claims(claims)).await;
         assert_eq!(response.assert_issued()["groups"], groups);
     }
 }
 
 #[tokio::test]
 async fn rejects_unverified_email() {
-    let issuance = TestIssuer::configured(|yaml| yaml.replace(r#""preferred_username""#, "email"));
+    let issuer = TestIssuer::configured(|yaml| yaml.replace(r#""preferred_username""#, "email"));
     for verified in [json!(false), json!("true"), json!(1)] {
         let request =
             ExchangeRequest::with_claims(json!({"email": "a@example.com", "email_verified": verified}));
-        issuance
+        issuer
             .exchange(&request)
             .await
             .assert_refused(403, "claim_rule_failed");
@@ -296,16 +296,17 @@ async fn rejects_unverified_email() {
         json!({"email": "a@example.com"}),
         json!({"email": "a@example.com", "email_verified": true}),
     ] {
-        let response = issuance.exchange(&ExchangeRequest::with_claims(claims)).await;
+        let response = issuer.exchange(&ExchangeRequest::with_claims(claims)).await;
         assert_eq!(response.assert_issued()["username"], "idp:a@example.com");
     }
 }
 
 #[tokio::test]
 async fn requires_email_verified_from_entra() {
-    // This configuration loads, but Entra ID does not report whether an address is verified.
+    // Mapping the username from `email` is a valid configuration, but Entra ID does not report whether an address is verified, so a token
+    // without `email_verified` is refused.
     let entra = "https://login.microsoftonline.com/0a1b/v2.0";
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(r#""preferred_username""#, "email")
             .replace(ISSUER, entra)
     });
@@ -314,7 +315,7 @@ async fn requires_email_verified_from_entra() {
             json!({"iss": entra, "email": "a@example.com", "email_verified": verified}),
         );
         request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
-        let response = issuance.exchange(&request).await;
+        let response = issuer.exchange(&request).await;
         match is_issued {
             true => assert_eq!(response.assert_issued()["username"], "idp:a@example.com"),
             false => response.assert_refused(403, "claim_rule_failed"),
@@ -324,11 +325,11 @@ async fn requires_email_verified_from_entra() {
 
 #[tokio::test]
 async fn same_subject_at_two_providers_is_two_users() {
-    let issuance = two_providers();
-    let one = issuance.exchange(&ExchangeRequest::new()).await;
+    let issuer = two_providers();
+    let one = issuer.exchange(&ExchangeRequest::new()).await;
     let mut request = ExchangeRequest::with_claims(json!({"iss": OTHER_ISSUER}));
     request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
-    let other = issuance.exchange(&request).await;
+    let other = issuer.exchange(&request).await;
     assert_eq!(one.assert_issued()["username"], "idp:alice");
     assert_eq!(other.assert_issued()["username"], "other:alice");
     assert_ne!(one.body["uid"], other.body["uid"]);
@@ -336,7 +337,7 @@ async fn same_subject_at_two_providers_is_two_users() {
 
 #[tokio::test]
 async fn rejects_name_with_other_providers_prefix() {
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         let yaml = with_second_provider(&yaml.replace(r#"prefix: "idp:""#, r#"prefix: """#));
         let groups = "prefix: 'other:'}\n      groups: {claim: groups, prefix: 'theirs:'}";
         yaml.replace("prefix: 'other:'}", groups)
@@ -346,7 +347,7 @@ async fn rejects_name_with_other_providers_prefix() {
         json!({"groups": ["theirs:jobs"]}),
     ] {
         let request = ExchangeRequest::with_claims(claims);
-        issuance
+        issuer
             .exchange(&request)
             .await
             .assert_refused(403, "forbidden_name");
@@ -354,17 +355,17 @@ async fn rejects_name_with_other_providers_prefix() {
     let mut request = ExchangeRequest::with_claims(json!({"iss": OTHER_ISSUER}));
     request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
     assert_eq!(
-        issuance.exchange(&request).await.assert_issued()["username"],
+        issuer.exchange(&request).await.assert_issued()["username"],
         "other:alice"
     );
 }
 
 #[tokio::test]
 async fn rejects_token_signed_by_other_provider() {
-    let issuance = two_providers();
+    let issuer = two_providers();
     let mut request = ExchangeRequest::with_claims(json!({"iss": OTHER_ISSUER}));
     request.token = Some(IDP.sign("ES256", &request.claims));
-    issuance
+    issuer
         .exchange(&request)
         .await
         .assert_refused(401, "bad_signature");
@@ -373,10 +374,10 @@ async fn rejects_token_signed_by_other_provider() {
 #[tokio::test]
 async fn whois_matches_real_login() {
     let rule = "    claimValidationRules: [{expression: \"claims.sub != ''\"}]\n    claimMappings:";
-    let issuance = TestIssuer::configured(|yaml| yaml.replacen("    claimMappings:", rule, 1));
+    let issuer = TestIssuer::configured(|yaml| yaml.replacen("    claimMappings:", rule, 1));
     let post = ExchangeRequest::new();
-    let issued = issuance.exchange(&post).await;
-    let users = &issuance.app.config.load().cluster.authenticators;
+    let issued = issuer.exchange(&post).await;
+    let users = &issuer.app.config.load().cluster.authenticators;
     let (output, _) = crate::commands::whois::whois(users, post.claims.as_object().unwrap()).unwrap();
     assert!(output.contains("yes  claims.sub != ''"), "{output}");
     assert!(

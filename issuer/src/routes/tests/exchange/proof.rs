@@ -13,12 +13,12 @@ fn with_header(changes: Value) -> ExchangeRequest {
 
 /// Sends a request with the proofs that `make` derives from the valid one.
 async fn with_proof(make: impl FnOnce(&ExchangeRequest, String) -> Vec<String>) -> Outcome {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let mut request = ExchangeRequest::new();
     request.raw_body = Some(request.body());
-    let honest = request.proofs(issuance.cluster_id(), &request.body()).remove(0);
-    request.raw_proofs = Some(make(&request, honest));
-    issuance.exchange(&request).await
+    let valid = request.proofs(issuer.cluster_id(), &request.body()).remove(0);
+    request.raw_proofs = Some(make(&request, valid));
+    issuer.exchange(&request).await
 }
 
 #[tokio::test]
@@ -30,7 +30,7 @@ async fn rejects_missing_proof() {
 
 #[tokio::test]
 async fn rejects_two_proofs() {
-    with_proof(|_, honest| vec![honest.clone(), honest])
+    with_proof(|_, valid| vec![valid.clone(), valid])
         .await
         .assert_refused(400, "malformed_proof");
 }
@@ -62,15 +62,15 @@ async fn rejects_proof_that_is_not_a_jws() {
 
 #[tokio::test]
 async fn rejects_base64_padding() {
-    with_proof(|_, honest| vec![honest + "=="])
+    with_proof(|_, valid| vec![valid + "=="])
         .await
         .assert_refused(400, "malformed_proof");
 }
 
 #[tokio::test]
 async fn rejects_duplicate_claim() {
-    let response = with_proof(|request, honest| {
-        let payload = String::from_utf8(unb64(honest.split('.').nth(1).unwrap())).unwrap();
+    let response = with_proof(|request, valid| {
+        let payload = String::from_utf8(unb64(valid.split('.').nth(1).unwrap())).unwrap();
         let twice = payload.replacen('{', r#"{"cluster":"x","#, 1);
         vec![
             request
@@ -235,9 +235,9 @@ async fn rejects_jti_above_256_bytes() {
 
 #[tokio::test]
 async fn rejects_signature_by_other_key() {
-    let thief = SessionKey::generate();
+    let attacker = SessionKey::generate();
     assert_refusal(
-        with_header(json!({"jwk": thief.jwk()})),
+        with_header(json!({"jwk": attacker.jwk()})),
         401,
         "bad_proof_signature",
     )
@@ -246,8 +246,8 @@ async fn rejects_signature_by_other_key() {
 
 #[tokio::test]
 async fn rejects_tampered_claims() {
-    let response = with_proof(|_, honest| {
-        let mut parts: Vec<String> = honest.split('.').map(str::to_owned).collect();
+    let response = with_proof(|_, valid| {
+        let mut parts: Vec<String> = valid.split('.').map(str::to_owned).collect();
         let payload = String::from_utf8(unb64(&parts[1])).unwrap();
         parts[1] = b64(payload.replace("POST", "post"));
         vec![parts.join(".")]
@@ -301,10 +301,10 @@ async fn rejects_wrong_cluster() {
 
 #[tokio::test]
 async fn rejects_wrong_body() {
-    let issuance = TestIssuer::new();
-    let honest = ExchangeRequest::new();
-    let body = honest.body();
-    let proofs = honest.proofs(issuance.cluster_id(), &body);
+    let issuer = TestIssuer::new();
+    let valid = ExchangeRequest::new();
+    let body = valid.body();
+    let proofs = valid.proofs(issuer.cluster_id(), &body);
     // Any change invalidates the proof, whether an extra space or a different CSR.
     let other_csr = json!({"csr": fakes::csr(CsrKey::P256)});
     let mut changed: Value = serde_json::from_str(&body).unwrap();
@@ -316,7 +316,7 @@ async fn rejects_wrong_body() {
             raw_proofs: Some(proofs.clone()),
             ..ExchangeRequest::new()
         };
-        issuance
+        issuer
             .exchange(&request)
             .await
             .assert_refused(401, "proof_wrong_body");

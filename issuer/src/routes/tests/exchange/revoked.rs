@@ -6,9 +6,9 @@ use gatepass_core::policy::revocation::ValidRevocation;
 use super::*;
 
 /// Inserts a revocation created at `NOW` into the cache, as the store would.
-fn revoke(issuance: &TestIssuer, spec: &RevocationSpec) {
+fn revoke(issuer: &TestIssuer, spec: &RevocationSpec) {
     let checked = ValidRevocation::new(spec, Some(NOW)).unwrap();
-    issuance.app.revocations.update(|view| view.insert("r", &checked));
+    issuer.app.revocations.update(|view| view.insert("r", &checked));
 }
 
 fn spec(target: Target) -> RevocationSpec {
@@ -36,9 +36,9 @@ async fn refuses_revoked_target_with_login_after() {
         Target::Group("dev".into()),
         Target::Subject(subject),
     ] {
-        let issuance = TestIssuer::new();
-        revoke(&issuance, &spec(target));
-        let refused = issuance.exchange(&ExchangeRequest::new()).await;
+        let issuer = TestIssuer::new();
+        revoke(&issuer, &spec(target));
+        let refused = issuer.exchange(&ExchangeRequest::new()).await;
         refused.assert_refused(403, "revoked");
         assert_eq!(refused.body["loginAfter"], "2026-09-21T14:14:20Z");
         assert_eq!(refused.body["detail"], "access was revoked: laptop\\u{a}stolen");
@@ -47,31 +47,28 @@ async fn refuses_revoked_target_with_login_after() {
 
 #[tokio::test]
 async fn session_revocation_allows_other_logins() {
-    let (issuance, request) = (TestIssuer::new(), ExchangeRequest::new());
-    let session = issuance.exchange(&request).await.assert_issued()["session"].clone();
-    revoke(
-        &issuance,
-        &spec(Target::Session(session.as_str().unwrap().into())),
-    );
-    let refused = issuance.exchange(&request).await;
+    let (issuer, request) = (TestIssuer::new(), ExchangeRequest::new());
+    let session = issuer.exchange(&request).await.assert_issued()["session"].clone();
+    revoke(&issuer, &spec(Target::Session(session.as_str().unwrap().into())));
+    let refused = issuer.exchange(&request).await;
     refused.assert_refused(403, "revoked");
     assert_eq!(
         refused.body["loginAfter"], "2026-09-21T14:13:20Z",
-        "its own login time"
+        "`loginAfter` is the revoked session's login time"
     );
-    issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
 }
 
 #[tokio::test]
 async fn block_refuses_without_login_after() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     let blocked = RevocationSpec {
         block_issuance: true,
         logged_in_before: Some("2026-01-01T00:00:00Z".into()),
         ..spec(Target::User("idp:alice".into()))
     };
-    revoke(&issuance, &blocked);
-    let refused = issuance.exchange(&ExchangeRequest::new()).await;
+    revoke(&issuer, &blocked);
+    let refused = issuer.exchange(&ExchangeRequest::new()).await;
     refused.assert_refused(403, "revoked");
     assert!(refused.body.get("loginAfter").is_none(), "{}", refused.body);
 }
@@ -82,15 +79,15 @@ async fn accepts_login_after_revocation_leeway() {
         logged_in_before: Some("2026-09-21T14:12:19Z".into()),
         ..spec(Target::User("idp:alice".into()))
     };
-    let issuance = TestIssuer::new();
-    revoke(&issuance, &before);
-    issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
+    let issuer = TestIssuer::new();
+    revoke(&issuer, &before);
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let within = RevocationSpec {
         logged_in_before: Some("2026-09-21T14:12:20Z".into()),
         ..before
     };
-    revoke(&issuance, &within);
-    issuance
+    revoke(&issuer, &within);
+    issuer
         .exchange(&ExchangeRequest::new())
         .await
         .assert_refused(403, "revoked");
@@ -98,18 +95,18 @@ async fn accepts_login_after_revocation_leeway() {
 
 #[tokio::test]
 async fn cache_staleness_limits_issuance_by_mode() {
-    for (mode, goes_on) in [("best-effort", true), ("strict", false)] {
-        let issuance =
+    for (mode, is_issued) in [("best-effort", true), ("strict", false)] {
+        let issuer =
             TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", &format!("mode: {mode}")));
-        issuance.app.revocations.mark_synced(NOW - 11);
-        let response = issuance.exchange(&ExchangeRequest::new()).await;
-        if goes_on {
+        issuer.app.revocations.mark_synced(NOW - 11);
+        let response = issuer.exchange(&ExchangeRequest::new()).await;
+        if is_issued {
             response.assert_issued();
         } else {
             response.assert_refused(503, "revocation_view_stale");
         }
-        issuance.app.revocations.mark_synced(NOW - 10);
-        issuance.exchange(&ExchangeRequest::new()).await.assert_issued();
+        issuer.app.revocations.mark_synced(NOW - 10);
+        issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     }
     let mut fresh = TestIssuer::new();
     fresh.app.revocations = Arc::new(RevocationCache::new(

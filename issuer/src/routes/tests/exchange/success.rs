@@ -2,8 +2,8 @@ use super::*;
 
 #[tokio::test]
 async fn issues_certificate_for_valid_request() {
-    let issuance = TestIssuer::new();
-    let response = issuance.exchange(&ExchangeRequest::new()).await;
+    let issuer = TestIssuer::new();
+    let response = issuer.exchange(&ExchangeRequest::new()).await;
     let body = response.assert_issued();
     assert_eq!(body["username"], "idp:alice");
     assert_eq!(body["groups"], json!(["sre", "dev"]));
@@ -16,11 +16,11 @@ async fn issues_certificate_for_valid_request() {
 
 #[tokio::test]
 async fn accepts_every_supported_algorithm() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for alg in [
         "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
     ] {
-        issuance
+        issuer
             .exchange(&ExchangeRequest {
                 alg,
                 ..ExchangeRequest::new()

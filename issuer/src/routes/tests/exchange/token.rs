@@ -10,7 +10,7 @@ fn header(alg: &str) -> Value {
     json!({"alg": alg, "kid": IDP.key(alg).0, "typ": "JWT"})
 }
 
-/// An otherwise valid request whose token `sign` creates from the claims.
+/// A valid request, except that `sign` creates its ID token from the claims.
 fn signed(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
     let request = ExchangeRequest::new();
     let token = sign(&request.claims);
@@ -22,25 +22,25 @@ fn signed(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
 
 #[tokio::test]
 async fn reports_group_count_above_size_limit() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     // LDAP-style names. Each takes 88 bytes, including the per-group overhead.
     let group =
         |number| format!("CN=app-{number:04}-administrators,OU=Groups,OU=Region West,DC=example,DC=com");
     let request =
         |count| ExchangeRequest::with_claims(json!({"groups": (0..count).map(group).collect::<Vec<_>>()}));
-    let most = limit::NAMES / (group(0).len() + 12);
-    let issued = issuance.exchange(&request(most)).await;
+    let max_groups = limit::NAMES / (group(0).len() + 12);
+    let issued = issuer.exchange(&request(max_groups)).await;
     let der = issued.assert_issued()["certificate"].as_str().unwrap().len() / 4 * 3;
     assert!(der < 64 * 1024, "too large for TLS: {der}");
-    let fill_it: Vec<_> = (0..limit::NAMES / 48)
+    let groups_at_limit: Vec<_> = (0..limit::NAMES / 48)
         .map(|number| format!("{number:036}"))
         .collect();
-    issuance
-        .exchange(&ExchangeRequest::with_claims(json!({"groups": fill_it})))
+    issuer
+        .exchange(&ExchangeRequest::with_claims(json!({"groups": groups_at_limit})))
         .await
         .assert_issued();
-    for count in [most + 1, 800, 1900] {
-        let response = issuance.exchange(&request(count)).await;
+    for count in [max_groups + 1, 800, 1900] {
+        let response = issuer.exchange(&request(count)).await;
         response.assert_refused(413, "too_large");
         let detail = response.body["detail"].as_str().unwrap();
         assert!(detail.contains(&format!("its {count} groups")), "{detail}");
@@ -423,7 +423,7 @@ async fn requires_azp_with_multiple_audiences() {
 
 #[tokio::test]
 async fn rejects_azp_outside_audience() {
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(r#"audiences: ["gatepass"]"#, "audiences: [gatepass, second]")
             .replace(
                 "      binding: required",
@@ -431,11 +431,8 @@ async fn rejects_azp_outside_audience() {
             )
     });
     let request = ExchangeRequest::with_claims(json!({"azp": "second"}));
-    issuance
-        .exchange(&request)
-        .await
-        .assert_refused(401, "wrong_party");
-    issuance
+    issuer.exchange(&request).await.assert_refused(401, "wrong_party");
+    issuer
         .exchange(&ExchangeRequest::with_claims(json!({"aud": ["second"]})))
         .await
         .assert_issued();
@@ -453,9 +450,9 @@ async fn rejects_expired_token_after_leeway() {
 
 #[tokio::test]
 async fn nearly_expired_token_gets_one_minute_certificate() {
-    let issuance = TestIssuer::new();
+    let issuer = TestIssuer::new();
     for exp in [NOW - 29, NOW + 59, NOW + 60] {
-        let response = issuance
+        let response = issuer
             .exchange(&ExchangeRequest::with_claims(json!({"exp": exp})))
             .await;
         assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:14:20Z");
@@ -497,7 +494,7 @@ async fn rejects_future_iat() {
         .assert_issued();
 }
 
-/// A login an hour ago, and a token issued at `iat`.
+/// A request for a session that started an hour ago, with an ID token issued at `iat`.
 fn issued_at(iat: i64) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
     request.login = ClientSession::new(NOW.unsigned_abs() - 3600);
@@ -517,12 +514,12 @@ async fn rejects_token_older_than_ten_minutes() {
 
 #[tokio::test]
 async fn max_token_age_is_configurable() {
-    let issuance = TestIssuer::configured(|yaml| yaml.replace("maxTokenAge: 10m", "maxTokenAge: 1m"));
-    issuance
+    let issuer = TestIssuer::configured(|yaml| yaml.replace("maxTokenAge: 10m", "maxTokenAge: 1m"));
+    issuer
         .exchange(&issued_at(NOW - 61))
         .await
         .assert_refused(401, "token_not_fresh");
-    issuance.exchange(&issued_at(NOW - 60)).await.assert_issued();
+    issuer.exchange(&issued_at(NOW - 60)).await.assert_issued();
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// An issuer whose client accepts workloads owned by `example`.
+/// An issuer that accepts workload tokens whose `owner` claim is `example`.
 fn workloads(binding: &str) -> TestIssuer {
     workloads_with(binding, "")
 }
@@ -32,26 +32,26 @@ fn bound() -> ExchangeRequest {
 
 #[tokio::test]
 async fn nonce_in_audience_binds_token() {
-    let issuance = workloads("required");
-    // Kubernetes sends a list.
+    let issuer = workloads("required");
+    // In a Kubernetes service account token, `aud` is a list.
     let in_list = exchange_request(|nonce| json!([format!("{CLIENT}/{nonce}")]));
     for exchange_request in [bound(), in_list] {
         assert_eq!(
-            issuance.exchange(&exchange_request).await.assert_issued()["bound"],
+            issuer.exchange(&exchange_request).await.assert_issued()["bound"],
             true
         );
-        assert_eq!(issuance.memory.records().last().unwrap()["bound"], true);
+        assert_eq!(issuer.memory.records().last().unwrap()["bound"], true);
     }
-    let thief = ExchangeRequest {
+    let attacker = ExchangeRequest {
         claims: bound().claims,
         ..ExchangeRequest::new()
     };
-    issuance
-        .exchange(&thief)
+    issuer
+        .exchange(&attacker)
         .await
         .assert_refused(401, "binding_mismatch");
     let plain = exchange_request(|_| json!(CLIENT));
-    issuance
+    issuer
         .exchange(&plain)
         .await
         .assert_refused(401, "binding_missing");
@@ -72,40 +72,40 @@ async fn nonce_audience_requires_workload_client() {
 
 #[tokio::test]
 async fn binding_off_allows_missing_but_not_wrong_nonce() {
-    let issuance = workloads("off");
+    let issuer = workloads("off");
     let plain = exchange_request(|_| json!(CLIENT));
-    let response = issuance.exchange(&plain).await;
+    let response = issuer.exchange(&plain).await;
     assert_eq!(response.assert_issued()["bound"], false);
-    assert_eq!(issuance.memory.records().last().unwrap()["bound"], false);
-    // An attacker uses the token with their own key. Revoking the session must stop them too.
+    assert_eq!(issuer.memory.records().last().unwrap()["bound"], false);
+    // An attacker who uses the token with their own key gets the same session ID, so revoking the session stops the attacker too.
     let stolen = ExchangeRequest {
         claims: plain.claims.clone(),
         ..ExchangeRequest::new()
     };
-    let stolen = issuance.exchange(&stolen).await;
+    let stolen = issuer.exchange(&stolen).await;
     assert_eq!(
         stolen.assert_issued()["session"],
         response.assert_issued()["session"]
     );
-    assert_eq!(issuance.exchange(&bound()).await.assert_issued()["bound"], true);
-    let thief = ExchangeRequest {
+    assert_eq!(issuer.exchange(&bound()).await.assert_issued()["bound"], true);
+    let attacker = ExchangeRequest {
         claims: bound().claims,
         ..ExchangeRequest::new()
     };
-    issuance
-        .exchange(&thief)
+    issuer
+        .exchange(&attacker)
         .await
         .assert_refused(401, "binding_mismatch");
     let mut wrong = exchange_request(|_| json!(CLIENT));
     wrong.claims["nonce"] = json!("x");
-    issuance
+    issuer
         .exchange(&wrong)
         .await
         .assert_refused(401, "binding_mismatch");
-    // A client must not evade a revocation by claiming a login time later than its token.
+    // A client must not evade a revocation by claiming a login time later than its token's `iat`.
     let mut ahead = exchange_request(|_| json!(CLIENT));
     ahead.login = ClientSession::new((NOW + 31).unsigned_abs());
-    issuance
+    issuer
         .exchange(&ahead)
         .await
         .assert_refused(401, "login_time_invalid");
@@ -113,24 +113,21 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
 
 #[tokio::test]
 async fn allows_any_azp_with_single_audience() {
-    let issuance = workloads("required");
+    let issuer = workloads("required");
     let mut google = bound();
     google.claims["azp"] = json!("113774264463038321964");
-    issuance.exchange(&google).await.assert_issued();
+    issuer.exchange(&google).await.assert_issued();
     google.claims["aud"] = json!([google.claims["aud"], "other"]);
-    issuance
-        .exchange(&google)
-        .await
-        .assert_refused(401, "wrong_party");
+    issuer.exchange(&google).await.assert_refused(401, "wrong_party");
 }
 
 #[tokio::test]
 async fn failed_rule_names_claim_but_not_value() {
-    let issuance = workloads("required");
+    let issuer = workloads("required");
     for owner in [json!("stranger"), json!(["example"]), json!(null)] {
         let mut exchange_request = bound();
         merge(&mut exchange_request.claims, &json!({"owner": owner}));
-        let response = issuance.exchange(&exchange_request).await;
+        let response = issuer.exchange(&exchange_request).await;
         response.assert_refused(403, "claim_rule_failed");
         let detail = response.body["detail"].as_str().unwrap();
         assert!(
@@ -142,12 +139,12 @@ async fn failed_rule_names_claim_but_not_value() {
 
 #[tokio::test]
 async fn rejects_workload_logout() {
-    let issuance = workloads("off");
-    let mut leaving = exchange_request(|_| json!(CLIENT));
-    leaving.raw_body = Some(json!({"token": IDP.sign(leaving.alg, &leaving.claims)}).to_string());
-    let response = issuance.post_to("/v1/logout", &leaving).await;
+    let issuer = workloads("off");
+    let mut logout = exchange_request(|_| json!(CLIENT));
+    logout.raw_body = Some(json!({"token": IDP.sign(logout.alg, &logout.claims)}).to_string());
+    let response = issuer.post_to("/v1/logout", &logout).await;
     response.assert_refused(401, "wrong_audience");
-    assert!(issuance.revoked().is_empty());
+    assert!(issuer.revoked().is_empty());
 }
 
 #[tokio::test]
@@ -163,22 +160,22 @@ async fn discovery_reports_workload_settings() {
 
 #[tokio::test]
 async fn each_unbound_token_has_its_own_session() {
-    let issuance = workloads("off");
+    let issuer = workloads("off");
     let session = async |id| {
         let mut exchange_request = exchange_request(|_| json!(CLIENT));
         exchange_request.claims["jti"] = json!(id);
-        issuance.exchange(&exchange_request).await.assert_issued()["session"].clone()
+        issuer.exchange(&exchange_request).await.assert_issued()["session"].clone()
     };
     assert_ne!(session("one").await, session("two").await);
 }
 
 #[tokio::test]
 async fn marks_gateway_token_as_workload() {
-    let issuance = workloads_with("required", "\ngateway: {}\n");
-    let response = issuance.exchange(&bound()).await;
+    let issuer = workloads_with("required", "\ngateway: {}\n");
+    let response = issuer.exchange(&bound()).await;
     let gateway_token = response.assert_issued()["pass"].as_str().unwrap();
     assert!(
-        issuance
+        issuer
             .app
             .config
             .load()

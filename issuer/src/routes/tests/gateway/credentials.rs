@@ -44,19 +44,19 @@ fn with_mode(yaml: &str, mode: &str) -> String {
     yaml.replace("bearerTokens: always", &format!("bearerTokens: {mode}"))
 }
 
-/// Alice at a gateway with this value of `bearerTokens`.
+/// Returns a fixture whose gateway has `bearerTokens` set to `mode`.
 async fn gateway(mode: &str) -> GatewayFixture {
     let section = "gateway: {bearerTokens: always}\nsudo: [{role: debug, for: [dev]}]\n";
-    let issuance = TestIssuer::configured(|yaml| yaml + section);
-    issuance.reload(|yaml| with_mode(&yaml, mode));
-    GatewayFixture::with_issuer(issuance, |_| authorizing_api_server(|_| true)).await
+    let issuer = TestIssuer::configured(|yaml| yaml + section);
+    issuer.reload(|yaml| with_mode(&yaml, mode));
+    GatewayFixture::with_issuer(issuer, |_| authorizing_api_server(|_| true)).await
 }
 
 impl GatewayFixture {
     /// Obtains a credential, requesting a bearer token as well.
     async fn obtain(&self, mut post: ExchangeRequest) -> ClientCredential {
         post.proof_claims = json!({"bearerToken": true});
-        ClientCredential::of(&self.issuance.exchange(&post).await)
+        ClientCredential::of(&self.issuer.exchange(&post).await)
     }
 
     async fn open(&self, mut request: Builder, connection: &Connection, token: Option<&str>) -> Response {
@@ -78,11 +78,11 @@ impl GatewayFixture {
     fn revoke(&self, spec: &Value) {
         let spec = serde_json::from_value(spec.clone()).unwrap();
         let checked = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-        let revocations = &self.issuance.app.revocations;
+        let revocations = &self.issuer.app.revocations;
         revocations.update(|view| view.insert("revocation", &checked));
     }
 
-    /// Runs the reauthorization of open requests.
+    /// Runs the gateway's periodic check, which closes open requests that are no longer authorized.
     async fn sweep(&self) {
         let watching = Arc::clone(&self.gateway).reauthorize_streams();
         tokio::time::pause();
@@ -103,10 +103,10 @@ fn assert_unauthorized((status, body): (u16, Value), expected: impl ToString) {
 #[tokio::test]
 async fn every_method_yields_the_same_identity() {
     let extra = "    claimMappings:\n      extra: [{key: example.com/team, valueExpression: claims.sub}]\n";
-    let issuance = TestIssuer::configured(|yaml| {
+    let issuer = TestIssuer::configured(|yaml| {
         yaml.replacen("    claimMappings:\n", extra, 1) + "gateway: {bearerTokens: always}\n"
     });
-    let alice = GatewayFixture::with_issuer(issuance, |_| Router::new()).await;
+    let alice = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
     let issued = alice.obtain(ExchangeRequest::new()).await;
     let both = alice.list(&issued.alone(), Some(issued.text("pass"))).await;
     assert_eq!(
@@ -124,10 +124,10 @@ async fn every_method_yields_the_same_identity() {
 
 #[tokio::test]
 async fn issuer_advertises_its_methods() {
-    let advertised = async |issuance: &TestIssuer| {
+    let advertised = async |issuer: &TestIssuer| {
         let request = Request::get("/v1/cluster").body(Body::empty()).unwrap();
-        let cluster = Outcome::read(issuance.send(request).await).await.body;
-        let issued = issuance.exchange(&ExchangeRequest::new()).await.body;
+        let cluster = Outcome::read(issuer.send(request).await).await.body;
+        let issued = issuer.exchange(&ExchangeRequest::new()).await.body;
         assert_eq!(cluster["gateway"], issued["gateway"]);
         issued["gateway"].clone()
     };
@@ -135,10 +135,10 @@ async fn issuer_advertises_its_methods() {
     let default = json!({"certificateAlone": true, "bearerTokens": "off"});
     assert_eq!(advertised(&sudo::issuer()).await, default);
     // Helm turns `off` into `false`.
-    assert_eq!(advertised(&gateway("false").await.issuance).await, default);
+    assert_eq!(advertised(&gateway("false").await.issuer).await, default);
     for mode in MODES {
         assert_eq!(
-            advertised(&gateway(mode).await.issuance).await["bearerTokens"],
+            advertised(&gateway(mode).await.issuer).await["bearerTokens"],
             mode
         );
     }
@@ -148,15 +148,15 @@ async fn issuer_advertises_its_methods() {
 async fn expired_certificate_needs_a_current_token() {
     let alice = gateway("off").await;
     let connection = alice.obtain(ExchangeRequest::new()).await.alone();
-    alice.issuance.advance_clock(599);
+    alice.issuer.advance_clock(599);
     assert_eq!(alice.list(&connection, None).await.0, 200);
-    alice.issuance.advance_clock(600);
+    alice.issuer.advance_clock(600);
     let advice = "the client certificate has expired; reload the kubeconfig";
     assert_unauthorized(alice.list(&connection, None).await, advice);
 
     let mut renewal = ExchangeRequest::with_claims(json!({"iat": NOW + 600}));
     renewal.proof_claims = json!({"iat": NOW + 600});
-    let renewed = ClientCredential::of(&alice.issuance.exchange(&renewal).await);
+    let renewed = ClientCredential::of(&alice.issuer.exchange(&renewal).await);
     assert_eq!(alice.list(&connection, Some(renewed.text("pass"))).await.0, 200);
     // The token of the previous request does not authenticate the connection.
     assert_unauthorized(alice.list(&connection, None).await, advice);
@@ -165,12 +165,13 @@ async fn expired_certificate_needs_a_current_token() {
 #[tokio::test]
 async fn scoped_certificates_need_their_token() {
     let alice = gateway("always").await;
-    let mut user = sudo::test_user(&alice.issuance, "alice", &["dev"]);
+    let mut user = sudo::test_user(&alice.issuer, "alice", &["dev"]);
     let request = user.request_role("debug").await;
     let elevated = ClientCredential::of(&user.request_token(&request).await);
     for scoped in [alice.obtain(delegation::delegation_request()).await, elevated] {
         assert_eq!(scoped.response["gateway"]["certificateAlone"], false);
-        // A scoped token is a certificate for the same key, so a client could present it in TLS.
+        // The gateway token of a scoped credential is itself a certificate for the same key, so a client could present it in the TLS
+        // handshake.
         let token = BASE64URL_NOPAD.decode(scoped.text("pass").as_bytes()).unwrap();
         for connection in [scoped.alone(), connection(Some(&token))] {
             assert_unauthorized(alice.list(&connection, None).await, CredentialError::NeedsToken);
@@ -213,9 +214,9 @@ async fn credentials_of_another_cluster_are_refused() {
         assert_unauthorized(bearer, CredentialError::Forged);
     };
     assert_refused(&foreign).await;
-    // Another cluster with the same CA and marker key.
-    let id = alice.issuance.cluster_id();
-    alice.issuance.reload(|yaml| yaml.replace(id, "another"));
+    // Change the cluster ID to simulate another cluster with the same CA and marker key.
+    let id = alice.issuer.cluster_id();
+    alice.issuer.reload(|yaml| yaml.replace(id, "another"));
     assert_refused(&own).await;
 }
 
@@ -272,15 +273,15 @@ async fn revocation_applies_to_every_method() {
                     .await,
             );
         }
-        // A watch outlives its credential.
-        alice.issuance.advance_clock(600);
+        // A watch stays open after its credential expires.
+        alice.issuer.advance_clock(600);
         alice.sweep().await;
         assert!(
             clients
                 .iter()
                 .all(|(connection, _)| !connection.cancel_handle().is_cancelled())
         );
-        alice.issuance.advance_clock(0);
+        alice.issuer.advance_clock(0);
         alice.revoke(&json!({"target": {member: issued.text(member)}}));
         alice.sweep().await;
         for (connection, token) in &clients {
@@ -327,10 +328,10 @@ async fn bearer_token_is_issued_only_if_requested_and_allowed() {
             .into_iter()
             .zip(expected)
         {
-            assert!(alice.issuance.exchange(&post).await.assert_issued()["bearerToken"].is_null());
+            assert!(alice.issuer.exchange(&post).await.assert_issued()["bearerToken"].is_null());
             let issued = alice.obtain(post).await;
             assert_eq!(issued.response["bearerToken"].is_string(), is_expected, "{mode}");
-            let record = alice.issuance.memory.records().pop().unwrap();
+            let record = alice.issuer.memory.records().pop().unwrap();
             assert_eq!(record["bearerToken"], json!(is_expected.then_some(true)));
         }
     }
@@ -355,10 +356,10 @@ async fn bearer_token_keeps_certificate_limits() {
             .status(),
         403
     );
-    alice.issuance.advance_clock(599);
+    alice.issuer.advance_clock(599);
     assert_eq!(alice.list_as_bearer(delegated).await.0, 401);
     assert_eq!(alice.list_as_bearer(standard).await.0, 200);
-    alice.issuance.advance_clock(600);
+    alice.issuer.advance_clock(600);
     assert_unauthorized(alice.list_as_bearer(standard).await, "bearer token has expired");
 }
 
@@ -378,7 +379,7 @@ async fn stricter_mode_invalidates_bearer_tokens() {
                 .open(watch(), &bearer, Some(issued.text("bearerToken")))
                 .await,
         ];
-        alice.issuance.reload(|yaml| with_mode(&yaml, mode));
+        alice.issuer.reload(|yaml| with_mode(&yaml, mode));
         let refused = alice.list(&bearer, Some(issued.text("bearerToken"))).await;
         assert_unauthorized(refused, "no longer allows this bearer token");
         alice.sweep().await;
@@ -392,13 +393,13 @@ async fn stricter_mode_invalidates_bearer_tokens() {
 #[tokio::test]
 async fn marker_key_cannot_forge_a_bearer_token() {
     let alice = gateway("always").await;
-    // As with an external signer, the marker key alone proves nothing.
-    let mut active = ActiveConfig::clone(&alice.issuance.app.config.load());
-    let config = RuntimeConfig::load(&alice.issuance.dir.path().join("issuer.yaml"), NOW);
+    // Distrust tokens that have only the marker key's MAC, as an issuer with an external signer does.
+    let mut active = ActiveConfig::clone(&alice.issuer.app.config.load());
+    let config = RuntimeConfig::load(&alice.issuer.dir.path().join("issuer.yaml"), NOW);
     let mut cluster = config.unwrap().cluster;
     cluster.trust.mac_tokens_until = 0;
     active.cluster = Arc::new(cluster);
-    alice.issuance.app.config.store(Arc::new(active.clone()));
+    alice.issuer.app.config.store(Arc::new(active.clone()));
 
     let genuine = alice.obtain(ExchangeRequest::new()).await;
     let parts: Vec<_> = genuine.text("bearerToken").split('.').collect();
@@ -424,7 +425,7 @@ async fn marker_key_cannot_forge_a_bearer_token() {
     ] {
         assert_unauthorized(alice.list_as_bearer(&forged).await, CredentialError::Forged);
     }
-    // Only the CA's signature was missing.
+    // With the CA's signature the same message is accepted, which shows that the forgeries failed only because they lacked it.
     assert_eq!(alice.list_as_bearer(&signed_by(&active).await).await.0, 200);
 }
 
@@ -437,7 +438,7 @@ async fn audit_records_name_the_method() {
     }
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     alice.obtain(ExchangeRequest::new()).await;
-    let mut records = alice.issuance.memory.records();
+    let mut records = alice.issuer.memory.records();
     records.retain(|record| record["event"] == "gateway.passed");
     let methods: Vec<_> = records.iter().map(|record| &record["authMethod"]).collect();
     assert_eq!(methods, ["boundToken", "certificate", "bearerToken"]);

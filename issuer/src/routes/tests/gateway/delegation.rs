@@ -11,7 +11,7 @@ pub(super) fn delegation_request() -> ExchangeRequest {
 }
 
 pub(super) async fn with_delegation(mut alice: GatewayFixture) -> GatewayFixture {
-    let response = alice.issuance.exchange(&delegation_request()).await;
+    let response = alice.issuer.exchange(&delegation_request()).await;
     alice.token = response.assert_issued()["pass"].as_str().unwrap().to_owned();
     alice
 }
@@ -21,7 +21,7 @@ async fn issues_audited_delegation_only_with_gateway() {
     let refused = TestIssuer::new().exchange(&delegation_request()).await;
     assert!(refused.body["detail"].as_str().unwrap().contains("gateway"));
     let alice = with_delegation(GatewayFixture::new().await).await;
-    assert_eq!(alice.issuance.memory.records().last().unwrap()["lentTo"], "agent");
+    assert_eq!(alice.issuer.memory.records().last().unwrap()["lentTo"], "agent");
 }
 
 #[tokio::test]
@@ -66,11 +66,11 @@ async fn access_reviews_reflect_delegation() {
 #[tokio::test]
 async fn delegated_certificate_omits_username() {
     let alice = GatewayFixture::new().await;
-    for (post, names_her) in [(ExchangeRequest::new(), true), (delegation_request(), false)] {
-        let response = alice.issuance.exchange(&post).await;
+    for (post, has_username) in [(ExchangeRequest::new(), true), (delegation_request(), false)] {
+        let response = alice.issuer.exchange(&post).await;
         let certificate = response.assert_issued()["certificate"].as_str().unwrap();
         let (_, pem) = parse_x509_pem(certificate.as_bytes()).unwrap();
         let subject = pem.parse_x509().unwrap().subject().to_string();
-        assert_eq!(subject.contains("alice"), names_her, "{subject}");
+        assert_eq!(subject.contains("alice"), has_username, "{subject}");
     }
 }

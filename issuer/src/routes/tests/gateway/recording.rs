@@ -1,4 +1,4 @@
-//! Which shells are recorded or refused, and what reaches the API server.
+//! Session recording: which shells the gateway records or refuses, and which headers it forwards to the API server.
 
 use age::secrecy::ExposeSecret as _;
 use fakes::quorum::Quorum;
@@ -9,22 +9,22 @@ use crate::recordings::keys::{Identities, hash};
 
 const EXEC: &str = "/api/v1/namespaces/shop/pods/web/exec?command=sh&stdin=1&stdout=1";
 const KUBELET: &str = "/api/v1/nodes/one/proxy/run/shop/web/app";
-/// The fake API server responds with 200 and the headers that it received.
+/// The fake API server does not perform the upgrade. It responds with 200 and the headers that it received.
 const WEBSOCKET: (&str, &str) = ("upgrade", "websocket");
 const SPDY: (&str, &str) = ("upgrade", "SPDY/3.1");
 
-/// A directory with the auditor's key, and the recordings in `store`.
+/// A temporary directory that contains the decryption key in `key` and the recordings in `store`.
 struct Recordings(tempfile::TempDir);
 
 impl Recordings {
-    /// Turns recording on. `changes` is merged into the section.
+    /// Enables session recording. `changes` is merged into the recording configuration.
     fn enable(gateway: &GatewayFixture, changes: &Value) -> Self {
         let (dir, key) = (tempfile::tempdir().unwrap(), age::x25519::Identity::generate());
         std::fs::write(dir.path().join("key"), key.to_string().expose_secret()).unwrap();
         let mut section = json!({"storage": "store", "recipients": [key.to_public().to_string()]});
         merge(&mut section, changes);
         let section: RecordingSection = serde_json::from_value(section).unwrap();
-        let config = &gateway.issuance.app.config;
+        let config = &gateway.issuer.app.config;
         config.store(Arc::new(ActiveConfig {
             recording: Some(section.build(dir.path(), true).unwrap()),
             ..ActiveConfig::clone(&config.load())
@@ -37,7 +37,7 @@ impl Recordings {
         Self::enable(gateway, &json!({"storage": "key/store", "mode": mode}))
     }
 
-    /// The encrypted first segment, and its metadata.
+    /// Returns a recording's encrypted first segment, and the metadata in that segment.
     fn header(&self, id: &Value) -> (Vec<u8>, Value) {
         let id = id.as_str().unwrap();
         let segment = std::fs::read(
@@ -69,9 +69,9 @@ impl GatewayFixture {
     /// Sends a request with a break-glass certificate.
     async fn open_in_emergency(&self, upgrade: (&str, &str)) -> u16 {
         let (quorum, key) = (Quorum::new(URL, None), rcgen::KeyPair::generate().unwrap());
-        let kit = self.issuance.dir.path().join("prod.kit");
+        let kit = self.issuer.dir.path().join("prod.kit");
         std::fs::write(&kit, quorum.kit.write()).unwrap();
-        self.issuance
+        self.issuer
             .reload(|yaml| format!("{yaml}\nbreakGlass: [{{kit: {}}}]", kit.display()));
         let pem = quorum.sign(key.public_key_raw(), NOW + 3000).pem;
         let certificate = ClientCertificate::parse(&parse_x509_pem(pem.as_bytes()).unwrap().1.contents);
@@ -120,7 +120,7 @@ async fn stores_user_role_and_reason_before_forwarding() {
 #[tokio::test]
 async fn applies_only_to_selected_shells() {
     let (alice, (elevated, _)) = (GatewayFixture::new().await, elevated().await);
-    // SPDY and nodes/proxy are refused exactly where recording applies.
+    // SPDY shells and `nodes/proxy` commands cannot be recorded, so a 403 for them shows that recording applies.
     for (user, only, expected) in [
         (&alice, json!(null), [403, 403]),
         (&alice, json!({"namespaces": ["shop"]}), [403, 403]),
@@ -212,7 +212,7 @@ async fn storage_failure_refuses_only_required_shells() {
     assert_eq!(
         alice.connect(EXEC, &[SPDY]).await,
         (503, refusal),
-        "kubectl shows only this one"
+        "kubectl falls back to SPDY and shows only that error"
     );
     assert_eq!(alice.open_in_emergency(WEBSOCKET).await, 200);
 
@@ -234,7 +234,7 @@ async fn memory_limits_refuse_all_shells_but_break_glass() {
         assert_eq!(
             alice.connect(EXEC, &[SPDY]).await,
             refusal,
-            "kubectl shows only this one"
+            "kubectl falls back to SPDY and shows only that error"
         );
         drop(own);
 
@@ -275,7 +275,7 @@ async fn records_input_unless_a_terminal_echoes_it() {
         ("web/exec?stdout=1&tty=1", false),
         ("web/exec?stdout=1", true),
         ("web/exec?stdout=0&tty=1", true),
-        // The kubelet ignores the flag of `attach`.
+        // For `attach`, the kubelet ignores the `tty` parameter and uses the container's own `tty` setting.
         ("web/attach?stdout=1&tty=1&container=app", true),
         ("web/attach?stdout=1&container=debugger", false),
         ("unreadable/attach?stdout=1&tty=1", true),

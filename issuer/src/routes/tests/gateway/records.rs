@@ -6,11 +6,11 @@ impl GatewayFixture {
     /// Returns the method, path and status of each gateway audit record.
     async fn recorded(&self) -> Vec<String> {
         // Issuing a certificate waits for its audit record, which flushes all earlier records.
-        self.issuance
+        self.issuer
             .exchange(&ExchangeRequest::new())
             .await
             .assert_issued();
-        let records = self.issuance.memory.records().into_iter();
+        let records = self.issuer.memory.records().into_iter();
         let passed = records.filter(|record| record["event"] == "gateway.passed");
         passed
             .map(|record| {
@@ -21,7 +21,7 @@ impl GatewayFixture {
 
     #[track_caller]
     pub(super) fn assert_metric(&self, line: &str) {
-        let app = &self.issuance.app;
+        let app = &self.issuer.app;
         let metrics = app.metrics.render(&app.revocations, NOW);
         assert!(
             metrics.contains(&format!("gatepass_gateway_{line}\n")),
@@ -47,7 +47,7 @@ async fn audits_plain_reads_only_under_sudo() {
     alice.assert_metric("seconds_count 3");
 
     let (alice, _) = elevated().await;
-    let issued = alice.issuance.memory.records();
+    let issued = alice.issuer.memory.records();
     assert!(
         issued
             .iter()
@@ -62,7 +62,7 @@ async fn audits_plain_reads_only_under_sudo() {
 async fn counts_refusals_separately_from_failures() {
     let alice = GatewayFixture::new().await;
     alice.send("/api/v1/pods", None, &[]).await;
-    alice.issuance.clock.store(NOW + 31, Ordering::Relaxed);
+    alice.issuer.clock.store(NOW + 31, Ordering::Relaxed);
     for _ in 0..2 {
         alice.send_with_headers(&[]).await;
     }
@@ -79,11 +79,11 @@ async fn reports_user_activity() {
         (&*here.user, &*here.by, &here.open[..]),
         ("idp:alice", "kubectl", &["/api/v1/nodes".into()][..])
     );
-    assert_eq!(alice.issuance.memory.records()[0]["session"], here.session);
+    assert_eq!(alice.issuer.memory.records()[0]["session"], here.session);
     drop(watch);
     assert_eq!(alice.gateway.activity().sessions[0].open, [""; 0]);
 
-    revoke_dev(&alice.issuance.app.revocations);
+    revoke_dev(&alice.issuer.app.revocations);
     alice.send_with_headers(&[]).await;
     let activity = alice.gateway.activity();
     assert_eq!(
@@ -98,7 +98,7 @@ async fn forgets_idle_sessions_in_background() {
     alice.send_with_headers(&[]).await;
     let remembered = || {
         alice
-            .issuance
+            .issuer
             .app
             .activity
             .snapshot([].into(), |_| true)
@@ -107,7 +107,7 @@ async fn forgets_idle_sessions_in_background() {
     };
     tokio::time::pause();
     for (idle, expected) in [(599, 1), (600, 0)] {
-        alice.issuance.clock.store(NOW + idle, Ordering::Relaxed);
+        alice.issuer.clock.store(NOW + idle, Ordering::Relaxed);
         let watching = Arc::clone(&alice.gateway).reauthorize_streams();
         let _never_returns = tokio::time::timeout(Duration::from_secs(61), watching).await;
         assert_eq!(remembered(), expected);

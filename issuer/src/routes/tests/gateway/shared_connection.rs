@@ -1,4 +1,4 @@
-//! Several users on one HTTP/2 connection from a terminating proxy, through the real listener.
+//! A TLS-terminating proxy sends the requests of several users over one HTTP/2 connection. These tests use the real listener.
 
 use std::future::{pending, poll_fn};
 
@@ -27,9 +27,9 @@ struct Proxy {
 impl Proxy {
     /// Connects to a gateway whose API server sends an endless response for `/endless`.
     async fn connect() -> Self {
-        let issuance = TestIssuer::configured(|yaml| yaml + "gateway: {bearerTokens: always}\n");
+        let issuer = TestIssuer::configured(|yaml| yaml + "gateway: {bearerTokens: always}\n");
         let endless = async || Body::from_stream(stream::repeat(Ok::<_, String>(vec![0; 10_000])));
-        let fixture = GatewayFixture::with_connection_limit(issuance, 2000, |_| {
+        let fixture = GatewayFixture::with_connection_limit(issuer, 2000, |_| {
             Router::new().route("/endless", get(endless))
         })
         .await;
@@ -54,7 +54,7 @@ impl Proxy {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let router = router(fixture.issuance.app.clone(), Some(Arc::clone(&fixture.gateway)));
+        let router = router(fixture.issuer.app.clone(), Some(Arc::clone(&fixture.gateway)));
         tokio::spawn(server::serve(
             listener,
             Some(config.into()),
@@ -79,7 +79,7 @@ impl Proxy {
     async fn bearer_token(&self, user: &str) -> String {
         let mut login = ExchangeRequest::with_claims(json!({"sub": user, "preferred_username": user}));
         login.proof_claims = json!({"bearerToken": true});
-        let outcome = self.fixture.issuance.exchange(&login).await;
+        let outcome = self.fixture.issuer.exchange(&login).await;
         outcome.assert_issued()["bearerToken"]
             .as_str()
             .unwrap()
@@ -144,7 +144,7 @@ async fn revocation_resets_only_that_users_unread_stream() {
 
     let spec = serde_json::from_value(json!({"target": {"user": "idp:alice"}})).unwrap();
     let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    let revocations = &proxy.fixture.issuance.app.revocations;
+    let revocations = &proxy.fixture.issuer.app.revocations;
     revocations.update(|view| view.insert("revocation", &revocation));
     let reset = timeout(HANG, poll_fn(|context| sending.poll_reset(context))).await;
     assert_eq!(reset.unwrap().unwrap(), h2::Reason::CANCEL);

@@ -12,10 +12,10 @@ impl GatewayFixture {
     /// Returns the gateway's audit records since the last call.
     pub(super) async fn take_records(&self) -> Vec<Value> {
         // Issuing a certificate waits for its audit record, which flushes all earlier records.
-        let issued = self.issuance.exchange(&ExchangeRequest::new()).await;
+        let issued = self.issuer.exchange(&ExchangeRequest::new()).await;
         issued.assert_issued();
-        let mut records = self.issuance.memory.records();
-        self.issuance.memory.lines.lock().unwrap().clear();
+        let mut records = self.issuer.memory.records();
+        self.issuer.memory.lines.lock().unwrap().clear();
         records.retain(|record| record["subject"].is_null());
         records
     }

@@ -1,4 +1,4 @@
-//! Requests whose protocol upgrade a proxy has dropped.
+//! Upgrade requests from which a proxy has removed the `Upgrade` header.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Which changes of a request queue a notification.
+//! The notifications that are queued when a sudo request changes.
 
 use super::*;
 

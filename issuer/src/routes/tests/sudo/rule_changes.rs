@@ -1,4 +1,4 @@
-//! Rules and sessions that change while a request is pending.
+//! Configuration changes and revocations that happen while a sudo request is pending.
 
 use gatepass_core::policy::sudo::RoleRequest;
 
@@ -105,9 +105,9 @@ async fn recorded_login_cannot_be_removed() {
     let id = test_user(&issuer, "alice", &["dev"]).request_role("admin").await;
     let mut object = issuer.api_server.state().by_name[&id].clone();
     let cluster = &issuer.app.config.load().cluster;
-    let opens =
+    let is_authentic =
         |object: &Value| RoleRequest::from_object(&id, object, &cluster.id, &cluster.marker_keys).is_some();
-    assert!(opens(&object));
+    assert!(is_authentic(&object));
     object["spec"]["asker"]["groups"] = json!(["dev"]);
-    assert!(!opens(&object));
+    assert!(!is_authentic(&object));
 }

@@ -1,4 +1,4 @@
-//! The active-users page, in front of a fake API server on which Carol may list and create revocations, and auditors may only list them.
+//! The active-users page. The fake API server lets Carol list and create revocations, and lets auditors only list them.
 
 use axum::Json;
 use axum::routing::any;
@@ -38,7 +38,7 @@ impl<'a> Browser<'a> {
         browser
     }
 
-    /// Submits the form that blocks a typed name. `site` is the `Sec-Fetch-Site` header.
+    /// Submits the *Block user* form with `name`. `site` is the value of the `Sec-Fetch-Site` header.
     async fn block(&mut self, name: &str, site: &str) -> (u16, String) {
         let request = Request::post("/v1/people")
             .header("content-type", "application/x-www-form-urlencoded")

@@ -4,7 +4,8 @@ use gatepass_api::page::text;
 use gatepass_api::people::{Present, Refused};
 use gatepass_break_glass::certificate::USER_PREFIX;
 
-/// Renders all sessions of each user who matches `filter`. Those that do not match are included, because *Revoke* closes them too.
+/// Renders all sessions of each user who has a session that matches `filter`. The user's other sessions are shown too, because the *Revoke*
+/// button revokes all of them.
 pub(super) fn sessions(sessions: &[Present], viewer: &str, filter: &str) -> String {
     let is_match = |session: &Present| {
         let addresses = session.from.iter();
@@ -54,7 +55,7 @@ fn matches<'a>(filter: &str, fields: impl IntoIterator<Item = &'a String>) -> bo
         .any(|field| field.to_lowercase().contains(&filter))
 }
 
-/// On a narrow screen the table scrolls, so its container must accept keyboard focus.
+/// Renders a table. On a narrow screen the table scrolls, so its container must accept keyboard focus.
 fn table(label: &str, columns: &[&str], rows: &str, filter: &str) -> String {
     match (rows, filter) {
         ("", "") => "<p>None.</p>".into(),
@@ -66,7 +67,7 @@ fn table(label: &str, columns: &[&str], rows: &str, filter: &str) -> String {
     }
 }
 
-/// One row for each of a user's sessions. The name and the actions span all of them.
+/// Renders one row for each of a user's sessions. The cells with the username and the buttons span all of these rows.
 fn user_rows(sessions: &[Present], viewer: &str) -> String {
     let (first, count) = (&sessions[0], sessions.len());
     let others = sessions[1..]
@@ -98,7 +99,7 @@ fn actions(sessions: &[Present], viewer: &str) -> String {
     if user == viewer {
         return r#"<span class="soft">You</span>"#.into();
     }
-    // Revoking a break-glass user by name would have no effect.
+    // Revoking a break-glass user by name would have no effect, so show the command that revokes each certificate instead.
     if user.starts_with(USER_PREFIX) {
         let command = |session: &Present| {
             let id = text(&session.session);
