@@ -1,7 +1,7 @@
 //! Shell completion for `kubectl gatepass`.
 //!
-//! kubectl runs `kubectl_complete-gatepass`, a link to this program or a copy of it, with the words after `gatepass`. Each output line
-//! is a candidate, followed by a tab and its description. If there are no candidates, the shell completes file names.
+//! kubectl runs `kubectl_complete-gatepass`, a link to this program or a copy of it, with the arguments that follow `gatepass`. Each output
+//! line is a candidate, followed by a tab and its description. If there are no candidates, the shell completes file names.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -35,7 +35,7 @@ pub fn print_choices(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()
     Ok(())
 }
 
-/// Completes context names for options that take one, and leaves paths to the shell.
+/// Adds completion of context names to the options that take a context. The shell completes paths itself.
 fn with_choices(command: Command) -> Command {
     // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
     let command = command.mut_args(|arg| arg.allow_hyphen_values(false));

@@ -35,9 +35,9 @@ use crate::{
 #[serde(rename_all = "kebab-case")]
 pub enum CheckStatus {
     Ok,
-    /// Works, but needs attention.
+    /// The component works, but needs attention.
     Warning,
-    /// Does not work.
+    /// The component does not work.
     Failed,
     /// The check could not run.
     Unknown,
@@ -120,7 +120,7 @@ pub async fn doctor(
         )),
     }
     let trusted = trusted.as_deref().unwrap_or_default();
-    // Without a session, the check must not run kubectl, which would open a browser.
+    // The kubeconfig check skips issuers without a session, because running kubectl for them would open a browser.
     let logged_in = trusted
         .iter()
         .filter(|trusted| !sessions(trusted, store.as_ref(), now).is_empty());
@@ -143,7 +143,7 @@ pub async fn doctor(
         gateways: &accept_certificates,
         search_path: env.var("PATH").unwrap_or_default(),
     };
-    // Run kubectl first: it obtains the token whose size the gateway check needs.
+    // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway check needs the token's size.
     let contexts = kubeconfig::check(&config, &local_state).await;
     let gateways = gateways.iter().map(|(issuer, gateway)| {
         gateway::check(issuer, gateway, config.as_ref().ok(), settings, store.as_ref())
@@ -156,7 +156,7 @@ pub async fn doctor(
         Err(error) => vec![CheckResult::failed(
             "break-glass",
             error.to_string(),
-            "make sure that the file exists and that you can read it",
+            "make sure that this path exists and that you can read it",
         )],
     });
     print(&lines, output, out)?;
@@ -188,8 +188,8 @@ fn check_keyring(store: Result<Store, StoreError>) -> CheckResult {
         Ok(Some((true, backend))) => CheckResult::ok(CHECK, format!("sessions are stored in {backend}")),
         Ok(_) => CheckResult::failed(
             CHECK,
-            "the keyring does not return what was stored in it",
-            "set a different `store:` in ~/.config/gatepass/config.yaml",
+            "a test entry was written to the keyring, but could not be read back",
+            "choose a different keyring with `store:` in ~/.config/gatepass/config.yaml",
         ),
         Err(error) => CheckResult::error(CHECK, &error.into()),
     }

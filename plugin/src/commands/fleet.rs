@@ -1,8 +1,8 @@
 //! Runs `revoke`, `unrevoke`, `revocations` and `who` in many contexts at once.
 //!
-//! For one context, these commands run kubectl. Starting it hundreds of times would take longer than the requests themselves, so here
-//! the plugin reads the [`contexts`] from the kubeconfig and calls each cluster's [`api`] itself, with the credential that kubectl would
-//! use. [`revocation`] and [`list`] have the requests of each command, and the [`receipt`] reports the outcome in each cluster.
+//! For a single context, these commands run kubectl. Starting kubectl hundreds of times would take longer than the requests themselves, so
+//! this module reads the [`contexts`] from the kubeconfig and calls each cluster's [`api`] directly, with the credential that kubectl would
+//! use. [`revocation`] and [`list`] implement the commands, and the [`receipt`] reports the outcome in each cluster.
 
 mod api;
 mod contexts;
@@ -43,7 +43,7 @@ use receipt::{Outcome, Reply, Results, Row};
 pub use list::{revocations, who};
 pub use revocation::{revoke, unrevoke};
 
-/// What a command needs to run in the selected contexts.
+/// The dependencies of a command that runs in several contexts.
 pub struct Fleet<'a> {
     pub env: &'a Environment,
     pub paths: Paths,
@@ -59,7 +59,7 @@ impl<T, F: AsyncFn(&Api) -> Result<Reply<T>, ApiError>> Task<T> for F {}
 impl Fleet<'_> {
     /// Runs `task` in each selected context, and returns one row for each.
     ///
-    /// No cluster can start a login by itself. Those that need one are set aside, and run again after a single login.
+    /// The first pass never starts a login. If any contexts need one, the user logs in once, and `task` runs again in those contexts.
     fn run<T>(
         &self,
         selection: &SelectionArgs,
@@ -94,7 +94,7 @@ impl Fleet<'_> {
                 ui: &terminal,
                 ..services
             };
-            // The login may have stored a session even if its own cluster then refused it.
+            // Retry the contexts even after an error: the login may have stored a session before the issuer refused to issue a certificate.
             if let Err(error) = log_in(&again, with_prompts).await {
                 self.ui
                     .say(&format!("kubectl-gatepass: {}", with_hint(&error, error.hint())));
@@ -130,7 +130,7 @@ impl Fleet<'_> {
     }
 }
 
-/// Logs in through the first of these clusters to respond, because a login needs the issuer's current settings.
+/// Logs in through the first of these contexts whose issuer responds, because a login needs the issuer's current settings.
 async fn log_in(contexts: &[&Context], services: Services<'_>) -> Result<(), Error> {
     let trusted = TrustedIssuersFile::new(services.paths.state_dir()).all()?;
     let probe = async |invocation: &Invocation| {

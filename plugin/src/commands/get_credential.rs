@@ -1,8 +1,8 @@
 //! `get-credential`: the command that kubectl runs.
 //!
-//! Every kubectl command goes through here, so a cached credential is printed without an async runtime, threads, TLS or network access.
-//! If no cached credential is usable, [`mod@obtain`] gets a new one. [`recipient`] chooses which parts to print.
-//! [`in_process`] does the same for commands that call the Kubernetes API themselves.
+//! Every kubectl command runs this code, so a cached credential is printed without an async runtime, threads, TLS or network access. If no
+//! cached credential is usable, [`mod@obtain`] gets a new one. [`recipient`] chooses which parts to print. [`in_process`] gets credentials
+//! for plugin commands that call the Kubernetes API directly.
 
 pub mod in_process;
 mod obtain;
@@ -76,7 +76,7 @@ pub fn get_credential(
     info.write(out, &result).map_err(Error::Output)
 }
 
-/// Works out who gets the credential, and the settings with which to obtain it.
+/// Determines the recipient of the credential, and the settings for obtaining it.
 fn resolve(
     command: &GetCredentialArgs,
     env: &Environment,
@@ -86,7 +86,8 @@ fn resolve(
     let mut settings = Settings::for_kubectl(&command.target, env, info.extension.as_ref(), file)?;
     let declares_gateway = command.gateway || env.var(GATEWAY_VARIABLE) == Some("true");
     let recipient = Recipient {
-        // The server that the client reports takes precedence, because `kubectl --cluster` can combine a user with any server.
+        // Use `--gateway` only if the client does not report its server, because `kubectl --cluster` can combine a user entry with any
+        // server.
         server: match info.server {
             None if declares_gateway => ServerKind::Gateway,
             _ => info.server_kind(&settings),
@@ -145,7 +146,7 @@ fn exec_credential(
         .map_err(|error| request.add_break_glass_hint(error))
 }
 
-/// Responds with the cluster's emergency session if one is open, and calls `standard` otherwise.
+/// Returns the credential of the cluster's emergency session if one is open, and calls `standard` otherwise.
 fn with_emergency_session(
     request: &CredentialRequest<'_>,
     recipient: Recipient,
@@ -167,7 +168,7 @@ const UNKNOWN_ENTRY: Entry<'_> = Entry::Credential {
 
 /// The calling process. client-go runs a failing plugin five times per command, and only the first run prints the error.
 struct Caller<'a> {
-    /// kubectl's request. `None` if the user ran the command directly, in which case every run prints its error.
+    /// The value of `KUBERNETES_EXEC_INFO`. `None` if the user ran the command directly, in which case every run prints its error.
     info: Option<&'a str>,
     paths: &'a Paths,
     clock: &'a dyn Clock,
@@ -280,13 +281,13 @@ mod tests {
             )
             .unwrap_err()
         };
-        let is_named = |error| matches!(error, Error::Trust(TrustError::NotTrusted(_)));
-        assert!(is_named(request_credential("https://one", "work")));
+        let is_not_trusted = |error| matches!(error, Error::Trust(TrustError::NotTrusted(_)));
+        assert!(is_not_trusted(request_credential("https://one", "work")));
         assert!(matches!(
             request_credential("https://one", "work"),
             Error::AlreadyReported
         ));
-        assert!(is_named(request_credential("https://other", "work")));
-        assert!(is_named(request_credential("https://one", "home")));
+        assert!(is_not_trusted(request_credential("https://other", "work")));
+        assert!(is_not_trusted(request_credential("https://one", "home")));
     }
 }

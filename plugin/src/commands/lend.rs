@@ -40,7 +40,7 @@ impl CommandError for MissingScope {
 }
 
 impl DelegationArgs {
-    /// Builds the delegation request for the issuer. `until` is by the local clock.
+    /// Builds the delegation request for the issuer. `by` names the recipient, and `until` is the expiry time by the local clock.
     pub(crate) fn to_request(&self, by: &str, until: OffsetDateTime, trusted: &TrustedIssuer) -> Loan {
         /// The issuer rejects longer names.
         const MAX_NAME_BYTES: usize = 64;
@@ -139,11 +139,11 @@ impl Delegation<'_> {
             self.credential_dir.path().display(),
         );
         self.gateway.context.say(&match has_program {
-            true => format!("{by} has read-only access{scope} ({cluster}) as you until {time} or until it exits, excluding Secrets and \
-             shells"),
+            true => format!("{by} has read-only access{scope} ({cluster}) as you until {time}, or until it exits. It cannot read Secrets \
+             or open shells"),
             false => format!(
-                "anyone who can read {credential_dir} has read-only access{scope} ({cluster}) as you until {time} or Ctrl-C, \
-                 excluding Secrets and shells\n  \
+                "anyone who can read {credential_dir} has read-only access{scope} ({cluster}) as you until {time}, or until you press \
+                 Ctrl-C. They cannot read Secrets or open shells. To use it in a container:\n  \
                  docker run --user $(id -u) -v {credential_dir}:/k8s:ro -w /k8s -e KUBECONFIG=/k8s/config …"
             ),
         });
@@ -188,7 +188,7 @@ impl Delegation<'_> {
     }
 }
 
-/// Whether a failed renewal ends the delegation.
+/// Whether a renewal error is permanent, so that a retry cannot succeed.
 fn is_final(error: &Error) -> bool {
     match error {
         Error::SessionEnded(_) | Error::RejectedAfterLogin(_) => true,

@@ -44,7 +44,7 @@ pub fn login(
         let load = || stored_session(ctx.store, &ctx.session_entry(&trusted), clock.now());
         let before = load().map(|(session, _)| session);
         let _login_lock = lock_login(&ctx, &trusted, Some(args)).await?;
-        // If another command has logged in meanwhile, the user need not do it again.
+        // If another command logged in while this one waited for the lock, reuse that session instead of prompting again.
         let has_logged_in = before
             .as_ref()
             .is_ok_and(|before| before.as_ref().map(Session::fingerprint) != session_id(&ctx, &trusted));
@@ -66,21 +66,21 @@ pub fn login(
         [] => "no groups".to_owned(),
         groups => format!("groups: {}", groups.join(", ")),
     };
-    let then = match settings.workload.is_some() || renews {
+    let validity = match settings.workload.is_some() || renews {
         true => format!("renews automatically until {}", credential.session_end),
         false => format!(
-            "lasts for at least {} s, after which you must log in again",
+            "is valid for at least {} s, after which you must log in again",
             credential.remaining(clock.now()).whole_seconds()
         ),
     };
-    let until = match backend {
+    let storage_note = match backend {
         Some(backend @ (store::KERNEL | store::MEMORY)) => {
             format!("\n  the session is stored in {backend} and is lost on restart")
         }
         _ => String::new(),
     };
     ctx.say(&format!(
-        "logged in as {} ({groups})\n  your access {then}{until}",
+        "logged in as {} ({groups})\n  your access {validity}{storage_note}",
         credential.username,
     ));
     Ok(())

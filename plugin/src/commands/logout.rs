@@ -64,7 +64,7 @@ pub async fn logout(
     let mut failures = LogoutError::default();
     let mut chosen = choose_sessions(command, settings, &issuers)?;
     if command.all {
-        // If an issuer has since been replaced, only the keyring still lists its session.
+        // Also list the keyring's sessions, because the trusted issuers file does not cover the session of an issuer that was replaced.
         match store.sessions() {
             Ok(stored) => chosen.extend(stored),
             Err(error) => failures.add(
@@ -126,8 +126,10 @@ impl LogoutContext<'_> {
         // token while it is being revoked.
         let login = self.locks.acquire(&entry, LockKind::Login, LOCK_TIMEOUT).await;
         if login.is_err() {
-            // An abandoned login must not keep the session alive.
-            self.ui.say("kubectl-gatepass: another command is still waiting for a login; finishing it would start a new session");
+            // Continue without the lock, so that an abandoned login cannot prevent the logout.
+            self.ui.say(
+                "kubectl-gatepass: another command is still waiting for a login; completing that login would start a new session",
+            );
         }
         let _refresh = self
             .locks
@@ -171,7 +173,7 @@ impl LogoutContext<'_> {
             Ok(deleted) => {
                 let ended: Vec<_> = sessions.iter().map(Session::fingerprint).collect();
                 for trusted in &served {
-                    // If this fails, a later logout may report that the session could be in the desktop keyring.
+                    // Ignore a failure. Its only effect is that a later logout may wrongly report a session in the desktop keyring.
                     let _ = self
                         .issuers_file
                         .update(&trusted.url, |trusted| trusted.forget_logins(&name.profile, &ended));
@@ -192,11 +194,11 @@ impl LogoutContext<'_> {
                     "not logged out at {}: {error}, and your session may be in the desktop's keyring",
                     describe_session(name)
                 ),
-                "log out in a terminal on the desktop; if this machine has no desktop, there is no session to log out of",
+                "run the logout again in a terminal on the desktop; if this machine has no desktop, you can ignore this error",
             ),
             Err(error) => self.failures.add(
                 format!(
-                    "some secrets of {} are still on this machine: {error}",
+                    "some keys or tokens for {} could not be deleted and are still on this machine: {error}",
                     describe_session(name)
                 ),
                 format!("{}; then log out again", error.hint()),
@@ -234,7 +236,7 @@ impl LogoutContext<'_> {
             Err(error) => {
                 self.failures.add(
                     format!(
-                        "the refresh token of {} was not revoked: {error}; a copy of it would work until it expires or is revoked",
+                        "the refresh token from {} was not revoked: {error}; a copy of it would work until it expires or is revoked",
                         describe_session(name)
                     ),
                     "if the token may have been copied, end the session directly at the identity provider",

@@ -1,7 +1,7 @@
 //! `revoke`, `unrevoke` and `revocations`: operator commands that manage the revocation of users, sessions and certificates.
 //!
-//! A revocation is an object in the cluster. kubectl creates, lists and deletes it with the operator's own kubeconfig and permissions,
-//! and prints its own messages.
+//! A revocation is a custom resource in the cluster. These commands run kubectl to create, list and delete revocations, so they use the
+//! operator's own kubeconfig and permissions, and show kubectl's output.
 
 mod certificate;
 
@@ -44,8 +44,8 @@ pub enum RevocationError {
     NoCertificate(PathBuf),
     /// A `lend` or `sudo` certificate was given without its token.
     #[error(
-        "nothing was revoked: {path} is a `lend` or `sudo` certificate, whose session is identified by its `token` file, but no matching \
-         `token` file is next to it",
+        "nothing was revoked: {path} is a `lend` or `sudo` certificate, and revoking it requires the matching `token` file in the same \
+         directory",
         path = .0.display()
     )]
     NoToken(PathBuf),
@@ -60,11 +60,11 @@ impl CommandError for RevocationError {
         Some(match self {
             Self::NoKubectl(_) => "install kubectl in a directory of PATH".into(),
             Self::Unconfirmed(names) => format!(
-                "check its status: kubectl describe {RESOURCE} {names}; if it has none, check that the cluster's issuer is running"
+                "check its status: kubectl describe {RESOURCE} {names}; if the status is empty, check that the cluster's issuer is running"
             ),
             Self::NothingMatches => "list the revocations: kubectl gatepass revocations".into(),
             Self::NoToken(_) => {
-                "use --session ID, which the audit log and `kubectl gatepass requests -o json` show, or --user NAME".into()
+                "use --user NAME or --session ID instead; the ID is in the audit log and in `kubectl gatepass requests -o json`".into()
             }
             Self::Irrevocable => "remove the CA that signed it from the API server's --client-ca-file".into(),
             Self::Kubectl => {
@@ -75,8 +75,8 @@ impl CommandError for RevocationError {
     }
 }
 
-/// Creates revocations and waits until an issuer confirms that they are in effect. Relays the issuer's warning if it does not recognize
-/// the name, or doubts that API servers consult it.
+/// Creates revocations and waits until an issuer confirms that they are in effect. Prints the issuer's warning if no recent certificate had
+/// the target's name, or if no API server calls the issuer's authorization webhook.
 pub fn revoke(
     command: &RevokeArgs,
     clock: &dyn Clock,
@@ -122,9 +122,8 @@ pub fn revoke(
             out,
             "The revocation is in effect. To undo it: {undo}\n\
              {}\n\
-             Open watches and shells are closed. (In direct mode, watches continue for up to an hour, and exec and port-forward until \
-             they are \
-             closed.)",
+             Open watches and shells are closed. (In direct mode, open watches continue for up to an hour, and exec and port-forward \
+             connections continue until the client closes them.)",
             later_logins(&targets, command.block),
         )
         .map_err(Error::Output)?;
@@ -152,10 +151,10 @@ pub fn later_logins(targets: &[Target], block: bool) -> &'static str {
             "New logins still work. To block them: kubectl gatepass revoke --user NAME --block"
         }
         Some(Target::CredentialId(_)) => {
-            "Its session can still get a new certificate. To prevent that: kubectl gatepass revoke --session ID"
+            "The certificate's session can still get a new certificate. To prevent that: kubectl gatepass revoke --session ID"
         }
         _ => {
-            "New logins (kubectl gatepass login) work again in a minute. To block them: repeat the command with --block"
+            "New logins (kubectl gatepass login) are allowed again after one minute. To block them, repeat the command with --block"
         }
     }
 }
@@ -211,8 +210,8 @@ pub fn targets(args: &RevocationTargetArgs) -> Result<Vec<Target>, RevocationErr
 }
 
 pub fn revocation(command: &RevokeArgs, target: &Target, now: OffsetDateTime) -> Result<Revocation, Error> {
-    // Without `--for`, a session revocation needs no expiry here, because the issuer knows when the session expires. A certificate
-    // revocation has none, because the certificate may come from another CA and be valid for years.
+    // Without `--for`, session and certificate revocations get no expiry time. The issuer already enforces the session's own expiry, and a
+    // certificate may come from another CA and be valid for years.
     let lifetime = match target {
         Target::Session(_) | Target::CredentialId(_) => command.duration,
         Target::User(_) | Target::Subject(_) | Target::Uid(_) | Target::Group(_) => {
@@ -255,7 +254,7 @@ pub fn kubectl(connection: &ConnectionArgs, args: &[&str]) -> Command {
 }
 
 impl ConnectionArgs {
-    /// The flags for kubectl. Each is one argument, `--name=value`, so that no value can act as another flag.
+    /// The flags for kubectl. Each flag is a single `--name=value` argument, so that kubectl cannot parse a value as another flag.
     fn flags(&self) -> Vec<String> {
         let single = [
             ("context", &self.context),
@@ -287,12 +286,12 @@ mod tests {
     use time::macros::datetime;
 
     use super::*;
-    use crate::cli::{Cli, Command::Revoke as Typed};
+    use crate::cli::{Cli, Command::Revoke};
 
     /// The revocation that `revoke` builds from `args`, or `None` if it rejects them.
-    fn typed(args: &[&str]) -> Option<RevocationSpec> {
+    fn spec_from_args(args: &[&str]) -> Option<RevocationSpec> {
         let args = ["kubectl-gatepass", "revoke"].iter().chain(args);
-        let Typed(command) = Cli::try_parse_from(args).ok()?.command else {
+        let Revoke(command) = Cli::try_parse_from(args).ok()?.command else {
             panic!("another command")
         };
         let target = targets(&command.target).unwrap().pop().unwrap();
@@ -331,7 +330,7 @@ mod tests {
             ),
             (&["--credential-id=c"], json!({"credentialId": "c"}), None),
         ] {
-            let spec = typed(args).unwrap();
+            let spec = spec_from_args(args).unwrap();
             assert_eq!(
                 (json!(spec.target), spec.expires_at.as_deref()),
                 (target, end),
@@ -339,7 +338,7 @@ mod tests {
             );
             assert!(!spec.block_issuance && spec.logged_in_before.is_none());
         }
-        assert!(typed(&["--user=alice", "--block"]).unwrap().block_issuance);
+        assert!(spec_from_args(&["--user=alice", "--block"]).unwrap().block_issuance);
     }
 
     #[test]
@@ -356,7 +355,7 @@ mod tests {
             &["--user=a", "--all-contexts", "--context=c"],
             &["--user=a", "--selector="],
         ] {
-            assert!(typed(args).is_none(), "{args:?}");
+            assert!(spec_from_args(args).is_none(), "{args:?}");
         }
     }
 

@@ -31,8 +31,8 @@ use kubeconfig::{Kubeconfig, kuberc, merge};
 
 pub use error::SetupError;
 
-/// Shows the issuer, cluster and identity provider to trust and the files to write, prompts once, and then writes the files.
-/// A second run repairs entries that differ.
+/// Shows the issuer, cluster and identity provider that will be trusted, and the files that will change. After one confirmation prompt,
+/// writes the files. Running it again repairs kubeconfig entries that were modified.
 pub async fn setup(
     command: &SetupArgs,
     ctx: &AuthContext<'_>,
@@ -96,9 +96,9 @@ pub async fn setup(
 
     login::show_pins(ctx, "the issuer", &trusted);
     if let Some(before) = &before {
-        const ONLY_IF: &str = "continue only if your platform team announced it";
+        const ONLY_IF: &str = "continue only if your platform team announced this change";
         if let Err(change) = trusted_issuers::check_pins(before, ctx.issuer, info) {
-            // A script must not silently trust a different cluster in place of the old one.
+            // Fail with `--yes`, so that a script cannot silently trust a different cluster in place of the old one.
             if command.yes {
                 return Err(change.into());
             }
@@ -163,8 +163,8 @@ pub async fn setup(
     Ok(())
 }
 
-/// Discards a credential from before the gateway required bearer tokens. Behind a proxy that terminates TLS, it would be refused until
-/// its renewal.
+/// Deletes a cached credential that has no bearer token, if the gateway requires one. Behind a proxy that terminates TLS, the gateway would
+/// reject that credential until its next renewal.
 fn discard_unusable_credential(ctx: &AuthContext<'_>, discovery: &Discovery) {
     let needs_token =
         (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.bearer_tokens == BearerTokens::Always);
@@ -185,7 +185,8 @@ fn api_server(
     kubeconfig: &Kubeconfig,
 ) -> Result<Value, SetupError> {
     let server = info.api_server.as_ref();
-    // Do not copy an existing entry in gateway mode, because the API server itself does not accept our credentials.
+    // In gateway mode, do not copy an existing cluster entry, because it points to the API server, which does not accept Gatepass
+    // credentials.
     let is_gateway = server.is_some_and(|server| server.url == ctx.issuer.as_str());
     match (&command.from_kubelogin, &command.cluster) {
         (Some(context), _) if !is_gateway => {

@@ -1,8 +1,9 @@
 //! `ssh`: forwards the user's session to a shell on a remote host, much like SSH agent forwarding.
 //!
-//! The [`client`] listens on a Unix socket, and the real ssh forwards a socket on the host to it. When kubectl on the host needs a
-//! credential, the plugin there ([`host`]) sends a CSR through the socket, and the client has the issuer sign it. The credential's key
-//! therefore stays on the host, while the session key and tokens stay on the client.
+//! The [`client`], on the user's local machine, listens on a Unix socket, and OpenSSH forwards a socket on the remote host to it. When
+//! kubectl on the host needs a credential, the plugin there ([`host`]) sends a CSR through the socket, and the client requests a
+//! certificate for it from the issuer. The credential's key therefore stays on the host, while the session key and the identity provider's
+//! tokens stay on the client.
 
 mod client;
 mod error;
@@ -23,7 +24,7 @@ const VERSION: u8 = 1;
 /// Maximum message size in bytes.
 const MAX_MESSAGE_BYTES: u64 = 1024 * 1024;
 
-/// The host's request. Each connection carries one.
+/// A request from the host. Each connection carries one request.
 #[derive(Serialize, Deserialize)]
 struct Request {
     version: u8,
@@ -42,7 +43,7 @@ struct Request {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Reply {
-    /// Another reply follows. The string tells the user what to do on the client, if anything.
+    /// Another reply follows. The optional string is an instruction for the user, such as to confirm a prompt on the local machine.
     Wait(Option<String>),
     Issued(Box<Issued>),
     /// The error message, with its hint.

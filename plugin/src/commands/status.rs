@@ -36,7 +36,7 @@ struct Row {
     cluster: String,
     cluster_id: String,
     profile: String,
-    /// The contexts of the kubeconfig that use it, if kubectl can read it.
+    /// The kubeconfig contexts that use this cluster and profile. `None` if kubectl cannot read the kubeconfig.
     #[serde(skip_serializing_if = "Option::is_none")]
     contexts: Option<Vec<String>>,
     identity_provider: String,
@@ -60,7 +60,7 @@ struct SessionRow {
     renewable: Option<bool>,
     /// Whether the next command can get a credential without a login.
     #[serde(skip)]
-    is_enough: bool,
+    can_get_credential: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_in: Option<&'static str>,
 }
@@ -79,8 +79,8 @@ struct CredentialRow {
     stored_in: &'static str,
 }
 
-/// Prints the sessions and credentials of every trusted issuer. Text output also shows open emergency sessions and kit maintenance that
-/// is due.
+/// Prints the sessions and credentials of every trusted issuer. Text output also shows open emergency sessions and any break-glass
+/// maintenance that is due, such as a drill.
 pub fn status(
     output: OutputFormat,
     settings: &Settings,
@@ -92,7 +92,8 @@ pub fn status(
     let now = clock.now();
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all()?;
     let attempts = Attempts::new(&store.metadata_dir(), now);
-    let kubeconfig = block_on(Config::read())?.inspect_err(|error| tracing::info!(%error, "no kubeconfig"));
+    let kubeconfig = block_on(Config::read())?
+        .inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
     let contexts = |issuer: &str, profile: &str| {
         let config = kubeconfig.as_ref().ok();
         config.map(|config| config.contexts_of(issuer, profile, settings))
@@ -128,7 +129,7 @@ fn row(
             state: "present".into(),
             logged_in: i64::try_from(session.salt().login_time()).ok().and_then(rfc3339),
             renewable: Some(session.can_refresh()),
-            is_enough: session.can_refresh()
+            can_get_credential: session.can_refresh()
                 || session.is_fresh(now + trusted.clock_offset(), idp.max_token_age()),
             stored_in,
         },
@@ -208,7 +209,7 @@ fn text(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
                     Some(failure) if row.session.renewable.is_some() => {
                         &format!("the last attempt failed: {failure}")
                     }
-                    _ if row.session.is_enough => "the next kubectl command gets one",
+                    _ if row.session.can_get_credential => "the next kubectl command gets one",
                     _ => "the next kubectl command opens the browser",
                 };
                 line("credential", &format!("none; {next}"))?;
@@ -234,7 +235,7 @@ fn text(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Prints open emergency sessions and kit maintenance that is due, without contacting a server.
+/// Prints open emergency sessions and any break-glass maintenance that is due, without contacting a server.
 fn break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
     let found = EmergencySessionStore::new(paths).find(now);
     for note in &found.warnings {

@@ -39,7 +39,7 @@ pub use list::list;
 
 /// Minimum interval between polls. The issuer usually holds each request open for longer.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long an issuer outage may last while the command waits for approval.
+/// How long to keep retrying during an issuer outage while waiting for approval.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Requests the role, waits for approval, runs the program, and then revokes the role.
@@ -102,7 +102,7 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
     };
     let outcome = outcome.await;
     match request.state {
-        // If this fails, the request expires on its own, and its key is discarded when this command exits.
+        // Ignore a failure to withdraw the request: it expires on its own, and cannot be used after this command discards its key.
         State::Waiting => {
             drop(timeout(gateway.cleanup_timeout(), call::withdraw(gateway, &request.id)).await)
         }

@@ -26,7 +26,8 @@ enum WhoError {
 
 impl CommandError for WhoError {
     fn hint(&self) -> Option<String> {
-        let next = "you need permission to list revocations. `NotFound` means that the issuer is too old, or is not this context's gateway";
+        let next = "if kubectl reported Forbidden, you need permission to list revocations; if it reported NotFound, this context does \
+                    not use the gateway, or the issuer is too old";
         matches!(self, Self::NoList).then(|| next.into())
     }
 }
@@ -42,7 +43,7 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
     let people: People = serde_json::from_slice(&output.stdout).map_err(|_| WhoError::NoList)?;
     for reason in &people.missing {
         ui.say(&format!(
-            "kubectl-gatepass: a replica did not respond, so its users are not listed: {}",
+            "kubectl-gatepass: a gateway replica did not respond, so its users are not listed: {}",
             Escaped(reason)
         ));
     }

@@ -12,7 +12,8 @@ use crate::{
 
 const CHECK: &str = "session key";
 
-/// If `sessionKey` is not set, the results are only suggestions, and a missing agent is not an error.
+/// Checks that the agent has the key that `sessionKey` selects. If `sessionKey` is not set, only lists the agent's keys, and a missing
+/// agent is not an error.
 pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
     let failed = |error: AgentError| CheckResult::failed(CHECK, error.to_string(), error.hint());
     let (keys, failure) = match timeout(CHECK_TIMEOUT, keys(settings)).await {
@@ -50,8 +51,8 @@ pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
         .collect()
 }
 
-/// The agent protocol does not say whether a key needs the PIN for every signature. OpenSSH uses the PKCS#11 label as the comment,
-/// so we recognize the labels that OpenSC and YKCS11 give to PIV slot 9c.
+/// Returns a warning if the key appears to be in PIV slot 9c, which needs the PIN for every signature. The agent protocol does not report
+/// the slot, but OpenSSH uses the PKCS#11 label as the key's comment, so this matches the labels that OpenSC and YKCS11 use for that slot.
 fn caveat(key: &Key) -> &'static str {
     let labels = ["SIGN pubkey", "for Digital Signature"];
     match labels.iter().any(|label| key.comment.contains(label)) {
@@ -79,7 +80,7 @@ fn describe_key(key: &Key) -> CheckResult {
     };
     CheckResult::ok(
         CHECK,
-        format!("{} in your SSH agent {verdict}", Escaped(&key.comment)),
+        format!("the key {} in your SSH agent {verdict}", Escaped(&key.comment)),
     )
 }
 

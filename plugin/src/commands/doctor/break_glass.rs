@@ -1,4 +1,4 @@
-//! Checks whether break-glass would work now.
+//! Checks that the stored break-glass kits are usable, and reports open emergency sessions.
 
 use time::OffsetDateTime;
 

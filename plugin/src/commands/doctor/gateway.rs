@@ -1,4 +1,4 @@
-//! Checks what the proxies between this machine and a gateway do to kubectl's requests.
+//! Checks whether a proxy between this machine and a gateway interferes with kubectl's requests.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ use crate::{
 };
 
 const CHECK: &str = "gateway";
-/// Measuring a header limit takes about ten connections.
+/// Longer than the timeout of other checks, because measuring a proxy's header size limit takes about ten connections.
 const PROBE_TIMEOUT: Duration = CHECK_TIMEOUT.saturating_mul(3);
 
-/// Returns one line for each problem, or one that describes the working connection.
+/// Returns one result for each problem, or a single result that describes the working connection.
 pub(super) async fn check(
     issuer: &TrustedIssuer,
     gateway: &Authentication,
@@ -39,7 +39,7 @@ pub(super) async fn check(
         route: route.as_ref(),
     };
     let unknown = |cause: &str, next| {
-        let message = format!("{url} was not checked for proxies: {cause}");
+        let message = format!("cannot check whether a proxy interferes with requests to {url}: {cause}");
         CheckResult::unknown(CHECK, message, next)
     };
     let line = match tokio::time::timeout(PROBE_TIMEOUT, target.diagnose(settings)).await {
@@ -50,7 +50,7 @@ pub(super) async fn check(
             CHECK,
             format!(
                 "{url}: a proxy terminates or inspects TLS (its certificate is from \"{signer}\"), and forwards bearer tokens and \
-                 WebSocket. Break-glass does not work through it"
+                 WebSocket connections. Break-glass access does not work through this proxy"
             ),
         ),
         Ok(Ok(Some(Diagnosis::Terminated { problems, .. }))) => {
@@ -60,8 +60,8 @@ pub(super) async fn check(
             };
             return problems.iter().map(line).collect();
         }
-        Ok(Ok(None)) => unknown("the issuer is too old", None),
-        // The issuer check accepted the certificate, but it does not use the kubeconfig's proxy.
+        Ok(Ok(None)) => unknown("the issuer's version does not support this check", None),
+        // The issuer check connected without the kubeconfig's proxy and accepted the certificate, so that proxy is the likely cause.
         Ok(Err(error)) if error.is_unknown_ca() => CheckResult::failed(
             CHECK,
             format!("{url}: the kubeconfig's proxy-url seems to inspect TLS: {error}"),
@@ -71,7 +71,7 @@ pub(super) async fn check(
             &error.to_string(),
             Some("try again; if that does not help, tell your platform team"),
         ),
-        Err(_) => unknown("it did not respond in time", None),
+        Err(_) => unknown("the gateway did not respond in time", None),
     };
     vec![line]
 }

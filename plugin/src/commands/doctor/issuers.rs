@@ -22,7 +22,7 @@ use crate::{
     text::hints::{SETUP_HINT, login_command},
 };
 
-/// Smaller clock skew is harmless, because leeways are at least 30 s and certificates are backdated.
+/// Clock skew up to this limit is harmless, because time checks allow at least 30 s of leeway and certificates are backdated.
 const MAX_CLOCK_SKEW: Duration = Duration::seconds(30);
 
 pub(super) struct Report<'a> {
@@ -31,7 +31,7 @@ pub(super) struct Report<'a> {
     pub(super) gateways: Vec<(&'a TrustedIssuer, Authentication)>,
 }
 
-/// What was learned from an issuer's discovery response.
+/// The parts of an issuer's discovery response that other checks use.
 struct Response<'a> {
     issuer: &'a TrustedIssuer,
     /// The issuer's clock minus the local clock.
@@ -61,7 +61,7 @@ pub(super) async fn check<'a>(
     // One line for each identity provider, even if several clusters share it.
     let idps: BTreeMap<_, _> = trusted
         .iter()
-        // A workload's provider has no login page.
+        // Skip this check for a workload, whose identity provider has no login page.
         .filter(|_| settings.workload.is_none())
         .map(|trusted| &trusted.identity_provider)
         .map(|idp| ((&idp.issuer, &idp.client_id), idp))
@@ -126,7 +126,7 @@ async fn issuer<'a>(
         Ok(match outdated {
             Some((profile, missing)) => CheckResult::warning(
                 "issuer",
-                format!("{url} requires scopes that your last login did not request: {missing}"),
+                format!("{url} requires OIDC scopes that your last login did not request: {missing}"),
                 format!("log in again: {}", login_command(url, profile)),
             ),
             None => {
@@ -159,7 +159,7 @@ async fn line(
     }
 }
 
-/// Compares the local clock with the closest issuer clock, because the other issuers' clocks may be wrong themselves.
+/// Compares the local clock with the issuer clock that differs least from it, because an issuer's clock may also be wrong.
 fn clock_line(offsets: &[(&str, Duration)]) -> CheckResult {
     const CHECK: &str = "clock";
     let best = offsets.iter().min_by_key(|(_, offset)| offset.abs());
@@ -179,7 +179,7 @@ fn clock_line(offsets: &[(&str, Duration)]) -> CheckResult {
             "this machine's clock is {} that of {url}",
             describe_offset(-*offset)
         ),
-        "set this machine's clock: Gatepass compensates for the skew, but TLS may fail",
+        "correct this machine's clock. Gatepass compensates for the skew, but TLS certificate checks may fail",
     )
 }
 

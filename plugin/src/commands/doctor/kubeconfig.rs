@@ -1,4 +1,4 @@
-//! Checks whether kubectl can log in to the clusters for which it runs this program.
+//! Checks that kubectl can authenticate in each context that uses this plugin.
 
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -17,16 +17,16 @@ use crate::{
 
 const CHECK: &str = "kubeconfig";
 
-/// Results of the other checks that this one depends on.
+/// The inputs of the kubeconfig check. Most are results of other checks.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LocalState<'a> {
     pub(super) default_issuer: Option<&'a str>,
-    /// The servers of kits without an issuer. A context for such a server is only for break-glass, unless it is an ordinary gateway
-    /// context.
+    /// The server URLs of break-glass kits that have no issuer. A context for such a server is not tested, because it works only in an
+    /// emergency, unless the server is also the gateway of the context's issuer.
     pub(super) without_issuer: &'a [&'a str],
     /// The issuers for which this machine has a session.
     pub(super) logged_in: &'a [&'a str],
-    /// The issuers whose gateway accepts a certificate alone.
+    /// The issuers whose gateway accepts a client certificate without a gateway token.
     pub(super) gateways: &'a [String],
     /// The value of `PATH`.
     pub(super) search_path: &'a str,
@@ -57,7 +57,7 @@ pub(super) async fn check(
     if ours.is_empty() {
         return vec![CheckResult::warning(
             CHECK,
-            "no context runs kubectl-gatepass",
+            "no context in the kubeconfig uses kubectl-gatepass",
             SETUP_HINT,
         )];
     }
@@ -77,8 +77,10 @@ pub(super) async fn check(
         .collect();
     let results = ours
         .into_iter()
-        .filter(|(_, user, cluster)| { let at_gateway = user.issuer(cluster).is_some_and(|issuer| cluster.is_behind(issuer));
- at_gateway || !local_state.without_issuer.contains(&cluster.server.as_str())})
+        .filter(|(_, user, cluster)| {
+            let at_gateway = user.issuer(cluster).is_some_and(|issuer| cluster.is_behind(issuer));
+            at_gateway || !local_state.without_issuer.contains(&cluster.server.as_str())
+        })
         .map(async |(name, user, cluster)| {
             let issuer = user.issuer(cluster).or(default_issuer);
             let has_session = |issuer: &str| local_state.logged_in.contains(&issuer.trim_end_matches('/'));
@@ -86,9 +88,9 @@ pub(super) async fn check(
             let line = if let Some(what) = other_credential(user) {
                 let message =
                     format!("context {shown}: its user also has {what}, and kubectl uses that instead of kubectl-gatepass");
-                CheckResult::failed(CHECK, message, "remove it from the user in the kubeconfig")
+                CheckResult::failed(CHECK, message, "remove it from the context's user entry in the kubeconfig")
             } else if !user.runs_this_program(local_state.search_path) {
-                let message = format!("context {shown} was not tested, because its command is not this program");
+                let message = format!("context {shown} was not tested, because its exec command is a different executable");
                 CheckResult::warning(CHECK, message, "configure its kubeconfig user to run kubectl-gatepass get-credential")
             } else if issuer.is_none_or(has_session) {
                 let at_gateway = issuer.is_some_and(|issuer| cluster.is_behind(issuer));
@@ -104,7 +106,8 @@ pub(super) async fn check(
     results.into_iter().chain(behind).collect()
 }
 
-/// Adds an upgrade hint if client libraries cannot use the context's entry. The status is unchanged, because kubectl is unaffected.
+/// Suggests running `setup` again if client libraries cannot use the context's user entry. The result keeps its status, because kubectl is
+/// unaffected.
 fn suggest_upgrade(line: CheckResult, user: &User, cluster: &Cluster, gateways: &[String]) -> CheckResult {
     let Some(issuer) = user.issuer(cluster).filter(|_| line.state != CheckStatus::Failed) else {
         return line;
@@ -114,7 +117,7 @@ fn suggest_upgrade(line: CheckResult, user: &User, cluster: &Cluster, gateways: 
         return line;
     }
     let message = format!(
-        "{}; most client libraries outside Go cannot use this entry",
+        "{}; most Kubernetes client libraries other than client-go cannot use this kubeconfig entry",
         line.message
     );
     let setup = format!(
@@ -143,7 +146,8 @@ async fn whoami(context: &str) -> Result<Vec<u8>, KubectlError> {
     let context = format!("--context={context}");
     let output = kubectl::run(&["auth", "whoami", "-o", "json", &context]).await;
     match output {
-        // If every request is rejected, kubectl reports this API as not enabled. A second request reveals the real cause.
+        // If the server rejects every request, kubectl reports that the SelfSubjectReview API is not enabled. A request for `/api` returns
+        // the real error.
         Err(KubectlError::Failed(stderr)) if stderr.contains("not enabled") => {
             let reason = kubectl::run(&["get", "--raw=/api", &context]).await;
             reason.and(Err(KubectlError::Failed(stderr)))
@@ -155,12 +159,12 @@ async fn whoami(context: &str) -> Result<Vec<u8>, KubectlError> {
 fn interpret_whoami(context: &str, at_gateway: bool, output: Result<Vec<u8>, KubectlError>) -> CheckResult {
     let setup = match at_gateway {
         true => {
-            "fix any failed check above, or else run kubectl gatepass setup again to repair the entry; if that does not help, ask your \
-             platform team"
+            "fix any failed check above, or run kubectl gatepass setup again to repair the kubeconfig entry; if that does not help, ask \
+             your platform team"
         }
         false => {
-            "run kubectl gatepass setup again to repair the entry; if that does not help, ask your platform team whether the API \
-             server trusts the issuer's CA (--client-ca-file)"
+            "run kubectl gatepass setup again to repair the kubeconfig entry; if that does not help, ask your platform team whether the \
+             API server trusts the issuer's CA (--client-ca-file)"
         }
     };
     let context = Escaped(context);
@@ -179,7 +183,7 @@ fn interpret_whoami(context: &str, at_gateway: bool, output: Result<Vec<u8>, Kub
             let name = Escaped(user["username"].as_str().unwrap_or_default());
             let message = format!("context {context}: the API server authenticates you as {name}");
             if groups.is_empty() {
-                let next = "if kubectl says Forbidden, ask your platform team which groups you should have";
+                let next = "if kubectl reports Forbidden, ask your platform team which groups you should have";
                 return CheckResult::warning(CHECK, format!("{message}, without groups"), next);
             }
             return CheckResult::ok(
@@ -190,20 +194,22 @@ fn interpret_whoami(context: &str, at_gateway: bool, output: Result<Vec<u8>, Kub
         Err(KubectlError::Failed(stderr)) => stderr,
         Err(error) => error.to_string(),
     };
-    // If the plugin itself failed under kubectl, show its hint. Check the prefix, because an API server could also print a hint.
+    // If the plugin itself failed under kubectl, show its hint. Require the plugin's prefix, because an error message from the API server
+    // could imitate a hint.
     let is_ours = stderr.starts_with("kubectl-gatepass: ");
     let advice = stderr.split_once("\n  next: ").filter(|_| is_ours);
-    let otherwise = match &stderr {
+    let default_hint = match &stderr {
         stderr if stderr.contains("Gatepass: access was revoked") => {
             "log in again: kubectl gatepass login; if that does not help, ask your platform team"
         }
-        // kubectl does not trust the certificate of a new CA or of a proxy, or its own certificate did not reach the gateway.
+        // Either kubectl does not trust the server's certificate (a new CA, or a proxy), or its client certificate did not reach the
+        // gateway.
         stderr if stderr.contains("x509: ") || stderr.contains("kubectl gatepass doctor") => setup,
         stderr if stderr.contains("Gatepass: ") => "ask your platform team",
         stderr if stderr.starts_with("Unable to connect") => "check your network, VPN and proxy variables",
         _ => setup,
     };
-    let (message, next) = advice.unwrap_or((&stderr, otherwise));
+    let (message, next) = advice.unwrap_or((&stderr, default_hint));
     let next = next.lines().next().unwrap_or(setup);
     CheckResult::failed(CHECK, format!("context {context}: {message}"), next)
 }
@@ -218,7 +224,7 @@ mod tests {
 
     const ISSUER: &str = "https://i.example.com";
 
-    /// Checks a kubeconfig whose user has the field `beside` in addition to `exec`. None of these cases runs kubectl.
+    /// Checks a kubeconfig whose user entry has `field` in addition to `exec`. No test that uses this function runs kubectl.
     fn check_with_field(field: &str, server: &str) -> Vec<CheckResult> {
         let extension =
             json!([{"name": "client.authentication.k8s.io/exec", "extension": {"issuer": ISSUER}}]);
@@ -308,7 +314,7 @@ mod tests {
         let lines = block_on(check(&config, &LocalState::default())).unwrap();
         let [line] = &lines[..] else { panic!("{lines:?}") };
         assert_eq!(line.state, CheckStatus::Warning, "{line:?}");
-        assert!(line.message.contains("not this program"), "{line:?}");
+        assert!(line.message.contains("a different executable"), "{line:?}");
     }
 
     #[test]

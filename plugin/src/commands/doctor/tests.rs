@@ -109,7 +109,7 @@ fn reports_changed_issuer_or_provider_outage() {
     let [issuer, clock, idp] = &lines[..] else {
         panic!("{lines:?}")
     };
-    // The fake issuer no longer lists an identity provider.
+    // The issuer check fails, because the discovery response does not list the pinned identity provider.
     assert_eq!((issuer.check, issuer.state), ("issuer", CheckStatus::Failed));
     assert!(
         issuer.message.contains("has changed since") && issuer.hint.is_some(),

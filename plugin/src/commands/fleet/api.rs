@@ -18,10 +18,10 @@ use crate::{
 /// Enough for about 20,000 revocations.
 const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
 
-/// How a context reaches its server.
+/// The connection settings of a context.
 pub(super) struct Server {
     pub(super) url: Url,
-    /// PEM. `None` means the system's CAs.
+    /// The CA bundle in PEM format, or `None` to use the system's CAs.
     pub(super) ca: Option<String>,
     pub(super) tls_server_name: Option<String>,
     pub(super) proxy: Option<String>,
@@ -47,10 +47,10 @@ pub(super) enum ApiError {
     Status {
         code: StatusCode,
         message: String,
-        /// Set if the gateway offers `sudo`. It lists the roles if there are several.
+        /// `Some` if the gateway's response suggests `sudo`. The list is empty unless there are several roles to choose from.
         sudo_roles: Option<Vec<String>>,
     },
-    #[error("the response is malformed: {0}")]
+    #[error("the cluster's response is malformed: {0}")]
     Malformed(#[from] serde_json::Error),
 }
 
@@ -68,7 +68,7 @@ impl ApiError {
     }
 }
 
-/// The path of the revocations, followed by `rest`.
+/// The API path of the Revocation collection, with `rest` appended.
 pub(super) fn revocations_path(rest: &str) -> String {
     format!("/apis/{API_VERSION}/{PLURAL}{rest}")
 }
@@ -107,7 +107,7 @@ impl Api {
         )?)
     }
 
-    /// Returns the response body. The request must be safe to repeat, because it is retried while the server is briefly unavailable.
+    /// Returns the response body. The request must be safe to repeat, because it is retried after a transient error.
     pub(super) async fn send(
         &self,
         method: Method,
@@ -152,7 +152,8 @@ impl Api {
     }
 }
 
-/// Reads the warning with which every version of the gateway offers `sudo`: `… kubectl gatepass sudo [--role A|B] --reason …`.
+/// Parses the roles from the `Warning` header in which the gateway suggests `sudo`. Every gateway version uses the format `… kubectl
+/// gatepass sudo [--role A|B] --reason …`.
 fn sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
     let mut warnings = headers
         .get_all(WARNING)
@@ -179,7 +180,7 @@ pub(super) mod tests {
     use super::*;
     use crate::tests::fake_issuer::{FakeServer, fake_server};
 
-    /// A client of a server that sends these responses in order.
+    /// Starts a fake server that sends these responses in order, and returns it with a client.
     pub(in super::super) fn api(responses: Vec<(u16, Value)>) -> (Api, FakeServer) {
         let fake = fake_server(responses);
         let server = Server {

@@ -33,7 +33,7 @@ use crate::{
 /// A selected context.
 pub(super) struct Context {
     pub(super) name: String,
-    /// A context that cannot be used fails alone, and does not stop the others.
+    /// An error here is reported for this context only, and does not stop the command in other contexts.
     target: Result<Target, Error>,
 }
 
@@ -67,8 +67,8 @@ impl CommandError for SelectionError {
     }
 }
 
-/// Returns the selected contexts whose user runs this plugin, sorted by name, and the names of those that are not selected. No other
-/// context is ever contacted.
+/// Returns the selected contexts, sorted by name, and the names of the Gatepass contexts that were not selected. A context whose user entry
+/// does not run this plugin is never contacted.
 pub(super) fn select(
     selection: &SelectionArgs,
     connection: &ConnectionArgs,
@@ -124,7 +124,7 @@ pub(super) fn select(
             })
         };
         match target() {
-            // A context that is only for break-glass has no credential outside an emergency.
+            // Skip a break-glass-only context unless the user named it, because it has no credential without an emergency session.
             Ok(Target {
                 invocation,
                 emergency_credential: None,
@@ -139,7 +139,7 @@ pub(super) fn select(
     if !unlabelled.is_empty() {
         let names = Escaped(unlabelled.join(", "));
         services.ui.say(&format!(
-            "kubectl-gatepass: skipping contexts that have no labels: {names}"
+            "kubectl-gatepass: --selector skips these contexts, because they have no labels: {names}"
         ));
     }
     let names = contexts.iter().map(|(name, ..)| (*name).to_owned());
@@ -187,11 +187,11 @@ fn server(cluster: &mut Value, user: &Value, connection: &ConnectionArgs) -> Res
         ca,
         tls_server_name: text(cluster, "tls-server-name"),
         proxy: text(cluster, "proxy-url"),
-        headers: impersonation(user, connection).ok_or_else(|| invalid("a name to impersonate"))?,
+        headers: impersonation(user, connection).ok_or_else(|| invalid("the user or group to impersonate"))?,
     })
 }
 
-/// The impersonation headers of a user entry. As in kubectl, `--as` and `--as-group` override it.
+/// The impersonation headers for a kubeconfig user entry. As in kubectl, `--as` and `--as-group` override the entry's values.
 fn impersonation(user: &Value, connection: &ConnectionArgs) -> Option<HeaderMap> {
     let groups = match connection.impersonate_groups.as_slice() {
         [] => Vec::deserialize(&user["as-groups"]).unwrap_or_default(),
@@ -225,7 +225,7 @@ impl Context {
         self.invocation()?.settings.issuer.as_ref()
     }
 
-    /// Gets a credential and builds a client with it. The error is the cluster's reply in the receipt.
+    /// Gets a credential and builds a client with it. On failure, returns the reply to record in the receipt for this cluster.
     pub(super) async fn connect<T>(&self, services: Services<'_>, batch: &Batch) -> Result<Api, Reply<T>> {
         let target = self.target.as_ref()?;
         let invocation = &target.invocation;

@@ -32,7 +32,7 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
     let output = output_format(Some(&command.output))?;
     let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         let List { mut items } = api.get(&revocations_path("")).await?;
-        // kubectl hides this field too.
+        // Omit `managedFields`, as kubectl does.
         for metadata in items
             .iter_mut()
             .filter_map(|item| item.get_mut("metadata")?.as_object_mut())
@@ -82,7 +82,7 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
 pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
     let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         if api.is_direct {
-            let message = "only a gateway can list active users, and this context connects to the API server";
+            let message = "only a gateway can list active users, but this context connects directly to the API server";
             return Ok(Reply::failure(Outcome::Failed, message.into(), None));
         }
         let people: People = api.get(path::PEOPLE).await?;
@@ -91,7 +91,7 @@ pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result
         if !missing.is_empty() {
             reply.outcome = Outcome::Incomplete;
             reply.message = Some(format!(
-                "a replica did not respond, so its users are not listed: {missing}"
+                "a gateway replica did not respond, so its users are not listed: {missing}"
             ));
         }
         Ok(reply)

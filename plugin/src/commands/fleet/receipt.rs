@@ -1,4 +1,4 @@
-//! The outcome of a command in each cluster, and the commands that finish the job.
+//! The receipt of a command: its outcome in each cluster, and the command line that retries the clusters that failed.
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +34,7 @@ pub(super) enum Outcome {
     Listed,
     /// The revocation exists, but no issuer has confirmed it.
     Unconfirmed,
-    /// The list lacks the users of a replica.
+    /// A gateway replica did not respond, so its users are missing from the list.
     Incomplete,
     NeedsSudo,
     Forbidden,
@@ -71,11 +71,11 @@ impl From<Outcome> for &str {
     }
 }
 
-/// A command's result in one cluster. `T` has the members that only this command reports.
+/// A command's result in one cluster. `T` holds the JSON members that are specific to the command.
 #[derive(Serialize)]
 pub(super) struct Reply<T> {
     pub(super) outcome: Outcome,
-    /// The error, or a warning. It is not escaped.
+    /// The error or warning. It is not escaped for the terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) message: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,10 +116,10 @@ impl<T> From<&Error> for Reply<T> {
             Error::Issuer(IssuerError::Unreachable(..) | IssuerError::Outage(..)) => Outcome::Unreachable,
             _ => Outcome::Failed,
         };
-        // The standard hint names one issuer, but one login serves all clusters that share its session.
+        // Replace the usual hint, which names a single issuer, because one login is enough for all clusters that share a session.
         let next = match outcome {
             Outcome::LoginRequired => {
-                Some("retry in a terminal; each run logs in at one identity provider".into())
+                Some("run the command in a terminal to log in; if the clusters use several identity providers, run it once for each".into())
             }
             _ => error.hint(),
         };
@@ -160,7 +160,7 @@ pub(super) struct Row<T> {
     /// The name of the context.
     pub(super) cluster: String,
     issuer: Option<String>,
-    /// When the outcome became known, by the local clock.
+    /// The time at which the command finished in this cluster, by the local clock.
     time: String,
     #[serde(flatten)]
     pub(super) reply: Reply<T>,
@@ -206,7 +206,7 @@ pub(super) fn outcome_table<'a, T: 'a>(
     table(["CLUSTER", "OUTCOME", "TIME", "MESSAGE"], rows, out)
 }
 
-/// Prints the clusters that failed, if there are any, after a list that they are missing from.
+/// Prints a table of the clusters that failed, if any. It follows the output of a list command, which is incomplete for those clusters.
 pub(super) fn failure_table<T>(rows: &[Row<T>], out: &mut impl Write) -> io::Result<()> {
     let mut failed = rows
         .iter()
@@ -218,8 +218,8 @@ pub(super) fn failure_table<T>(rows: &[Row<T>], out: &mut impl Write) -> io::Res
     }
 }
 
-/// A command without its choice of contexts, quoted for a shell. A value that cannot be quoted becomes a placeholder such as `<USER>`,
-/// which the shell rejects, so that the command cannot succeed for the wrong name.
+/// A shell-quoted command line, initially without the flags that select contexts. A value that cannot be quoted becomes a placeholder such
+/// as `<USER>`, which the shell rejects, so that the command cannot run with the wrong value.
 pub(super) struct CommandLine(String);
 
 impl CommandLine {
@@ -268,7 +268,7 @@ impl CommandLine {
         }
     }
 
-    /// The command that runs this one in a single context, with elevated permissions.
+    /// Wraps this command in `kubectl gatepass sudo` for a single context.
     fn with_sudo(&self, context: &str, roles: &[String], connection: &ConnectionArgs) -> String {
         let is_choice = !roles.is_empty();
         let sudo = Self::new("sudo")
@@ -276,9 +276,10 @@ impl CommandLine {
             .option("role", is_choice.then_some("ROLE"));
         let mut before = String::new();
         if is_choice {
-            before += &format!("ROLE is one of {}: ", Escaped(roles.join(", ")));
+            before += &format!("replace ROLE with one of {}, and run: ", Escaped(roles.join(", ")));
         }
-        // `sudo` has no --kubeconfig, and the default kubeconfig may have another cluster under this name.
+        // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name may refer to a different cluster in the
+        // default kubeconfig.
         if let Some(path) = &connection.kubeconfig {
             before += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
         }
@@ -311,7 +312,7 @@ impl CommandError for ReceiptError {
     }
 }
 
-/// Parses an `--output` flag that kubectl would get if there were only one context.
+/// Parses `--output` for several contexts. The flag is a free-form string, because it is passed to kubectl if there is only one context.
 pub(super) fn output_format(flag: Option<&str>) -> Result<OutputFormat, ReceiptError> {
     match flag {
         None | Some("wide") => Ok(OutputFormat::Text),
@@ -325,10 +326,10 @@ pub(super) struct Receipt<T> {
     /// Whether the command succeeded in every cluster.
     complete: bool,
     pub(super) clusters: Vec<Row<T>>,
-    /// Shows that a complete receipt does not cover the whole kubeconfig.
+    /// The Gatepass contexts that were not selected. Without this list, a complete receipt could appear to cover the whole kubeconfig.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<String>,
-    /// The command for the clusters in which it did not succeed.
+    /// The command line that retries the clusters in which the command failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry: Option<String>,
     #[serde(skip)]

@@ -22,7 +22,7 @@ use crate::{
 
 /// How long to wait for an issuer to confirm a revocation.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);
-/// The delay between two reads of a revocation's status doubles from the first of these to the second.
+/// The interval between polls of a revocation's status starts at this value, and doubles up to [`MAX_POLL_INTERVAL`].
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -69,7 +69,7 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     if !warnings.is_empty() && warnings.iter().all(|warning| *warning == Some(UNKNOWN_NAME)) {
         fleet
             .ui
-            .say("WARNING: no cluster has seen this name recently; check its spelling and its prefix");
+            .say("WARNING: no cluster has recently issued a certificate with this name; check the name's spelling and prefix");
     }
     if printed.is_ok() && !command.dry_run && output == OutputFormat::Text {
         let later = later_logins(&targets, command.block);
@@ -90,7 +90,8 @@ async fn create(
     let path = revocations_path(&format!("?fieldValidation=Strict{dry_run}"));
     for revocation in revocations {
         match api.send(Method::POST, &path, Some(&json!(revocation))).await {
-            // The name is random, so the object comes from a retried request or from another context of the same cluster.
+            // The name is random, so a conflict means that this command already created the object, either in an earlier attempt or through
+            // another context for the same cluster.
             Err(error) if error.has_status(StatusCode::CONFLICT) => {}
             created => drop(created?),
         }
@@ -142,7 +143,7 @@ async fn confirmation(api: &Api, revocation: &Revocation, deadline: Instant) -> 
         }
         let mut conditions = stored["status"]["conditions"].as_array().into_iter().flatten();
         match conditions.find(|condition| condition["type"] == "Accepted") {
-            // Keep waiting, because an API server may be calling another replica.
+            // No API server has called this replica's webhook. Keep waiting, because another replica may be receiving the calls.
             Some(condition) if condition["reason"] == NOT_ASKED => {
                 if Instant::now() >= deadline {
                     return Err(condition["message"].as_str().unwrap_or(NOT_ASKED).into());
@@ -161,7 +162,8 @@ async fn confirmation(api: &Api, revocation: &Revocation, deadline: Instant) -> 
     }
 }
 
-/// Deletes the named revocations, or all revocations of one target. A cluster that has none succeeds, so that the command can be repeated.
+/// Deletes the named revocations, or all revocations of one target. A cluster without a matching revocation is reported as a success, so
+/// that the command is safe to repeat.
 pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
     let targets: Vec<_> = targets(&command.target)?
         .iter()
@@ -180,7 +182,7 @@ pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write)
     {
         fleet
             .ui
-            .say("WARNING: nothing was deleted, because no cluster has such a revocation");
+            .say("WARNING: nothing was deleted, because no cluster has a matching revocation");
     }
     let line = with_target(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
     let output = command.output.unwrap_or(OutputFormat::Text);

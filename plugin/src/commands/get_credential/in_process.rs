@@ -41,8 +41,8 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// `exec` is the user's exec entry, which must run this plugin. `cluster` has the settings of the cluster entry, with its CA inline.
-    /// Both are untrusted, and are subject to the same restrictions as under kubectl.
+    /// `exec` is the `exec` section of the kubeconfig's user entry, and must run this plugin. `cluster` has the settings of the cluster
+    /// entry, with its CA inline. Both are untrusted, and are subject to the same restrictions as when kubectl runs the plugin.
     pub fn new(exec: &Value, cluster: &Value, env: &Environment, file: ConfigFile) -> Result<Self, Error> {
         let list = |key: &str| exec[key].as_array().into_iter().flatten();
         let args = list("args")
@@ -50,8 +50,8 @@ impl Invocation {
             .skip_while(|arg| *arg == "gatepass");
         let command = parse_get_credential(&args.map(OsString::from).collect::<Vec<_>>());
         let command = command.ok_or_else(|| SettingsError::InvalidValue {
-            name: "the exec arguments of the context's user".into(),
-            problem: "get-credential does not accept them".into(),
+            name: "exec.args of the context's user in the kubeconfig".into(),
+            problem: "these are not valid arguments for get-credential".into(),
         })?;
         let variables = list("env").filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
         let variables =
@@ -78,7 +78,8 @@ impl Invocation {
         self.recipient.server == ServerKind::Api
     }
 
-    /// The credential of an open emergency session, which takes precedence. This must not be called from async code.
+    /// Returns the credential of an open emergency session, which takes precedence over the normal credential. Do not call this from async
+    /// code.
     pub fn emergency_credential(&self, services: Services<'_>) -> Option<ExecCredential> {
         let server_ca = self.info.server_ca();
         let request = CredentialRequest {

@@ -15,7 +15,7 @@ use crate::{
 
 /// Obtains a credential with the least expensive method that works.
 pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
-    // The check on the hot path misses a `lend` whose `XDG_STATE_HOME` was not passed on.
+    // Check again, because `refuse_descendant_fast` cannot detect a parent `lend` process if `XDG_STATE_HOME` was not inherited.
     ancestor::refuse_descendant()?;
     if let Some(source) = &ctx.settings.workload {
         return login::for_workload(ctx, source).await;
@@ -45,12 +45,12 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
         Ok(Renewal::LoginNeeded(why)) => ctx.login_required(why),
         Err(error) => error,
     };
-    // Do not interrupt the user while a credential is still valid.
+    // Do not start a login while the cached credential is still valid.
     if let Some(cached) = fall_back_to_cached(ctx, &trusted, &error) {
         return Ok(cached);
     }
     let why = match error {
-        // In CI, a hint about the keyring or a browser would be misleading.
+        // In CI, report the missing workload token, because a hint about the keyring or a browser would be misleading.
         Error::LoginRequired { .. } | Error::Store(_) if ctx.settings.in_ci && !ctx.ui.interactive() => {
             return Err(WorkloadError::NoToken.into());
         }
@@ -75,8 +75,8 @@ fn fall_back_to_cached(ctx: &AuthContext<'_>, trusted: &TrustedIssuer, error: &E
         return Some(fresh);
     }
     let cached = unexpired_credential(ctx)?;
-    // Postpone the next attempt, or an outage would delay every command until the credential expires. Writing requires both locks: a
-    // renewal holds the first, and a logout or login, which deletes the credential, holds the second.
+    // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the credential expires. Write only while
+    // holding both locks: a renewal holds the `Issue` lock, and a logout or login holds the `Refresh` lock while it deletes the credential.
     let locks = ctx.locks();
     let issue = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
     let refresh = locks.try_acquire(&ctx.session_entry(trusted), LockKind::Refresh);

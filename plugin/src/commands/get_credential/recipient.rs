@@ -1,8 +1,8 @@
 //! Chooses which parts of a credential the calling program receives.
 //!
-//! client-go sends a token and a certificate together. It closes its connections when the certificate changes, so it keeps the
-//! session's first certificate and only the token is renewed. Most other clients send only one of the two, and receive either the
-//! current certificate or a bearer token.
+//! client-go sends a token and a certificate together. It closes its connections when the certificate changes, so the plugin keeps
+//! returning the session's first certificate and renews only the token. Most other clients send only a certificate or only a token, so they
+//! receive either the current certificate or a bearer token.
 
 use gatepass_api::gateway::BearerTokens;
 
@@ -13,13 +13,13 @@ use crate::{
     error::CommandError,
 };
 
-/// What is known about the program that gets the credential.
+/// The program that receives the credential, and the server that it connects to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recipient {
     pub(super) server: ServerKind,
     pub(super) is_client_go: bool,
-    /// Whether its kubeconfig entry has `--gateway`. Other entries always get both the token and the certificate: they may predate
-    /// an upgrade of the issuer that is still in progress, and older replicas accept nothing else.
+    /// Whether the kubeconfig entry has `--gateway`. By default, entries without the flag get both the token and the certificate, because
+    /// the issuer may still have replicas of an older version, which require both.
     pub(super) declares_gateway: bool,
     /// The value of `--credential`.
     pub(super) requested: Option<CredentialForm>,
@@ -30,7 +30,7 @@ pub(super) struct Recipient {
 pub(super) enum BearerTokenError {
     #[error("--credential token is set, but the issuer did not issue a bearer token")]
     NotIssued,
-    #[error("--credential token is set, but the cluster's server is not the issuer's gateway")]
+    #[error("--credential token is set, but this context does not connect to the Gatepass gateway")]
     NotGateway,
 }
 
@@ -38,17 +38,17 @@ impl CommandError for BearerTokenError {
     fn hint(&self) -> Option<String> {
         let next = match self {
             Self::NotIssued => {
-                "remove the argument from the kubeconfig; or ask your platform team to set gateway.bearerTokens, then run: kubectl \
+                "remove --credential token from the kubeconfig; or ask your platform team to set gateway.bearerTokens, then run: kubectl \
                  gatepass login"
             }
-            Self::NotGateway => "remove the argument from the kubeconfig",
+            Self::NotGateway => "remove --credential token from the kubeconfig",
         };
         Some(next.into())
     }
 }
 
 impl Recipient {
-    /// Whether this is a client library at a gateway. Many of them never run the plugin a second time.
+    /// Whether the recipient connects to a gateway and is not client-go. Many such client libraries run the plugin only once.
     pub(super) fn is_library(self) -> bool {
         self.declares_gateway && !self.is_client_go
     }
@@ -58,7 +58,7 @@ impl Recipient {
         match self.requested.unwrap_or_else(|| self.default_form(&credential)) {
             CredentialForm::Both => Ok(credential.into_exec_credential(self.server)),
             CredentialForm::Certificate => Ok(credential.into_exec_credential(ServerKind::Api)),
-            // Any server that receives a bearer token can replay it at the gateway.
+            // Do not send a bearer token to any other server, which could replay it at the gateway.
             CredentialForm::Token if self.server == ServerKind::Api => Err(BearerTokenError::NotGateway),
             CredentialForm::Token => {
                 let token = credential.bearer_token.as_ref();
@@ -104,7 +104,7 @@ mod tests {
     };
     const MODES: [BearerTokens; 3] = [BearerTokens::Off, BearerTokens::WhenNeeded, BearerTokens::Always];
 
-    /// The second credential of a session.
+    /// Returns a credential that has been renewed once.
     fn renewed(gateway: Option<Authentication>) -> Credential {
         let issue = |certificate: &str| {
             let response = CertificateResponse {

@@ -1,4 +1,5 @@
-//! Detects callers that read stderr as part of the credential. fabric8 does, and logs the private key when it fails to parse the result.
+//! Detects callers that parse stderr as part of the credential. The fabric8 Java client does this, and logs the private key if parsing
+//! fails.
 
 use std::io::{self, IsTerminal as _};
 
@@ -10,7 +11,7 @@ pub(super) fn may_be_parsed(command: &GetCredentialArgs, info: &ExecInfo) -> boo
     !info.is_client_go && !io::stderr().is_terminal() && (command.target.issuer.is_some() || is_stdout())
 }
 
-/// Whether stderr and stdout are the same pipe, socket or file. Nothing reads a device such as `/dev/null`.
+/// Whether stderr and stdout are the same pipe, socket or file. Devices such as `/dev/null` are excluded, because no caller parses them.
 #[cfg(unix)]
 fn is_stdout() -> bool {
     use rustix::fs::{FileType, fstat};
@@ -22,7 +23,7 @@ fn is_stdout() -> bool {
         && FileType::from_raw_mode(err.st_mode) != FileType::CharacterDevice
 }
 
-/// The standard library cannot compare handles on Windows, so any two redirected streams may be the same.
+/// The standard library cannot compare handles on Windows, so assume that stderr and stdout are the same if both are redirected.
 #[cfg(windows)]
 fn is_stdout() -> bool {
     !io::stdout().is_terminal()

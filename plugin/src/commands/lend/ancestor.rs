@@ -1,7 +1,7 @@
-//! Keeps the descendants of `lend` from using the user's full permissions by accident.
+//! Prevents child processes of `lend` from accidentally using the user's full permissions.
 //!
-//! Agents start their MCP servers with a scrubbed environment. Without `KUBECONFIG`, such a server reads `~/.kube/config` and runs
-//! this plugin. This is a guard against mistakes, not a sandbox: a process of the same user can always read the session.
+//! AI agents start their MCP servers with a scrubbed environment. Without `KUBECONFIG`, such a server reads `~/.kube/config` and runs this
+//! plugin. This check guards against mistakes and is not a sandbox: any process of the same user can read the session from the keyring.
 
 use std::{ffi::OsString, fs::File, path::PathBuf};
 
@@ -29,7 +29,7 @@ impl CommandError for InsideLendError {
     }
 }
 
-/// Tells [`refuse_descendant_fast`] that `lend` is running a program, until the guard is dropped.
+/// Holds a shared lock until the guard is dropped. [`refuse_descendant_fast`] tests this lock to detect that `lend` is running a program.
 pub(super) fn register(paths: &Paths) -> LockGuard {
     // NFS grants a shared lock only on a file that is open for reading.
     let file = open_regular(
@@ -39,7 +39,7 @@ pub(super) fn register(paths: &Paths) -> LockGuard {
     let locked = file.and_then(|file| file.lock_shared().map(|()| file));
     LockGuard(
         locked
-            .inspect_err(|error| tracing::info!(%error, "cannot register lend"))
+            .inspect_err(|error| tracing::info!(%error, "cannot lock lend.lock in the state directory"))
             .ok(),
     )
 }
@@ -53,7 +53,8 @@ pub fn refuse_descendant() -> Result<(), InsideLendError> {
     }
 }
 
-/// [`refuse_descendant`] for the hot path: it lists the ancestors only if a `lend` with this state directory may be running.
+/// A faster [`refuse_descendant`] for `get-credential`. It inspects the ancestor processes only if a `lend` process with the same state
+/// directory may be running.
 pub fn refuse_descendant_fast(paths: &Paths) -> Result<(), InsideLendError> {
     let may_be_running = match open_regular(&lock_path(paths), File::options().write(true)) {
         Ok(file) => file.try_lock().is_err(),
@@ -69,7 +70,7 @@ fn lock_path(paths: &Paths) -> PathBuf {
     paths.state_dir().join("lend.lock")
 }
 
-/// Ignores the executable's name, which links and version managers change.
+/// Recognizes `lend` by its arguments alone, because links and version managers change the executable's name.
 fn is_lend(command_line: &[OsString]) -> bool {
     matches!(command_line, [_, command, options @ ..] if command == "lend" && options.contains(&"--read".into()))
 }
@@ -87,8 +88,8 @@ mod tests {
             ("make lend", false),
             ("init", false),
         ] {
-            let words: Vec<_> = command_line.split(' ').map(OsString::from).collect();
-            assert_eq!(is_lend(&words), expected, "{command_line}");
+            let args: Vec<_> = command_line.split(' ').map(OsString::from).collect();
+            assert_eq!(is_lend(&args), expected, "{command_line}");
         }
     }
 }

@@ -25,8 +25,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum certificate lifetime. Messages use it if the actual expiry is unknown.
 const MAX_LIFETIME_MINUTES: i64 = 60;
 
-/// Revokes the session, and those that it replaced, at each issuer where they were used. Issuers are called in parallel, so that one
-/// that hangs does not delay the others.
+/// Revokes the session, and the earlier sessions that it replaced, at each issuer where they were used. Issuers are called in parallel, so
+/// that an unresponsive issuer does not delay the others.
 pub(super) async fn revoke_everywhere(
     ctx: &mut LogoutContext<'_>,
     session: &Session,
@@ -43,7 +43,7 @@ pub(super) async fn revoke_everywhere(
     let calls = session_uses.iter().map(async |usage| {
         let mut outcome = Ok(());
         for session in &usage.sessions {
-            // A rejection affects one session, but a timeout affects all of them.
+            // After a rejection, continue with the next session. After a timeout, skip this issuer's remaining sessions.
             let ended = timeout(
                 deadline,
                 revoke_at(session, &usage.trusted, ctx.clock, &agent, None),
@@ -98,7 +98,7 @@ pub(super) async fn revoke_everywhere(
     }
     if !ended.is_empty() {
         ctx.ui.say(&format!(
-            "kubectl-gatepass: the session is revoked at the issuers of: {}",
+            "kubectl-gatepass: the session is revoked in these clusters: {}",
             Escaped(ended.join(", "))
         ));
     }
@@ -108,13 +108,14 @@ pub(super) async fn revoke_everywhere(
 struct SessionUse<'s> {
     trusted: TrustedIssuer,
     sessions: Vec<&'s Session>,
-    /// The stored credential, unless there are replaced sessions, which it does not describe.
+    /// The stored credential, whose expiry and session ID appear in error messages. `None` if `sessions` includes replaced sessions, whose
+    /// expiry and ID differ.
     credential: Option<Credential>,
 }
 
-/// The issuers at which the session, or one that it replaced, was used. A session was used at an issuer if `accepted.json` records it,
-/// or if that issuer's credential is still stored. The file is read again, because the session may have been used at more issuers since
-/// the command started.
+/// Returns the issuers at which the session, or an earlier session that it replaced, was used. A session was used at an issuer if the
+/// trusted issuers file (`accepted.json`) records that, or if a credential from that issuer is still stored. The file is read again,
+/// because the session may have been used at more issuers since the command started.
 fn session_uses<'s>(
     ctx: &LogoutContext<'_>,
     session: &'s Session,
@@ -160,7 +161,7 @@ pub(crate) async fn revoke_at(
         agent.settings.route.as_ref(),
         clock,
     )?;
-    // Send the login token, because later tokens may lack the nonce.
+    // Send the session's first ID token, because refreshed ID tokens may lack the nonce that binds them to the session key.
     let request = LogoutRequest {
         token: session.login_token.clone(),
         lent,

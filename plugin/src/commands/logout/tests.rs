@@ -154,7 +154,7 @@ fn revokes_session_only_where_it_was_used() {
     let (done, output) = home.logout();
     done.unwrap();
     assert!(
-        output.contains("revoked at the issuers of: shown, served"),
+        output.contains("revoked in these clusters: shown, served"),
         "{output}"
     );
     for (fake, cluster) in [(shown, "id-of-shown"), (served, "id-of-served")] {
@@ -201,7 +201,7 @@ fn revokes_replaced_sessions_where_used() {
     assert_eq!(
         used.next().body,
         br#"{"token":"first"}"#,
-        "one refusal does not stop the rest"
+        "the remaining sessions are revoked after a rejection"
     );
     assert!(other.requests.try_recv().is_err());
 }
@@ -244,7 +244,7 @@ fn keeps_other_machines_login_in_shared_home() {
     }
     let (done, output) = home.logout();
     done.unwrap();
-    assert!(output.contains("revoked at the issuers of: shared"), "{output}");
+    assert!(output.contains("revoked in these clusters: shared"), "{output}");
     let trusted = file.all().unwrap().remove(0);
     assert_eq!(trusted.logins, ["the other machine's"]);
     assert_eq!(trusted.shown["default"], "the other machine's");
@@ -260,11 +260,11 @@ fn maps_issuer_response_to_outcome() {
             false,
             "does not support logout",
         ),
-        (problem(403, "revoked", now), false, "revoked at the issuers of"),
+        (problem(403, "revoked", now), false, "revoked in these clusters"),
         (
             problem(401, "session_ended", now),
             false,
-            "revoked at the issuers of",
+            "revoked in these clusters",
         ),
         (
             problem(401, "login_token_invalid", now),

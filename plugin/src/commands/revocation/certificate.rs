@@ -10,11 +10,12 @@ use x509_parser::{certificate::X509Certificate, parse_x509_certificate, pem::Pem
 use super::RevocationError;
 use crate::{auth::certificate::credential_id, commands::scoped::credential_dir::TOKEN_FILE};
 
-/// The common name of `lend` and `sudo` certificates. They only prove possession of a key; the identity is in the token.
+/// The common name of `lend` and `sudo` certificates. These certificates only prove possession of a key; the user's identity is in the
+/// accompanying token.
 const SCOPED_COMMON_NAME: &str = "gatepass:lent";
 
-/// Returns each client certificate in a PEM file, and its session. Keys and CA certificates are skipped, and signatures are not
-/// verified.
+/// Returns revocation targets for each client certificate in a PEM file, and for its session. Keys and CA certificates are skipped, and
+/// signatures are not verified.
 pub(super) fn targets(path: &Path) -> Result<Vec<Target>, RevocationError> {
     let text = fs::read(path).map_err(|source| RevocationError::File {
         path: path.into(),

@@ -31,12 +31,12 @@ pub struct CredentialDir(TempDir);
 pub struct KubeconfigSpec<'a> {
     /// The user's own kubeconfig entries for the cluster.
     pub source_entries: &'a Value,
-    /// The name of the current context, as shown in shell prompts. The context's original name also works.
+    /// The name of the current context, which shell prompts show. The kubeconfig also has an identical context under the original name.
     pub name: &'a str,
     /// Defaults to the namespace of the user's own context.
     pub namespace: Option<&'a str>,
-    /// A container mounts the directory at a different path, so it needs relative paths. Other programs get absolute paths, because
-    /// they may resolve relative ones against their working directory.
+    /// Whether to write relative paths, which a container needs because it mounts the directory at a different path. Other programs get
+    /// absolute paths, because they may resolve relative paths against their working directory.
     pub is_for_container: bool,
 }
 
@@ -57,7 +57,7 @@ impl CredentialDir {
         builder.prefix("gatepass-");
         #[cfg(unix)]
         builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        // After `su`, the variable names another user's directory.
+        // Fall back to another location on failure: after `su`, `XDG_RUNTIME_DIR` points to another user's directory.
         let created = env
             .var("XDG_RUNTIME_DIR")
             .and_then(|parent| builder.tempdir_in(parent).ok());
@@ -111,7 +111,7 @@ impl CredentialDir {
             "clusters": [{"name": name, "cluster": cluster}],
             "users": [{"name": name, "user": {
                 "client-certificate": path("tls.crt"), "client-key": path("tls.key"),
-                // client-go rereads the file. The Node client and kr8s read only the inline token.
+                // Set both fields: client-go rereads `tokenFile`, but the Node.js client and kr8s read only the inline token.
                 "tokenFile": path(TOKEN_FILE), "token": token(response),
             }}],
             "contexts": contexts.collect::<Value>(),
@@ -128,8 +128,9 @@ impl CredentialDir {
         old: &CertificateResponse,
         new: &CertificateResponse,
     ) -> Result<(), CredentialDirError> {
-        // Preserve the program's own edits, such as `kubectl config set-context`. The program may also have replaced the kubeconfig
-        // with a link to a file that only we can read, so copy the content only if it contains the old token.
+        // Update the existing kubeconfig, to preserve the program's own edits, such as `kubectl config set-context`. Rewrite it only if it
+        // contains the old token: a sandboxed program could replace it with a link to one of the user's private files, and rewriting would
+        // copy that file into the directory.
         let config =
             open_regular(&self.kubeconfig(), File::options().read(true)).and_then(io::read_to_string);
         if let Ok(config) = config

@@ -60,7 +60,7 @@ impl CommandError for ContextError {
     fn hint(&self) -> Option<String> {
         let next = match self {
             Self::Kubeconfig(_) => return None,
-            Self::NotOurs => "select another context with --context, or use another terminal",
+            Self::NotOurs => "select another context with --context; if this shell was started by `lend` or `sudo`, use another terminal",
             Self::Direct => "select another context with --context",
         };
         Some(next.into())
@@ -134,7 +134,7 @@ impl Gateway<'_> {
         }
     }
 
-    /// Requests a gateway token for this key. If the gateway grants a bearer token, it replaces the certificate-bound token.
+    /// Requests a gateway token for this key. If the issuer also returns a bearer token, the bearer token is used instead.
     pub async fn issue_token(
         &self,
         key: &CredentialKey,
@@ -169,7 +169,8 @@ impl Gateway<'_> {
             issuer: trusted,
             ..
         } = self;
-        // The stored session may be gone by now, or belong to another account.
+        // Use the session that obtained the credential, because the stored session may have been deleted, or replaced by a login to another
+        // account.
         let Some(own) = self.session.get() else { return };
         let agent = ctx.agent();
         let ended = revoke_at(own, trusted, ctx.clock, &agent, Some(session.to_owned()));
@@ -184,7 +185,7 @@ impl Gateway<'_> {
     }
 }
 
-/// The context's issuer, and the proxy or tunnel through which kubectl reaches it.
+/// Returns the context's issuer, and the proxy or tunnel through which kubectl reaches that issuer.
 fn find(entries: &Value) -> Result<(TargetArgs, Option<Route>), ContextError> {
     let config = Config::deserialize(entries).map_err(KubeconfigError::from)?;
     let parts = config
@@ -193,9 +194,9 @@ fn find(entries: &Value) -> Result<(TargetArgs, Option<Route>), ContextError> {
         .and_then(|named| config.user_and_cluster(&named.context));
     let (user, cluster) = parts.ok_or(ContextError::NotOurs)?;
     let issuer = user.issuer(cluster).ok_or(ContextError::NotOurs)?;
-    let is_issuers =
+    let is_issuer_host =
         |name: &str| server_url(issuer).is_some_and(|url| url.host_str() == Some(&name.to_lowercase()));
-    let is_tunnel = cluster.tls_server_name.as_deref().is_some_and(is_issuers);
+    let is_tunnel = cluster.tls_server_name.as_deref().is_some_and(is_issuer_host);
     if !cluster.is_behind(issuer) && !is_tunnel {
         return Err(ContextError::Direct);
     }

@@ -20,7 +20,7 @@ use crate::{
     text::escape::Escaped,
 };
 
-/// A program that exists, and its arguments.
+/// A program whose executable was found, and its arguments.
 pub struct Program<'a> {
     path: &'a Path,
     arguments: &'a [OsString],

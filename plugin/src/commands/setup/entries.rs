@@ -33,7 +33,8 @@ pub(super) fn entries(
     discovery: &Discovery,
     program: &str,
 ) -> Value {
-    // kubectl rejects an entry with two of these keys. A null value removes the key from an existing entry.
+    // Clear these keys first, because kubectl rejects a cluster entry that has more than one of them. When the entries are merged, a null
+    // value removes the key.
     let mut cluster = json!({
         "certificate-authority": null,
         "certificate-authority-data": null,
@@ -48,7 +49,8 @@ pub(super) fn entries(
         "certificateAuthorityData": ca.map(|ca| BASE64.encode(ca.as_bytes())),
     }}]);
     let mut entries = entries_with_issuer(&names.cluster, &cluster, program, &trusted.url);
-    // Omit the flag for an older issuer: while it is being upgraded, its old replicas still need both the token and the certificate.
+    // Omit `--gateway` if the issuer does not accept a certificate alone. During a later upgrade, its old replicas will still need both the
+    // token and the certificate.
     let accepts_certificates = (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
     if accepts_certificates
         && cluster["server"] == trusted.url

@@ -23,7 +23,7 @@ pub enum SetupError {
     #[error("setup needs confirmation, but there is no terminal; nothing was written")]
     NoTerminal,
     /// The user declined the prompt.
-    #[error("nothing was written")]
+    #[error("setup was canceled; nothing was written")]
     Declined,
     /// The kubeconfig or kuberc cannot be used.
     #[error("cannot use {path}: {source}; nothing was written", path = path.display())]
@@ -40,10 +40,11 @@ impl CommandError for SetupError {
                 "ask your platform team for the complete setup command, including --ca-hash sha256:…"
             }
             Self::CaChanged(_) => {
-                "ask your platform team whether the CA has changed; if so, add its --ca-hash, or --system-ca if it is publicly trusted"
+                "ask your platform team whether the CA has changed; if so, pass --ca-hash with the new hash, or --system-ca for a \
+                 public CA"
             }
             Self::CaHashMismatch(_) => {
-                "ask your platform team for the current setup command; if its hash is the same, tell them that an attacker may be \
+                "ask your platform team for the current setup command; if it has the same --ca-hash, tell them that an attacker may be \
                  impersonating the issuer"
             }
             Self::NoApiServer(_) => {
@@ -54,9 +55,9 @@ impl CommandError for SetupError {
             Self::NoTerminal => "review the changes with --dry-run, then add --yes",
             Self::Declined => return None,
             Self::File { .. } => {
-                "make sure that it is valid YAML, and that you can write to it and its directory"
+                "make sure that the file is valid YAML, and that you can write to it and its directory"
             }
-            Self::NotWritten { .. } => "make sure that you can write to it, then run the command again",
+            Self::NotWritten { .. } => "make sure that you can write to the file, then run the command again",
         };
         Some(next.into())
     }

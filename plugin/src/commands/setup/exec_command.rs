@@ -15,9 +15,11 @@ const NAME: &str = "kubectl-gatepass";
 
 const SHIM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Prefers an absolute path, because programs started from a desktop (Lens, VS Code) do not inherit the shell's `PATH`.
+/// Returns the command that runs this program. Prefers an absolute path, because programs started from a desktop (Lens, VS Code) do not
+/// inherit the shell's `PATH`.
 ///
-/// Package and version managers install into a directory that the next upgrade removes, but their shim or link in `PATH` remains.
+/// Prefers a shim or link in `PATH` to the executable itself, because package and version managers install the executable into a directory
+/// that the next upgrade removes.
 pub(super) async fn command(env: &Environment) -> String {
     let candidates: Vec<_> = split_paths(env.var("PATH").unwrap_or_default())
         .filter(|dir| dir.is_absolute())
@@ -31,12 +33,12 @@ pub(super) async fn command(env: &Environment) -> String {
         }
     }
     let path = match candidates.into_iter().find(|path| is_this_program(path)) {
-        // The version manager rewrites `PATH` instead of using a shim.
+        // Some version managers put a versioned directory in `PATH` instead of a shim. Use the bare name, which survives an upgrade.
         Some(path) if is_versioned(&path) => None,
         Some(path) => Some(path),
         None => current_exe().ok(),
     };
-    // `/usr/bin` is in every `PATH`.
+    // The bare name is enough for `/usr/bin`, which is in every `PATH`.
     path.filter(|path| path.parent() != Some(Path::new("/usr/bin")))
         .map_or(NAME.into(), |path| path.to_string_lossy().into())
 }

@@ -1,8 +1,8 @@
 //! `setup --fleet`: sets up every cluster that a fleet file lists, with one confirmation.
 //!
-//! The [`mod@file`] is untrusted. Each issuer is contacted, and the [`plan`] compares its [`pins`] with those that the user accepted
-//! before, according to the [`history`]. Nothing is written until the user consents to the [`report`]. [`ownership`] tells the fleet's
-//! kubeconfig entries from all others.
+//! The fleet [`mod@file`] is untrusted. The command contacts each issuer and builds a [`plan`], which compares the issuer's [`pins`] with
+//! the previously accepted pins in the [`history`]. Nothing is written until the user confirms the [`report`]. [`ownership`] identifies the
+//! kubeconfig entries that belong to the fleet.
 
 mod error;
 mod file;
@@ -51,7 +51,7 @@ pub struct FleetSetup<'a> {
 }
 
 impl FleetSetup<'_> {
-    /// Fails if a cluster could not be set up, after setting up all others.
+    /// Sets up as many clusters as possible, and then returns an error if any cluster failed.
     pub async fn run(&self, source: &str, out: &mut impl Write) -> Result<(), Error> {
         let (command, args) = (self.command, &self.command.fleet);
         let source = Source::parse(source)?;
@@ -121,7 +121,8 @@ impl FleetSetup<'_> {
             }
             let prepared = changed.iter().map(|file| file.prepare());
             let prepared: Vec<_> = prepared.collect::<Result<_, _>>()?;
-            // The history comes first, so that no later failure can leave an issuer trusted and the next run a first run.
+            // Write the history first. Otherwise, a failure could leave issuers trusted without a history, and the next run would be
+            // treated as a first run, in which `--yes` accepts new clusters.
             history.record(
                 plan.rows
                     .iter()
@@ -146,7 +147,7 @@ impl FleetSetup<'_> {
         Ok(report.check_failures()?)
     }
 
-    /// Fails unless the user consents to the whole report. Returns `false` if there is nothing to ask about.
+    /// Fails unless the user accepts the whole report, at a prompt or with flags. Returns `false` if there is nothing to confirm.
     fn consent(&self, report: &Report<'_>, is_first_run: bool) -> Result<bool, Error> {
         let FleetArgs {
             allow_new,
@@ -177,14 +178,14 @@ impl FleetSetup<'_> {
     }
 }
 
-/// Fetches the pins that trusting the entry's issuer would store. `before` has its current pins. No token is sent.
+/// Fetches the proposed pins from the entry's issuer, without sending a token. `before` has the pins that are already stored for it.
 async fn contact(
     ctx: &AuthContext<'_>,
     entry: &Entry,
     idp: Option<String>,
     before: Option<&TrustedIssuer>,
 ) -> Result<ContactedIssuer, Error> {
-    // Without a hash, the pinned CA is not used, because the issuer may have moved to a public CA.
+    // If the entry has no `caHash`, do not use the pinned CA, because the issuer may have moved to a public CA.
     let ca = match &entry.ca_hash {
         Some(hash) => Some((ca::fetch_by_hash(ctx.issuer, hash).await?).ok_or(ClusterError::CaHashMismatch)?),
         None => {

@@ -13,19 +13,21 @@ use serde_json::{Map, Value, json};
 use super::{SetupError, yaml_file::YamlFile};
 use crate::{config::settings::Environment, text::document::expand_tilde};
 
-/// Reads kubectl's preferences, and allows `program` in them. `KUBERC=off` is treated as the path of a file that does not exist.
+/// Reads kubectl's preferences, and adds `program` to their credential plugin allowlist. `KUBERC=off` is treated as the path of a file that
+/// does not exist.
 pub(super) fn kuberc(env: &Environment, program: &str) -> Result<YamlFile, SetupError> {
     let path = env.var("KUBERC").map(PathBuf::from);
-    let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| below_home(env, "kuberc")))?;
+    let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))?;
     for document in &mut kuberc.documents {
         allow_plugin(document, program);
     }
     Ok(kuberc)
 }
 
-/// The path of a file in kubectl's directory. Windows has up to three home directories, and kubectl uses the first that contains a
-/// kubeconfig. If none does, it prefers `HOME`, then `USERPROFILE`, because the third may be on a server that is not always reachable.
-fn below_home(env: &Environment, name: &str) -> PathBuf {
+/// The path of a file in the `.kube` directory. On Windows, there are up to three home directories, and kubectl uses the first that
+/// contains a kubeconfig. If none does, kubectl prefers `HOME`, then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not
+/// always reachable.
+fn kube_dir_file(env: &Environment, name: &str) -> PathBuf {
     let drive = env.var("HOMEDRIVE").zip(env.var("HOMEPATH"));
     let drive = drive.map(|(drive, path)| format!("{drive}{path}"));
     let homes = [env.var("HOME"), drive.as_deref(), env.var("USERPROFILE")];
@@ -80,7 +82,7 @@ impl Kubeconfig {
                 .collect(),
         };
         if paths.is_empty() {
-            paths.push(below_home(env, "config"));
+            paths.push(kube_dir_file(env, "config"));
         }
         let files = paths.iter().map(|path| YamlFile::read(path));
         let files: Vec<_> = files.collect::<Result<_, _>>()?;
@@ -104,7 +106,7 @@ impl Kubeconfig {
         })
     }
 
-    /// The name and settings of each entry that is in effect.
+    /// The name and settings of each entry. If several entries have the same name, only the first is returned.
     pub fn entries(&self, list: List) -> Vec<(&str, &Value)> {
         let lists = self
             .files
@@ -117,7 +119,8 @@ impl Kubeconfig {
         entries.filter(|(name, _)| seen.insert(*name)).collect()
     }
 
-    /// Removes the entry that is in effect under this name. If it is the current context, none is current afterwards.
+    /// Removes the entry with this name from the first file that has one. If the entry is the current context, also clears
+    /// `current-context`.
     pub(super) fn remove(&mut self, list: List, name: &str) {
         let found = self.find(list.key(), &name.into()).map(|(at, _)| at);
         if let Some(entries) = found.and_then(|at| self.files[at].documents[0][list.key()].as_array_mut()) {
@@ -157,8 +160,8 @@ impl Kubeconfig {
         contexts.find(|context| !context.is_empty())
     }
 
-    /// Picks the name of a cluster's user entry. It skips entries that run anything other than our command for this issuer, because
-    /// other contexts may need them.
+    /// Picks the name of a cluster's user entry. Skips existing entries unless they run this plugin for this issuer, because other contexts
+    /// may need them.
     pub(super) fn available_user_name(&self, cluster: &str, issuer: &str) -> String {
         let mut name = user_name(cluster);
         while self
@@ -170,7 +173,7 @@ impl Kubeconfig {
         name
     }
 
-    /// The contexts of a cluster that still use the single user entry that earlier versions shared among all clusters.
+    /// The contexts of this cluster that use the legacy user entry, which earlier versions shared among all clusters.
     pub(super) fn contexts_with_shared_user(&self, cluster: &str) -> impl Iterator<Item = &str> {
         let lists = self
             .files
@@ -190,7 +193,7 @@ impl Kubeconfig {
         self.find("users", &name.into()).map(|(_, entry)| &entry["user"])
     }
 
-    /// Derives a context and cluster name from `wanted` that no unrelated entry uses. The name is safe to paste into a shell.
+    /// Derives a name for the context and cluster from `preferred`. No unrelated entry has that name, and it is safe to paste into a shell.
     pub(super) fn available_name(&self, preferred: &str, issuer: &str) -> String {
         let is_plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
         let mut name: String = preferred
@@ -210,7 +213,8 @@ impl Kubeconfig {
             extensions.is_some_and(|extensions| extensions.iter().any(has_issuer))
         });
         let context = self.find("contexts", &name.into());
-        // Otherwise an issuer could choose a name that redirects an existing context to its own API server.
+        // Reuse an existing context only if `setup` wrote it for this issuer. Otherwise, an issuer could choose a cluster name that
+        // redirects an unrelated context to its own API server.
         let is_replaceable = |user: &str| {
             let user = self.user(user);
             user.is_none_or(|user| is_shared_user(user) || is_issuers_user(user, issuer))
@@ -241,13 +245,13 @@ impl Kubeconfig {
     }
 }
 
-/// The name of a context's user, if it is one that `setup` could have chosen.
+/// The name of a context's user entry, if it has the prefix that `setup` uses.
 fn generated_user(context: &Value) -> Option<&str> {
     context["user"].as_str().filter(|name| name.starts_with(USER))
 }
 
-/// Whether this is the user entry that earlier versions wrote for all clusters, with no additions (such as `as`) that replacing it
-/// would lose.
+/// Whether this is the unmodified legacy user entry that earlier versions shared among all clusters. An entry with additions, such as `as`,
+/// is excluded, because replacing it would lose them.
 fn is_shared_user(user: &Value) -> bool {
     user.as_object().is_some_and(|members| members.len() == 1) && runs_with(user, &["get-credential"])
 }

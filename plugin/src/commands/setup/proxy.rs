@@ -1,4 +1,4 @@
-//! What `setup` does about proxies that terminate or inspect TLS.
+//! Handles proxies that terminate or inspect TLS during `setup`.
 
 use data_encoding::BASE64;
 use gatepass_api::gateway::{Authentication, Discovery};
@@ -39,17 +39,18 @@ pub(super) async fn propose_pins(
     proposed
 }
 
-/// Reminds the user of `proxyCertificateAuthority` before they confirm.
+/// Returns a reminder that `proxyCertificateAuthority` is set, to show before the confirmation prompt.
 pub(super) fn notice(settings: &Settings) -> Option<String> {
     let path = settings.file.proxy_certificate_authority.as_ref()?;
     Some(format!(
-        "the plugin and kubectl also trust {} (proxyCertificateAuthority); its proxy can read your tokens and requests",
+        "the plugin and kubectl also trust the CA in {} (proxyCertificateAuthority); a proxy with this CA can read your tokens and \
+         requests",
         escape::path(path)
     ))
 }
 
-/// Makes kubectl trust `proxyCertificateAuthority` for a gateway. An API server's entry stays unchanged, because it needs client
-/// certificates, which no inspecting proxy forwards.
+/// Adds `proxyCertificateAuthority` to a gateway's cluster entry, so that kubectl trusts the proxy. In direct mode, the entry stays
+/// unchanged, because the API server needs client certificates, which an inspecting proxy cannot forward.
 pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
     const KEY: &str = "certificate-authority-data";
     let Some(proxy_ca) = &ctx.settings.proxy_ca else {
@@ -66,8 +67,9 @@ pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
         None if system_cas_suffice(ctx).await => return,
         None => {
             ctx.say(&format!(
-                "WARNING: the entry for {} will work only through the proxy, because kubectl cannot combine the system's CAs with \
-                 another one\n  next: to use it on other networks too, add the proxy's CA to the system's trust store and run setup again",
+                "WARNING: the kubeconfig entry for {} will work only through the proxy, because kubectl cannot use both the system's CAs \
+                 and the proxy's CA\n  \
+                 next: to use the entry on other networks too, add the proxy's CA to the system's trust store and run setup again",
                 ctx.issuer
             ));
             proxy_ca.clone().into_bytes()
@@ -76,7 +78,8 @@ pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
     cluster[KEY] = BASE64.encode(&bundle).into();
 }
 
-/// Whether the issuer is exempt from inspection, or the system trusts the proxy.
+/// Whether the system's CAs can verify the connection, either because the proxy does not inspect this issuer's traffic or because the
+/// system trusts the proxy's CA.
 async fn system_cas_suffice(ctx: &AuthContext<'_>) -> bool {
     let Ok(client) = IssuerClient::new(ctx.issuer, Trust::only(None), None, ctx.clock) else {
         return false;
@@ -84,7 +87,8 @@ async fn system_cas_suffice(ctx: &AuthContext<'_>) -> bool {
     !client.discovery().await.is_err_and(|error| error.is_unknown_ca())
 }
 
-/// Warns if a proxy would break kubectl. The entry is written regardless, because it works on another network or after a fix.
+/// Warns if a proxy would break kubectl's requests. `setup` still writes the kubeconfig entry, because it will work on another network or
+/// after the proxy is fixed.
 pub(super) async fn warn(ctx: &AuthContext<'_>, issuer: &TrustedIssuer, gateway: Option<&Authentication>) {
     let Some(gateway) = gateway else { return };
     let target = Target {

@@ -74,7 +74,7 @@ impl Machine {
     }
 }
 
-/// A fake issuer with a private CA that serves `times` runs of `setup`, and arguments that contain its CA hash.
+/// Returns a fake issuer with a private CA, and `setup` arguments that contain the CA's hash. The issuer serves `times` runs of `setup`.
 fn issuer(times: usize, change: impl Fn(&mut Value)) -> (FakeServer, SetupArgs) {
     let mut info = serde_json::to_value(info()).unwrap();
     info["url"] = OWN_URL.into();
@@ -92,7 +92,7 @@ fn issuer(times: usize, change: impl Fn(&mut Value)) -> (FakeServer, SetupArgs) 
 }
 
 /// The kubeconfig of a kubelogin user.
-fn kubelogins() -> Value {
+fn kubelogin_config() -> Value {
     json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "prod", "of-another-tool": ["yes", 1.5],
         "clusters": [{"name": "prod", "cluster": {"server": "https://old", "certificate-authority": "ca.crt"}}],
@@ -185,7 +185,7 @@ async fn warns_about_changed_ca_before_prompt() {
 #[tokio::test]
 async fn only_system_ca_flag_ignores_pinned_ca() {
     let other = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
-    // Neither the pinned CA nor the system trusts the issuer. The hint shows which of them was used.
+    // Neither the pinned CA nor the system's CAs can verify the issuer's certificate. The hint shows which of the two `setup` used.
     for (system_ca, hint) in [(false, "--system-ca"), (true, "--ca-hash sha256:…")] {
         let (issuer, mut command) = issuer(1, |_| {});
         let machine = Machine::new(&issuer);
@@ -253,7 +253,7 @@ async fn preserves_existing_kubeconfig() {
     machine.setup(&command).await.unwrap();
     assert_eq!(mode(&machine.kubeconfig), 0o600);
     fs::remove_file(&machine.kubeconfig).unwrap();
-    let before = machine.write("real", &kubelogins());
+    let before = machine.write("real", &kubelogin_config());
     let real = machine.dir.path().join("real");
     fs::set_permissions(&real, fs::Permissions::from_mode(0o640)).unwrap();
     symlink(&real, &machine.kubeconfig).unwrap();
@@ -269,7 +269,7 @@ async fn preserves_existing_kubeconfig() {
         };
         assert_eq!(ours["name"], name, "the name prod is taken");
     }
-    assert_eq!(after, kubelogins());
+    assert_eq!(after, kubelogin_config());
     assert_eq!(machine.text("real.before-gatepass"), before);
     assert!(fs::symlink_metadata(&machine.kubeconfig).unwrap().is_symlink());
     assert_eq!(mode(real.to_str().unwrap()), 0o640);
@@ -283,7 +283,7 @@ async fn preserves_existing_kubeconfig() {
     assert_eq!(
         machine.text("real.before-gatepass"),
         before,
-        "the first one stays"
+        "the first backup is kept"
     );
 }
 
@@ -291,7 +291,7 @@ async fn preserves_existing_kubeconfig() {
 async fn keeps_same_named_context_of_other_cluster() {
     let (issuer, command) = issuer(1, |_| {});
     let machine = Machine::new(&issuer);
-    let mut before = kubelogins();
+    let mut before = kubelogin_config();
     before["clusters"][0]["name"] = "other".into();
     before["contexts"][0]["context"] = json!({"cluster": "other", "user": "gatepass"});
     machine.write("config", &before);
@@ -310,7 +310,7 @@ async fn keeps_customized_user_entry() {
     ] {
         let (issuer, command) = issuer(2, |_| {});
         let machine = Machine::new(&issuer);
-        let mut before = kubelogins();
+        let mut before = kubelogin_config();
         let mut exec =
             json!({"command": "kubectl-gatepass", "args": ["get-credential", "--issuer", issuer.url]});
         exec[key] = value;
@@ -482,7 +482,7 @@ fn parse_error_does_not_leak_secrets() {
     let path = dir.path().join("config");
     fs::write(&path, "users: [{name: a, user: {token: SECRET}").unwrap();
     let Err(refused) = Kubeconfig::read(Some(&path), &Environment::default()) else {
-        panic!("this is no YAML")
+        panic!("invalid YAML was accepted")
     };
     assert!(!refused.to_string().contains("SECRET"), "{refused}");
 }
@@ -510,8 +510,8 @@ async fn repairs_entry_but_keeps_user_additions() {
     let (issuer, command) = issuer(2, |_| {});
     let mut machine = Machine::new(&issuer);
     machine.setup(&command).await.unwrap();
-    let whole = machine.read("config");
-    let mut broken = whole.clone();
+    let original = machine.read("config");
+    let mut broken = original.clone();
     let cluster = &mut broken["clusters"][0]["cluster"];
     cluster["server"] = "https://wrong".into();
     cluster["insecure-skip-tls-verify"] = true.into();
@@ -528,7 +528,7 @@ async fn repairs_entry_but_keeps_user_additions() {
     machine.kubeconfig = both.into_string().unwrap();
     machine.setup(&command).await.unwrap();
 
-    let mut expected = whole;
+    let mut expected = original;
     expected["clusters"][0]["cluster"]["proxy-url"] = "http://proxy".into();
     expected["contexts"][0]["context"]["namespace"] = "web".into();
     assert_eq!(machine.read("config"), expected);
@@ -539,7 +539,7 @@ async fn repairs_entry_but_keeps_user_additions() {
 async fn copies_apiserver_from_existing_entry() {
     let (issuer, command) = issuer(4, |info| info["apiServer"] = Value::Null);
     let machine = Machine::new(&issuer);
-    machine.write("config", &kubelogins());
+    machine.write("config", &kubelogin_config());
     let refused = machine.refused(&command).await;
     assert!(
         refused.contains("cluster.apiServer") && refused.contains("--from-kubelogin"),

@@ -1,4 +1,4 @@
-//! Reads YAML files as kubectl does, and replaces them.
+//! Reads YAML files in the same way as kubectl, and rewrites them safely.
 
 use std::{
     fs::{self, File},
@@ -49,7 +49,7 @@ impl YamlFile {
         self.documents != self.before
     }
 
-    /// Performs every step that can fail before the file itself is modified.
+    /// Prepares the new content and the backup, so that most failures occur before the file itself is modified.
     pub(super) fn prepare(&self) -> Result<Prepared, SetupError> {
         let prepared = self.new_file();
         prepared.map_err(|source| SetupError::File {
@@ -81,7 +81,7 @@ impl YamlFile {
             Ok(file)
         };
         let file = match write() {
-            Err(error) if self.text.is_some() && is_mounted_alone(&error) => None,
+            Err(error) if self.text.is_some() && is_not_replaceable(&error) => None,
             file => Some(file?),
         };
         if self.text.is_some()
@@ -90,10 +90,10 @@ impl YamlFile {
         {
             return Err(error);
         }
-        // Check this last, because the prompt may have been open for minutes.
+        // Check for concurrent changes last, because the confirmation prompt may have been open for minutes.
         match document::read_if_exists(&path)? == self.text {
             true => Ok(Prepared { path, text, file }),
-            false => Err(io::Error::other("another program has just changed it; try again")),
+            false => Err(io::Error::other("another program changed the file while setup was running; try again")),
         }
     }
 }
@@ -107,11 +107,10 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// Writes the file completely or not at all. A backup from before the first change stays next to it, with the suffix
-    /// `.before-gatepass`.
+    /// Writes the file completely or not at all. The original file remains as a backup with the suffix `.before-gatepass`.
     pub(super) fn write(self) -> Result<(), SetupError> {
         let written = match self.file.map(|file| persist(file, &self.path)) {
-            Some(Err(error)) if !is_mounted_alone(&error) => Err(error),
+            Some(Err(error)) if !is_not_replaceable(&error) => Err(error),
             Some(Ok(())) => Ok(()),
             _ => overwrite(&self.path, &self.text),
         };
@@ -123,7 +122,7 @@ impl Prepared {
 }
 
 /// Whether the error suggests a file that can be written but not replaced, such as one mounted into a container without its directory.
-fn is_mounted_alone(error: &io::Error) -> bool {
+fn is_not_replaceable(error: &io::Error) -> bool {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
     matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
 }

@@ -56,7 +56,6 @@ use crate::{
     text::escape::{self, Escaped},
 };
 
-/// Maximum number of concurrent requests.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// Grace period for requests in flight after ssh exits. Without it, a refresh token that was just rotated could be lost.
@@ -68,7 +67,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The program that `ssh-add -c` uses if `SSH_ASKPASS` is not set.
 const ASKPASS: &str = "/usr/bin/ssh-askpass";
 
-/// ssh owns the terminal, so the user cannot be prompted there. No messages are shown either while a shell is open on the host.
+/// The UI while ssh is running. ssh controls the terminal, so the plugin cannot prompt the user or print messages there.
 const NO_PROMPTS: Terminal = Terminal {
     interactive: false,
     opens_browser: true,
@@ -80,7 +79,7 @@ struct Forwarder<'a> {
     paths: &'a Paths,
     clock: &'a dyn Clock,
     store: Store,
-    /// The settings for each issuer that the host may use, and the session that `--read` is pinned to.
+    /// The settings for each issuer that the host may use. With `--read`, all credentials from an issuer must come from the same session.
     allowed: Vec<(Settings, PinnedSession)>,
     /// With `--confirm`: the program that prompts the user.
     askpass: Option<OsString>,
@@ -131,18 +130,18 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
                 .then(|| (command.delegation.clone(), clock.now() + command.delegation.time)),
             issued: RefCell::default(),
         };
-        // Prefer a private directory, because /tmp is shared on Linux. With connection sharing (ControlMaster), ssh keeps forwarding to
-        // the socket's path after the socket is gone, and another user could create a new socket there.
+        // Prefer a private directory, because /tmp is shared on Linux. With connection sharing (ControlMaster), ssh keeps forwarding to the
+        // socket's path after the socket is deleted, and another user could create a new socket there.
         let place = env.var("XDG_RUNTIME_DIR").map_or_else(temp_dir, PathBuf::from);
         let status = forwarder.serve(&place, &command.arguments).await?;
         let issued = forwarder.issued.take().into_iter();
         let issued: Vec<_> = issued
-            .map(|(cluster, count)| format!("{cluster} {count}"))
+            .map(|(cluster, count)| format!("{count} in cluster {cluster}"))
             .collect();
         if !issued.is_empty() {
             let (host, log) = (Escaped(&forwarder.host), escape::path(&paths.ssh_log()));
             ui.say(&format!(
-                "kubectl-gatepass: certificates for {host}: {}; see {log}",
+                "kubectl-gatepass: certificates issued to {host}: {}; see {log}",
                 issued.join(", ")
             ));
         }
@@ -197,7 +196,8 @@ pub(super) fn allowed_issuers(
         _ => format!(" with your profile {profile}"),
     };
     for issuer in issuers {
-        // Earlier versions stored one decision for all profiles, so a stored approval may have been meant for a different profile.
+        // Earlier versions stored one decision for all profiles. Reuse such an approval only if the user has no other profile, because it
+        // may have been meant for a different one.
         let earlier = issuer
             .hosts
             .get(host)
@@ -232,11 +232,11 @@ impl Forwarder<'_> {
         let mut dir = tempfile::Builder::new();
         dir.prefix("gatepass-").permissions(Permissions::from_mode(0o700));
         let dir = dir.tempdir_in(place).map_err(SshError::Socket)?;
-        let here = dir.path().join("socket");
-        let listener = UnixListener::bind(&here).map_err(SshError::Socket)?;
+        let socket_path = dir.path().join("socket");
+        let listener = UnixListener::bind(&socket_path).map_err(SshError::Socket)?;
         let name = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
         let (new, connection) = (name()?, name()?);
-        // This ID tells the host which connections come from the same client.
+        // The host uses this ID to recognize connections from the same client.
         let client_id =
             StateFile::<String>::new(self.paths.state_dir().join("laptop.json")).change(|stored| {
                 if stored.is_empty() {
@@ -245,12 +245,13 @@ impl Forwarder<'_> {
                 stored.clone()
             });
         let mut client_id = client_id.unwrap_or(new);
-        // Use a separate client ID: the host caches certificates for minutes, and read-only and full credentials must not be mixed up.
+        // Use a separate client ID for `--read`, because the host caches credentials by client ID and must not mix up read-only and full
+        // credentials.
         if self.read_scope.is_some() {
             client_id.push_str("reads");
         }
         let mut forward = OsString::from(format!("{SOCKET_DIR}/gatepass-{client_id}-{connection}.sock:"));
-        forward.push(&here);
+        forward.push(&socket_path);
         // Forward signals to ssh, and exit only after it does.
         let mut signals = Signals::listen().map_err(SshError::NoSsh)?;
         let mut ssh = Command::new("ssh");
@@ -294,7 +295,7 @@ impl Forwarder<'_> {
                 Reply::Refused(format!("{error}{}", next.unwrap_or_default()))
             }
         };
-        // If the host has disconnected, it gets a new certificate with its next request.
+        // Ignore a send error: if the host has disconnected, it gets a new certificate with its next request.
         let _ = send(&mut host, &reply).await;
     }
 
@@ -391,9 +392,9 @@ pub(super) async fn confirm_with_askpass(askpass: &OsStr, question: &str) -> boo
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true);
-    // Programs that do not support confirmation prompts ask for text instead, which must be empty or `yes`.
+    // Askpass programs that do not support confirmation prompts show a text field instead. Its content must be empty or `yes`.
     prompt.output().await.is_ok_and(|output| {
-        let answer = String::from_utf8_lossy(&output.stdout);
-        output.status.success() && matches!(answer.trim(), "" | "yes")
+        let input = String::from_utf8_lossy(&output.stdout);
+        output.status.success() && matches!(input.trim(), "" | "yes")
     })
 }

@@ -21,9 +21,9 @@ pub(super) enum SshError {
     Declined,
     #[error("cannot get a credential from your local machine: {0}")]
     Refused(String),
-    #[error("several SSH clients are connected to this account, and it is unclear which one is yours")]
+    #[error("several SSH clients are connected to this account, and the plugin cannot determine which one is yours")]
     AmbiguousClient,
-    #[error("it runs an incompatible version of kubectl-gatepass")]
+    #[error("the local and remote versions of kubectl-gatepass are incompatible")]
     VersionMismatch,
 }
 
@@ -40,7 +40,7 @@ impl CommandError for SshError {
                 "reconnect with kubectl gatepass ssh --ask … to choose the allowed clusters again; add --profile NAME to use another \
                  profile"
             }
-            Self::VersionMismatch => "install the same version as on the remote host",
+            Self::VersionMismatch => "install the same version of kubectl-gatepass as on the remote host",
             Self::Refused(_) => {
                 "if you trust this host with your session, log in on it directly: kubectl gatepass login"
             }

@@ -1,4 +1,4 @@
-//! The host side: obtains a credential through the session of the client that the user connected from.
+//! The host side: obtains a credential from the SSH client, which is the machine that the user connected from and that has the session.
 
 use std::{
     collections::BTreeSet,
@@ -34,8 +34,8 @@ const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the certificate before printing a progress message.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
-/// Requests a credential through the client's session. Returns `None` if no client is connected, or if it provides no credential and
-/// the user has been told why. `cached` is the stored credential, if it is still valid.
+/// Requests a credential from the SSH client. `cached` is the stored credential, if it is still valid. If no client provides a new
+/// credential, returns `cached` if it also came from an SSH client, and `None` otherwise.
 pub async fn request_credential(
     ctx: &AuthContext<'_>,
     cached: Option<&Credential>,
@@ -48,7 +48,7 @@ pub(super) async fn request_credential_in(
     ctx: &AuthContext<'_>,
     cached: Option<&Credential>,
 ) -> Result<Option<Credential>, Error> {
-    // Once the client has disconnected, nothing can renew this credential, so use it until it expires.
+    // A forwarded credential cannot be renewed after the client disconnects, so keep using it until it expires.
     let last = cached.filter(|cached| cached.is_forwarded()).cloned();
     let sockets = sockets(dir, ctx);
     if sockets.is_empty() {
@@ -57,11 +57,11 @@ pub(super) async fn request_credential_in(
     let wait_timeout = login::total_timeout(ctx.settings);
     let entry = ctx.credential_entry();
     let _issue_lock = ctx.locks().acquire(&entry, LockKind::Issue, wait_timeout).await?;
-    // Another process may have obtained one in the meantime.
+    // Another process may have obtained a credential while this one waited for the lock.
     if let Some(credential) = ctx.fresh_credential() {
         return Ok(Some(credential));
     }
-    // The client does not reveal the login's fingerprint, but the session ID also distinguishes logins.
+    // Identify the login by its session ID, because the client does not send the login's fingerprint.
     let login = ctx.credential().map(|cached| cached.session).unwrap_or_default();
     let (key, before) = key_for(ctx, &login)?;
     let request = Request {
@@ -80,8 +80,8 @@ pub(super) async fn request_credential_in(
                 let mut credential = build_credential(ctx, issued, &key, session, before)?;
                 credential.ssh_client = client_id(&client.socket);
                 ctx.save_credential(&credential);
-                // Record the profile so that `status` and `logout` find it. The value is empty, because this machine has presented no
-                // login.
+                // Record the profile so that `status` and `logout` find it. The login fingerprint stays empty, because the user has not
+                // logged in on this host.
                 let profile = ctx.settings.profile.clone();
                 ctx.update_issuer(|trusted| {
                     trusted.shown.entry(profile).or_default();
@@ -95,7 +95,7 @@ pub(super) async fn request_credential_in(
             Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::InvalidData) => {
                 format!("no valid response ({error})")
             }
-            // A shared ssh connection has outlived `kubectl gatepass ssh`.
+            // The socket is stale: `kubectl gatepass ssh` has exited, but a shared ssh connection (ControlMaster) still forwards it.
             Err(_) => {
                 let _ = fs::remove_file(client.socket);
                 continue;
@@ -108,8 +108,8 @@ pub(super) async fn request_credential_in(
         }
     }
     match refused.filter(|_| last.is_none() && !has_session(ctx)) {
-        // The user may have declined because they do not trust this host. Do not offer a login here, which would give it even more
-        // access.
+        // The user may have declined because they do not trust this host. Fail instead of starting a login, which would give the host even
+        // more access.
         Some(reason) => Err(SshError::Refused(reason).into()),
         None => Ok(last),
     }
@@ -132,8 +132,7 @@ fn sockets(dir: &Path, ctx: &AuthContext<'_>) -> Vec<PathBuf> {
         let removed = fs::remove_file(&path);
         ctx.say(&format!(
             "other users of this host could use your forwarded session, because sshd lets them open {}; the socket was not used{}\n  \
-             next: ask \
-             the host's administrator to remove StreamLocalBindMask from sshd_config, then connect again",
+             next: ask the host's administrator to remove StreamLocalBindMask from sshd_config, then connect again",
             escape::path(&path),
             removed.map_or("", |()| ", and was deleted"),
         ));
@@ -160,18 +159,20 @@ async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshErro
                 connection,
                 listener: peer.pid(),
             }),
-            // sshd does not delete the sockets of closed connections, and another user may be listening in its place.
+            // Remove a stale socket. sshd does not delete the sockets of closed connections, and another user may be listening on the same
+            // path.
             _ => drop(fs::remove_file(socket)),
         }
     }
     let ids: BTreeSet<_> = clients.iter().map(|client| client_id(&client.socket)).collect();
     if ids.len() > 1 {
-        // The sshd process that listens on a connection's socket also started that connection's shell.
+        // Find the socket whose listener is an ancestor of this process. The sshd process that listens on a connection's socket also
+        // started that connection's shell.
         let callers = process_ancestry();
-        let above: Vec<_> = callers.iter().skip(1).map(|(process, _)| *process).collect();
-        let is_above =
-            |listener: i32| u32::try_from(listener).is_ok_and(|listener| above.contains(&listener));
-        let is_own = |client: &ClientConnection| client.listener.is_some_and(is_above);
+        let ancestors: Vec<_> = callers.iter().skip(1).map(|(process, _)| *process).collect();
+        let is_ancestor =
+            |listener: i32| u32::try_from(listener).is_ok_and(|listener| ancestors.contains(&listener));
+        let is_own = |client: &ClientConnection| client.listener.is_some_and(is_ancestor);
         let own = clients.iter().find(|client| is_own(client));
         let own = client_id(&own.ok_or(SshError::AmbiguousClient)?.socket);
         clients.retain(|client| client_id(&client.socket) == own);

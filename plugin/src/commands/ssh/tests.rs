@@ -140,7 +140,8 @@ fn listen(path: &Path) -> UnixListener {
     listener
 }
 
-/// Closes the listener and waits until connections fail. A child process that another test is spawning briefly holds a copy of it.
+/// Closes the listener and waits until connections fail. The wait is needed because a child process that another test is spawning can
+/// briefly hold a copy of the socket.
 fn hang_up(listener: UnixListener) {
     let address = listener.local_addr().unwrap();
     drop(listener);

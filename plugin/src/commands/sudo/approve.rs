@@ -28,7 +28,7 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
         Escaped(&shown.asked),
         Escaped(&terms.reason)
     ));
-    // Print the verified facts last, because the reason could be crafted to imitate them.
+    // Print the user, role, cluster and duration last, because the requester could write a reason that imitates them.
     if !prompt_approval(&format!(
         "{user} requests the role {role} in {cluster} for {time}. Approve?"
     ))? {
@@ -48,7 +48,7 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
 }
 
 fn prompt_approval(question: &str) -> Result<bool, SudoError> {
-    // Discard pending input: the command is pasted from a chat, where a `yes` may follow on the next line.
+    // Discard pending input. Approvers paste this command from a chat message, and the requester could add `yes` on the next line.
     let mut lines = stdin_lines();
     drain_input(&mut *lines);
     let _ = write!(io::stderr(), "{question} [yes/no] ");

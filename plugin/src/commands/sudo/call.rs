@@ -30,7 +30,7 @@ pub enum SudoError {
     Expired,
     #[error("the request was withdrawn or revoked")]
     Withdrawn,
-    #[error("this version does not support the issuer's response: update kubectl-gatepass")]
+    #[error("the issuer reported a request state that this version of kubectl-gatepass does not support; update kubectl-gatepass")]
     PluginTooOld,
     #[error("you typed neither yes nor no, so the request is still pending")]
     NoAnswer,
@@ -49,8 +49,8 @@ pub async fn call<T: DeserializeOwned>(gateway: &Gateway<'_>, action: &Action) -
         .await
 }
 
-/// Makes a call after re-authentication. The nonce is computed locally from the request that the user was `shown`, so the login cannot
-/// confirm anything else.
+/// Re-authenticates the user, and then makes the call. The login's nonce is computed locally from `shown`, the request that was displayed
+/// to the user, so the login cannot confirm any other request.
 pub async fn call_with_confirmation(
     gateway: &Gateway<'_>,
     action: &Action,
@@ -102,7 +102,7 @@ async fn send<T: DeserializeOwned>(
             confirmation: confirmation.cloned(),
         },
     };
-    // A logout must also cancel pending requests and approvals.
+    // Record that the session was used at this issuer, so that a logout also cancels its pending requests and approvals.
     record_session_use(ctx, trusted, session);
     let client = ctx.issuer_client(trusted.certificate_authority.as_deref())?;
     client

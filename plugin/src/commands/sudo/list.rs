@@ -23,7 +23,7 @@ pub async fn list(output: OutputFormat, gateway: &Gateway<'_>, out: &mut impl Wr
             .say("you have no requests, and there are none for you to approve");
         return Ok(());
     }
-    let head = ["ID", "ASKED", "USER", "ROLE", "FOR", "STATE", "BY", "REASON"];
+    let head = ["ID", "REQUESTED", "USER", "ROLE", "FOR", "STATE", "BY", "REASON"];
     // Print the newest request last, next to the prompt.
     let rows = requests.iter().rev().cloned().map(|request| {
         let by = request.denied_by.unwrap_or(request.approved_by.join(","));

@@ -78,7 +78,7 @@ async fn waits_for_renewal_after_cluster_ca_changes() {
     assert_eq!(obtain(&ctx).await.unwrap().username, "alice");
     assert!(home.ui.output.lock().unwrap().is_empty());
     ctx.cluster_ca = Some("new");
-    // There is no session to renew it with.
+    // The changed CA forces a renewal, which fails because there is no session.
     let (obtained, ()) = tokio::join!(obtain(&ctx), async { drop(renewing) });
     obtained.unwrap();
     assert!(home.ui.output.lock().unwrap()[0].contains("could not be renewed"));

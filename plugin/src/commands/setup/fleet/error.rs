@@ -13,7 +13,7 @@ pub(super) enum FleetError {
     NoMatch,
     /// `--yes` was given, but these clusters also need `--allow-new` or `--allow-changed`.
     #[error(
-        "--yes does not accept the fleet's {new} new and {changed} changed clusters; nothing was written"
+        "the fleet has new or changed clusters ({new} new, {changed} changed), and --yes alone does not trust them; nothing was written"
     )]
     NeedsConsent { new: usize, changed: usize },
     #[error("{failed} of {total} clusters cannot be set up")]
@@ -29,7 +29,7 @@ impl CommandError for FleetError {
             }
             Self::Invalid { .. } => "correct the file, or send this message to your platform team",
             Self::NoMatch => {
-                "list the clusters and their labels: run the command with --dry-run and without -l"
+                "to list the clusters and their labels, run the command with --dry-run and without --selector"
             }
             Self::NeedsConsent { new, changed } => {
                 let flags = [(new, " --allow-new"), (changed, " --allow-changed")];
@@ -38,7 +38,7 @@ impl CommandError for FleetError {
                     .filter(|(count, _)| **count > 0)
                     .map(|(_, flag)| *flag);
                 return Some(format!(
-                    "review them in a terminal, without --yes; or, if your platform team announced them, add{}",
+                    "to review the changes, run the command in a terminal without --yes; or, if your platform team announced them, add{}",
                     flags.collect::<String>()
                 ));
             }
@@ -67,7 +67,7 @@ impl CommandError for ClusterError {
     fn hint(&self) -> Option<String> {
         let next = match self {
             Self::CaHashMismatch => {
-                "tell your platform team: either the file is out of date, or an attacker is impersonating the issuer"
+                "tell your platform team: either the fleet file is out of date, or an attacker is impersonating the issuer"
             }
             Self::UnknownCa => "ask your platform team to add the cluster's caHash to the fleet file",
             Self::NoApiServer => {

@@ -38,7 +38,7 @@ pub(super) struct Entry {
     pub(super) labels: Labels,
 }
 
-/// The location of a fleet file, which also identifies the fleet. The file's content cannot, because an attacker may control it.
+/// The location of a fleet file. A fleet is identified by this location rather than by the file's content, which an attacker may control.
 pub(super) enum Source {
     Url(Url),
     /// An absolute path. Links are not resolved, because an update may replace a link's target.
@@ -70,7 +70,8 @@ impl Source {
         }
     }
 
-    /// Whether `other` is this source, apart from a URL's query. The query of a signed URL differs on every run.
+    /// Whether `other` is the same location as this source. A URL's query is ignored, because the query of a signed URL differs on every
+    /// run.
     pub(super) fn has_location_of(&self, other: &str) -> bool {
         match self {
             Self::Url(url) => url.as_str().split('?').next() == other.split('?').next(),
@@ -108,7 +109,7 @@ async fn download(url: &Url, trust: Trust<'_>) -> Result<Vec<u8>, String> {
             .await
             .map_err(describe),
         status if status.is_redirection() => {
-            Err(format!("HTTP status {status}, and redirects are not followed"))
+            Err(format!("the server responded with HTTP status {status}, but redirects are not followed"))
         }
         status => Err(format!("HTTP status {status}")),
     }
@@ -116,7 +117,7 @@ async fn download(url: &Url, trust: Trust<'_>) -> Result<Vec<u8>, String> {
 
 fn read_file(path: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    // A pipe or a device has no size to check in advance.
+    // Limit the read instead of checking the size first, because a pipe or a device has no size.
     let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
     match read.map_err(|error| error.to_string())? {
         0..=MAX_FILE_BYTES => Ok(bytes),
@@ -131,7 +132,7 @@ struct Document {
     clusters: Option<RawEntries>,
 }
 
-/// A list that stops the parser as soon as it is too long.
+/// A list of clusters whose deserialization fails as soon as it exceeds [`MAX_CLUSTERS`].
 struct RawEntries(Vec<RawEntry>);
 
 #[derive(Deserialize)]
@@ -179,7 +180,7 @@ fn parse(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
             "line {line} is not UTF-8 or UTF-16 text; save the file as UTF-8"
         ));
     }
-    // In the path of a key, `value` is a member of `Spanned` and not of the file.
+    // Remove `.value` from the key path in the error message, because it is a field of `Spanned` and does not appear in the file.
     let document = document::from_yaml(&text).map_err(|problem| problem.replacen(".value: ", ": ", 1))?;
     let Some(Document {
         clusters: Some(RawEntries(raw)),
@@ -190,7 +191,7 @@ fn parse(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
     let entries: Vec<_> = raw.iter().map(RawEntry::validate).collect::<Result<_, _>>()?;
     let mut lines = HashMap::new();
     for (raw, entry) in raw.iter().zip(&entries) {
-        // Names that differ only in case are easy to confuse.
+        // Compare names case-insensitively, because names that differ only in case are easy to confuse.
         let unique = [
             ("name", &raw.name, entry.name.to_ascii_lowercase()),
             ("url", &raw.url, entry.url.to_string()),

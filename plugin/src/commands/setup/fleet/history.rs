@@ -1,7 +1,7 @@
 //! The pins that the user last accepted for each cluster of a fleet.
 //!
-//! Records are never deleted. Otherwise a fleet file could have a cluster pruned, and then list it again with another issuer as if it
-//! were new.
+//! Records are never deleted. Otherwise, an attacker who controls the fleet file could remove a cluster, wait until it is pruned, and then
+//! add it again with another issuer. The cluster would be reported as new instead of changed.
 
 use std::{collections::BTreeMap, io};
 
@@ -38,7 +38,7 @@ impl History {
         })
     }
 
-    /// Whether the user has never consented to a run for this fleet, not even to one without clusters.
+    /// Whether the user has never confirmed a run for this fleet. A confirmed run is recorded even if the fleet had no clusters.
     pub(super) fn is_empty(&self) -> bool {
         self.clusters.is_none()
     }

@@ -1,7 +1,7 @@
-//! Tells a fleet's kubeconfig entries from all others.
+//! Identifies the kubeconfig entries that belong to a fleet.
 //!
-//! Each context, cluster and user that `setup --fleet` creates has an extension that names the fleet and the cluster. kubectl preserves
-//! it when it rewrites the file. The context's extension also has the cluster's labels.
+//! Each context, cluster and user that `setup --fleet` creates has a kubeconfig extension with the fleet's source and the cluster's name.
+//! kubectl preserves extensions when it rewrites the file. The context's extension also has the cluster's labels.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -21,17 +21,17 @@ use crate::{
 
 const EXTENSION: &str = "gatepass.dev/fleet";
 
-/// The labels in the settings of a context. Only contexts of a fleet have any.
+/// The fleet labels of a context. Contexts that `setup --fleet` did not create have no labels.
 pub fn labels(context: &Value) -> Labels {
     Labels::deserialize(&extension(context, EXTENSION)["labels"]).unwrap_or_default()
 }
 
-/// An index of the kubeconfig, from the point of view of one fleet.
+/// An index of the kubeconfig's entries, which records the entries that one fleet owns.
 pub(super) struct Ownership<'a> {
     source: &'a str,
-    /// The settings of each entry that is in effect.
+    /// The settings of each entry. If several entries have the same name, only the first is included.
     settings: HashMap<(List, &'a str), &'a Value>,
-    /// How many contexts refer to each cluster and user, which need not exist.
+    /// The number of contexts that refer to each cluster and user name, including names that have no entry.
     references: HashMap<(List, &'a str), usize>,
     /// The fleet's entries, by the cluster's name in the fleet file.
     pub(super) owned: BTreeMap<&'a str, Names>,
@@ -59,13 +59,14 @@ impl<'a> Ownership<'a> {
             for part in parts {
                 *this.references.entry(part).or_default() += 1;
             }
-            // A context that the user has pointed at another cluster or user is no longer the fleet's.
+            // If the user has changed a context to use another cluster or user entry, the fleet no longer owns that context.
             let is_intact = |entry: &&str| {
                 let is_usable =
                     |&(list, name): &(List, &str)| !name.is_empty() && this.may_write(list, name, entry);
                 parts.iter().all(is_usable)
             };
-            // A renamed context remains the fleet's, but a copy does not displace the original.
+            // The fleet still owns a context that the user renamed. If the user copied a context, prefer the original, which has the same
+            // name as its cluster entry.
             if let Some(entry) = this.entry_of(context).filter(is_intact)
                 && (name == cluster || !this.owned.contains_key(entry))
             {
@@ -80,7 +81,7 @@ impl<'a> Ownership<'a> {
         this
     }
 
-    /// Whether any entry comes from this source, which shows an earlier run even if the state directory was lost.
+    /// Whether any kubeconfig entry was written for this source. This detects an earlier run even if the state directory was lost.
     pub(super) fn has_seen(&self, source: &Source) -> bool {
         let sources = self.settings.values();
         let mut sources = sources.filter_map(|settings| extension(settings, EXTENSION)["source"].as_str());
@@ -92,13 +93,13 @@ impl<'a> Ownership<'a> {
         self.settings.get(&(list, name)).unwrap_or(&&Value::Null)
     }
 
-    /// How many contexts refer to a cluster or user.
+    /// The number of contexts that refer to a cluster or user entry.
     pub(super) fn references(&self, list: List, name: &str) -> usize {
         self.references.get(&(list, name)).copied().unwrap_or(0)
     }
 
-    /// Picks names for a new cluster. It avoids names that a context merely refers to, because that context would then send its own
-    /// credentials to the fleet's server.
+    /// Picks unused names for a new cluster. Also avoids a name that has no entry but that an existing context refers to, because that
+    /// context would then send its own credentials to the fleet's server.
     pub(super) fn reserve(&mut self, entry: &str) -> Names {
         let mut name = entry.to_owned();
         loop {
@@ -119,7 +120,7 @@ impl<'a> Ownership<'a> {
         }
     }
 
-    /// Adds the extension to the three entries of a one-context kubeconfig.
+    /// Adds the fleet's extension to the context, cluster and user of a single-context kubeconfig.
     pub(super) fn mark(&self, entries: &mut Value, entry: &Entry, names: &Names) {
         for list in List::ALL {
             let mut mark = json!({"source": self.source, "name": entry.name});
@@ -139,7 +140,7 @@ impl<'a> Ownership<'a> {
         }
     }
 
-    /// The name in the fleet file of the cluster that these settings were written for, if this fleet wrote them.
+    /// If this fleet wrote these settings, returns the name of their cluster in the fleet file.
     fn entry_of<'s>(&self, settings: &'s Value) -> Option<&'s str> {
         let mark = extension(settings, EXTENSION);
         mark["name"].as_str().filter(|_| mark["source"] == self.source)

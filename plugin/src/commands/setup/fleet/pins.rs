@@ -1,4 +1,4 @@
-//! The properties of a cluster that decide where its user's tokens and requests go. None of them changes without consent.
+//! A cluster's pins: the settings that determine where the user's tokens and requests are sent. A pin changes only with the user's consent.
 
 use data_encoding::{BASE64, HEXLOWER};
 use gatepass_api::{ApiServer, kubeconfig::EXTENSION};
@@ -10,7 +10,7 @@ use crate::{
     keys::sha256_hex,
 };
 
-/// A member is `None` if its source does not know it. The CAs are fingerprints.
+/// A field is `None` if the data that the pins were read from does not include it. CAs are stored as fingerprints.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Pins {
@@ -27,7 +27,7 @@ pub(super) struct Pins {
 /// A pin whose value differs from the one that the user accepted.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Change {
-    /// The member of [`Pins`], as it is called in JSON.
+    /// The JSON name of the field in [`Pins`].
     pub(super) pin: &'static str,
     #[serde(skip)]
     pub(super) title: &'static str,
@@ -35,13 +35,13 @@ pub(super) struct Change {
     pub(super) to: String,
 }
 
-/// The fingerprint that stands for the system's CAs.
+/// The placeholder fingerprint for the system's CAs.
 pub(super) const SYSTEM_CAS: &str = "system";
-/// The API server of a cluster that is reached through its issuer.
+/// The value of the `apiServer` pin for a cluster that is accessed through the gateway.
 const GATEWAY: &str = "gateway";
 
 impl Pins {
-    /// The pins that the trusted issuers file holds.
+    /// The pins that are stored in the trusted issuers file.
     pub(super) fn of_issuer(trusted: &TrustedIssuer) -> Self {
         let idp = &trusted.identity_provider;
         Self {
@@ -64,7 +64,7 @@ impl Pins {
         }
     }
 
-    /// The pins that the settings of a kubeconfig's cluster entry hold.
+    /// The pins that are stored in a kubeconfig's cluster entry.
     pub(super) fn of_kubeconfig(cluster: &Value) -> Self {
         let settings = extension(cluster, EXTENSION);
         let Some(url) = settings["issuer"].as_str() else {
@@ -124,13 +124,14 @@ type Member<'a> = (&'static str, &'static str, Option<&'a String>);
 fn api_server(server: &str, issuer: &str) -> String {
     match server {
         _ if server == issuer => GATEWAY.into(),
-        // kubectl reads this as a host name, and it must not pass for the gateway.
+        // kubectl treats `gateway` as a host name. Add the scheme, so that such a server cannot be mistaken for the Gatepass gateway.
         GATEWAY => format!("https://{server}"),
         _ => server.into(),
     }
 }
 
-/// Identifies a CA bundle. The first part is the `caHash` that users can compare, and the second covers every certificate in full.
+/// Returns the fingerprint of a CA bundle. It consists of the first certificate's public key hash, which users can compare with `caHash`,
+/// and a hash of the whole bundle.
 fn fingerprint(ca: Option<&str>) -> String {
     let Some(ca) = ca else { return SYSTEM_CAS.into() };
     let key = pem::parse(ca).ok().and_then(|block| ca::key_hash(&block));

@@ -1,4 +1,4 @@
-//! Works out what a run would change, without writing anything.
+//! Computes the changes that `setup --fleet` would make, without writing anything.
 
 use std::collections::{HashMap, HashSet};
 
@@ -23,12 +23,12 @@ use crate::{
     error::Error,
 };
 
-/// What an issuer reported.
+/// An issuer's discovery response, and the settings derived from it.
 pub(super) struct ContactedIssuer {
-    /// The pins that trusting it would store.
+    /// The pins to store if the user trusts the issuer.
     pub(super) issuer: TrustedIssuer,
     pub(super) discovery: Discovery,
-    /// The settings for its cluster entry.
+    /// The settings for the kubeconfig's cluster entry.
     pub(super) server: Value,
 }
 
@@ -44,8 +44,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Applies the plan to the kubeconfig in memory. Only a first run sets a missing current context: after its current context was
-    /// pruned, kubectl must not silently use another cluster.
+    /// Applies the plan to the kubeconfig in memory. If there is no current context, only the fleet's first run sets one. Otherwise,
+    /// kubectl would silently switch to another cluster after the current context was pruned.
     pub(super) fn edit(&self, kubeconfig: &mut Kubeconfig, is_first_run: bool) {
         for update in &self.updates {
             kubeconfig.merge(update);
@@ -75,7 +75,7 @@ pub(super) struct Planner<'a> {
     history: &'a History,
     /// The trusted issuers, by URL.
     trusted: HashMap<&'a str, &'a TrustedIssuer>,
-    /// The URL that has each cluster ID, among the trusted issuers and those planned so far.
+    /// The issuer URL for each cluster ID, covering the trusted issuers and the issuers planned so far.
     cluster_ids: HashMap<String, String>,
     program: &'a str,
     plan: Plan,
@@ -106,7 +106,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Plans one cluster, given its issuer's response. A cluster that fails keeps whatever it has.
+    /// Plans the changes for one cluster, given its issuer's response. If the cluster fails, its existing entries and pins stay unchanged.
     pub(super) fn add(&mut self, entry: &Entry, response: Result<ContactedIssuer, Error>) {
         let owned = self.ownership.owned.get(entry.name.as_str()).cloned();
         let mut row = Row::new(&entry.name, Action::Fail, entry.labels.clone());
@@ -136,7 +136,7 @@ impl<'a> Planner<'a> {
             .ok_or(ClusterError::NoApiServer)?;
         let pins = Pins::of_cluster(&issuer, published);
         let recorded = self.history.pins(&entry.name);
-        // The kubeconfig is only a fallback for the history, because a difference there may be the user's own edit.
+        // Use the kubeconfig's pins only if the history has none, because the user may have edited the kubeconfig.
         let accepted = recorded.cloned().unwrap_or_else(|| match &owned {
             Some(names) => Pins::of_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)),
             None => Pins::default(),
@@ -149,7 +149,7 @@ impl<'a> Planner<'a> {
         let names = owned.unwrap_or_else(|| self.ownership.reserve(&entry.name));
         let mut update = entries(&names, &server, &issuer, &discovery, self.program);
         self.ownership.mark(&mut update, entry, &names);
-        // Keep what the user has added to the command, such as `--profile`.
+        // Keep the user entry if the user has customized its command, for example with `--profile`.
         let user = self.ownership.settings(List::Users, &names.user);
         if is_known && row.changes.is_empty() && !user.is_null() && !is_issuers_user(user, &issuer.url) {
             update[List::Users.key()] = json!([]);
@@ -176,7 +176,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Fails if another issuer has the cluster ID, unless the cluster has moved away from that issuer's URL. Returns that URL.
+    /// Fails if another issuer already has this cluster ID. The exception is a cluster that has moved to a new URL, in which case this
+    /// returns the old URL.
     fn claim_cluster_id(
         &mut self,
         entry: &Entry,
@@ -213,8 +214,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Plans the removal of the fleet's selected contexts that the file no longer lists. A cluster or user entry stays if another
-    /// context uses it.
+    /// Plans the removal of the fleet's contexts that match the selector and are no longer in the fleet file. A cluster or user entry is
+    /// kept if another context uses it.
     pub(super) fn prune(&mut self, args: &FleetArgs) {
         let listed: HashSet<_> = self.listed.iter().map(|entry| entry.name.as_str()).collect();
         for (name, names) in &self.ownership.owned {

@@ -1,4 +1,4 @@
-//! What `setup --fleet` shows before it asks for confirmation, and prints with `-o json`.
+//! The report that `setup --fleet` shows before its confirmation prompt, and prints with `-o json`.
 
 use std::{borrow::Cow, collections::BTreeSet, path::Path};
 
@@ -29,12 +29,12 @@ pub(super) struct Report<'a> {
     pub(super) clusters: &'a [Row],
 }
 
-/// What happens to one cluster.
+/// The planned action for one cluster.
 #[derive(Serialize)]
 pub(super) struct Row {
     /// The name in the fleet file.
     pub(super) name: String,
-    /// Differs from `name` if that was taken, or if the user renamed the context.
+    /// The context's name. It differs from `name` if that name was already in use, or if the user renamed the context.
     pub(super) context: Option<String>,
     pub(super) url: Option<String>,
     labels: Labels,
@@ -117,7 +117,7 @@ impl Row {
         ]
     }
 
-    /// Describes the login that this cluster asks for.
+    /// Describes the identity provider, client ID and scopes that this cluster uses for logins.
     fn login(&self) -> Option<String> {
         let pins = self.pins.as_ref()?;
         Some(format!(
@@ -157,10 +157,11 @@ impl Report<'_> {
         }
     }
 
-    /// Changed pins and the totals come last, so that a long fleet cannot scroll them away from the prompt.
+    /// Formats the report as text. Changed pins and the totals come last, so that they stay visible next to the prompt even for a large
+    /// fleet.
     pub(super) fn summary(&self) -> String {
         let mut lines = vec![format!("Fleet {}", Escaped(self.source))];
-        // A dry run also serves to list the fleet.
+        // A dry run includes unchanged clusters, because it is also the way to list a fleet.
         let shown = self
             .clusters
             .iter()
@@ -184,7 +185,7 @@ impl Report<'_> {
         lines.extend(to_trust.filter_map(Row::login).collect::<BTreeSet<_>>());
         for row in self.with(Action::Add).filter(|row| row.title() != row.name) {
             lines.push(format!(
-                "{} has the context name {}",
+                "the context for cluster {} is named {}",
                 row.name,
                 Escaped(row.title())
             ));
@@ -198,7 +199,7 @@ impl Report<'_> {
         }
         for row in self.with(Action::Change) {
             lines.push(format!(
-                "WARNING: {} has changed since you trusted it; continue only if your platform team announced this",
+                "WARNING: {} has changed since you trusted it; continue only if your platform team announced this change",
                 Escaped(row.title())
             ));
             for Change { title, from, to, .. } in &row.changes {
@@ -217,7 +218,7 @@ impl Report<'_> {
             (Action::Keep, "up to date"),
             (Action::Fail, "failed"),
         ];
-        let totals = totals.map(|(action, words)| format!("{} {words}", self.count(action)));
+        let totals = totals.map(|(action, label)| format!("{} {label}", self.count(action)));
         lines.push(format!("Clusters: {}", totals.join(", ")));
         if !self.files.is_empty() {
             let files: Vec<_> = self

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// More runs than any test needs.
+/// The number of later `setup` runs that a fake issuer serves. No test needs more.
 const RUNS: usize = 12;
 
 /// A machine with a fleet file, and a user who confirms every prompt.
@@ -204,7 +204,7 @@ async fn writes_nothing_without_consent() {
 #[tokio::test]
 async fn yes_rejects_new_cluster_after_first_run() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
-    // Even a run that added nothing was the first.
+    // Only the first run accepts new clusters with `--yes` alone, even if that run added no clusters.
     assert_eq!(machine.setup(&[], &["--yes"]).await.code, 0);
     machine.refused(&[entry("a", &a)], &["--yes"]).await;
     machine
@@ -218,7 +218,7 @@ async fn yes_rejects_new_cluster_after_first_run() {
         0
     );
 
-    // The kubeconfig also shows that there was a run, and which issuer it accepted.
+    // Without the state directory, the kubeconfig still shows that there was an earlier run, and which issuer was accepted.
     fs::remove_dir_all(machine.home.paths.state_dir()).unwrap();
     machine.refused(&[entry("b", &b)], &["--yes"]).await;
     let swapped = machine
@@ -289,7 +289,7 @@ async fn pruning_and_adding_again_is_a_change() {
         machine.refused(&[entry("a", &a)], &["--yes"]).await.actions(),
         ["add"]
     );
-    // The other issuer is still trusted, but not under this name.
+    // Issuer `b` is still trusted, but the history associates the name `a` with a different issuer.
     let run = machine
         .refused(&[entry("a", &b)], &["--yes", "--allow-new"])
         .await;
@@ -349,7 +349,7 @@ async fn prunes_only_selected_unlisted_contexts() {
     let fleet: Vec<_> = issuers.iter().map(|(name, issuer)| entry(name, issuer)).collect();
     machine.setup(&fleet, &["--yes"]).await;
     machine.edit_kubeconfig(|config| {
-        // The user has taken over `c`, and has a second context for `d`.
+        // The user changes context `c` to use another user entry, and adds a second context for cluster `d`.
         config["contexts"][2]["context"]["user"] = "admin".into();
         config["users"]
             .as_array_mut()
