@@ -1,5 +1,5 @@
-//! An SSH agent client (RFC 9987). An agent gives access to keys in smart cards, TPMs and HSMs without a vendor library. With a P-256 key,
-//! it produces the signatures that proofs and certificates need.
+//! An SSH agent client (RFC 9987). An agent provides access to keys in smart cards, TPMs and HSMs without a vendor library.
+//! Gatepass uses an agent's P-256 keys to sign proof-of-possession JWTs and certificates.
 //!
 //! An agent blocks all clients while it waits for user input, so callers must set a timeout.
 
@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 const P256: &[u8] = b"ecdsa-sha2-nistp256";
 const CURVE: &[u8] = b"nistp256";
-/// Message numbers of a request and its response.
+/// The SSH agent protocol's message numbers for each operation, as (request, response).
 const LIST: (u8, u8) = (11, 12);
 const SIGN: (u8, u8) = (13, 14);
 /// Maximum response size in bytes, as in OpenSSH.
@@ -33,20 +33,20 @@ pub enum Error {
 /// A key that an agent lists.
 #[derive(Debug)]
 pub struct Key {
-    /// As `ssh-add -l` shows it.
+    /// The SHA-256 fingerprint, in the format of `ssh-add -l`.
     pub fingerprint: String,
     /// The key type, such as `ssh-rsa`. Not escaped for display.
     pub kind: String,
     /// The owner's label for the key. Not escaped for display.
     pub comment: String,
-    /// The uncompressed point, if it is a P-256 key.
+    /// The public key as an uncompressed P-256 point, or `None` for other key types.
     pub point: Option<Vec<u8>>,
 }
 
 /// Lists the keys of the agent at this socket (a named pipe on Windows).
 pub async fn keys(agent: &Path) -> Result<Vec<Key>, Error> {
     match call(agent, LIST, &[]).await {
-        // yubikey-agent fails this request while its token is unplugged.
+        // yubikey-agent refuses to list keys while the YubiKey is unplugged.
         Err(Error::Refused) => Ok(Vec::new()),
         response => read_keys(&response?).ok_or(Error::Malformed),
     }
@@ -72,7 +72,7 @@ fn fingerprint_of(key: &[u8]) -> String {
     format!("SHA256:{}", BASE64_NOPAD.encode(digest(&SHA256, key).as_ref()))
 }
 
-/// Connects to the agent, and retries while it is busy. The caller's timeout ends the wait.
+/// Connects to the agent, and retries while it is busy. The retries are unlimited, so the caller must set a timeout.
 async fn connect(agent: &Path) -> io::Result<impl AsyncRead + AsyncWrite + Unpin> {
     loop {
         #[cfg(unix)]

@@ -1,7 +1,8 @@
 //! The approver's side of a ceremony: signs one request with one share.
 //!
-//! If only one more holder is needed, that holder signs immediately. Otherwise each holder commits first, and signs once all have
-//! committed. Nonces exist only in [`PendingApproval`], which cannot be cloned or serialized and is consumed by signing.
+//! If the quorum needs only one more holder, that holder signs immediately. Otherwise there are two rounds: each holder sends a commitment
+//! to its nonces, and signs once all holders have committed. Reusing a nonce would leak the share, so nonces exist only in
+//! [`PendingApproval`], which cannot be cloned or serialized and is consumed by signing.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ use crate::{
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HolderResponse {
     pub request: Hash,
-    /// Authenticated only by the signature share.
+    /// The sender's claimed name. It is authenticated only when `share` is present and verifies.
     pub holder: Name,
     /// Commitments to two nonces (RFC 9591, section 5.1).
     pub commitments: SigningCommitments,
@@ -56,20 +57,21 @@ impl Armored for RoundTwo {
 pub enum ApprovalError {
     #[error("the request was rejected: {0}")]
     Request(#[from] RequestError),
-    /// The holder already signs on the requester's machine.
+    /// The request already lists this holder among those who sign on the requester's machine.
     #[error("{0} has already approved this request on the requester's machine")]
     AlreadyApproved(Name),
     /// The round-two message belongs to another request.
     #[error(
-        "this message is not for the request that you approved, which may indicate an attack; ask the requester for the correct message"
+        "the pasted message is not for the request that you approved, which may indicate an attack; ask the requester for the correct one"
     )]
     RequestMismatch,
     /// The signers are not a quorum that includes this holder's commitment.
     #[error(
-        "the message does not contain your original commitment, or its signers do not form a quorum; run `approve` again with the request"
+        "the pasted message does not include your first response, or lists the wrong number of signers; run `approve` again and paste the \
+         original request"
     )]
     Quorum,
-    #[error("failed to sign ({0}); run `approve` again with the request")]
+    #[error("failed to sign ({0}); run `approve` again and paste the original request")]
     Frost(#[from] FrostError),
 }
 

@@ -68,11 +68,11 @@ pub enum ArmorError {
 const BEGIN: &str = "BEGIN GATEPASS ";
 const END: &str = "END GATEPASS ";
 
-/// Size limit. It exceeds the largest message: the description of a break-glass CA that has fifteen holders with many keys.
+/// Maximum message size in bytes. The largest valid message, a kit for fifteen holders with many keys each, is smaller.
 const MAX_MESSAGE_SIZE: usize = 256 * 1024;
 
 /// Extracts messages from a stream of lines. It ignores surrounding text and tolerates what chat programs do: quoting, indenting,
-/// rewrapping, merging dashes and dropping the BEGIN and END lines. A message is complete when its JSON is.
+/// rewrapping, merging dashes and dropping the BEGIN and END lines. A message ends as soon as it decodes to complete JSON.
 #[derive(Debug, Default)]
 pub struct Reader {
     label: String,
@@ -119,9 +119,10 @@ impl Reader {
         }
     }
 
-    /// Returns the base64 in `part`. A message starts with `eyJ` (base64 for `{"`), unlike the lines of an encrypted key share.
+    /// Returns the base64 message content in `part`, if any. The start of a message is recognized by `eyJ` (base64 for `{"`), which
+    /// distinguishes it from the encrypted part of a share file.
     fn content<'p>(&self, part: &'p str) -> Option<&'p str> {
-        /// Length of the prefix to check. It covers the first member names, and no chat wraps a line this early.
+        /// The number of base64 characters that must decode to ASCII. It is small enough that no chat program wraps a line within them.
         const PREFIX_LENGTH: usize = 24;
         if self.open.as_ref().is_some_and(|open| !open.is_empty()) {
             return (!part.is_empty()).then_some(part);
@@ -161,7 +162,7 @@ fn decode_complete(base64: &str) -> Option<Vec<u8>> {
     is_complete.then_some(json)
 }
 
-/// Reverts a chat's typographic substitutions. Returns `None` for invisible line-breaking hints.
+/// Reverts the typographic substitutions that chat programs make. Returns `None` for invisible line-breaking hints.
 fn normalize(c: char) -> Option<char> {
     match c {
         '\u{ad}' | '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}' => None,

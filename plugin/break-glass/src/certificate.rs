@@ -34,10 +34,10 @@ pub const GROUP: &str = "gatepass:break-glass";
 /// The prefix of every break-glass username.
 pub const USER_PREFIX: &str = "break-glass:";
 
-/// The maximum lifetime of a quorum's certificate, in seconds.
+/// The maximum lifetime of a break-glass certificate, in seconds.
 pub const MAX_LIFETIME_SECONDS: u32 = 3600;
 
-/// The minimum lifetime, in seconds. Part of it has already passed when the certificate is signed.
+/// The minimum lifetime, in seconds. Certificates are backdated, so part of the lifetime has already passed at signing.
 pub const MIN_LIFETIME_SECONDS: u32 = 600;
 
 /// RFC 5280, section 4.1: `TBSCertificate`.
@@ -70,7 +70,7 @@ type Subject = Vec<SetOfVec<AttributeTypeAndValue>>;
 pub(crate) struct Ca<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) key: [u8; 32],
-    /// Unix seconds, like all times in this module.
+    /// The start of the validity period. All times in this module are in Unix seconds.
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
 }
@@ -81,13 +81,13 @@ pub(crate) struct Leaf<'a> {
     pub(crate) user: &'a Name,
     /// An uncompressed P-256 point (SEC 1, section 2.3.3).
     pub(crate) key: &'a [u8; 65],
-    /// Unique per request.
+    /// The hash from which the serial number is derived. It is unique per request.
     pub(crate) serial: &'a [u8; 32],
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
 }
 
-/// A client certificate that a quorum signed. The caller still has to check the time.
+/// A client certificate that a quorum signed. The caller must still check that the current time is within its validity period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct VerifiedLeaf {
@@ -104,12 +104,13 @@ pub struct VerifiedLeaf {
 /// Why a client certificate is not valid for a kit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeafError {
-    /// The kit's CA did not sign it.
-    #[error("the certificate was not signed by this kit's quorum")]
+    /// The kit's CA did not sign the certificate.
+    #[error("the certificate was not signed by the CA of this break-glass kit")]
     Signature,
-    /// The kit's CA signed it, but no unmodified plugin would have.
+    /// The kit's CA signed the certificate, but its contents differ from those that an unmodified plugin produces.
     #[error(
-        "a break-glass certificate must have a `{USER_PREFIX}` name, only the group {GROUP}, and a lifetime of 10 to 60 minutes"
+        "a break-glass certificate must have a username that starts with `{USER_PREFIX}`, only the group {GROUP}, and a lifetime of 10 to \
+         60 minutes"
     )]
     Form,
 }
@@ -120,7 +121,7 @@ impl Ca<'_> {
         data_encoding::HEXLOWER.encode(&sha256(&[&self.key])[..4])
     }
 
-    /// Includes the ID, because the API server distinguishes CAs by subject and one cluster may have two kits.
+    /// The subject includes the CA's ID, because the API server distinguishes CAs by subject and one cluster may have two kits.
     fn subject(&self) -> der::Result<Subject> {
         let name = format!("Gatepass break-glass {} {}", self.cluster, self.id());
         Ok(vec![attribute(rfc4519::COMMON_NAME, &name)?])
@@ -151,7 +152,7 @@ impl Ca<'_> {
             extensions: vec![
                 extension(true, &constraints)?,
                 extension(true, &KeyUsage(KeyUsages::KeyCertSign.into()))?,
-                // Go checks a leaf's extended key usages against those of its CA.
+                // Go's verifier checks a leaf's extended key usages against its CA's, so this limits the CA to client certificates.
                 extension(false, &clients_only())?,
             ],
         };
@@ -188,9 +189,9 @@ impl Ca<'_> {
 
     /// Verifies a client certificate (DER).
     ///
-    /// A quorum with a modified program can sign anything. So this reads only the fields that a request chooses, rebuilds the
-    /// certificate from them, and requires identical bytes. That also leaves no second encoding, which would have another
-    /// credential ID and escape revocation.
+    /// A quorum that runs a modified plugin can sign anything, so a valid signature is not enough. This function reads only the fields
+    /// that vary between requests, rebuilds the certificate from them, and requires identical bytes. The comparison also rejects
+    /// alternative encodings of a valid certificate, which would have a different credential ID and so evade revocation.
     pub(crate) fn verify_leaf(&self, der: &[u8]) -> Result<VerifiedLeaf, LeafError> {
         let (unsigned, signature) = self.verify_signature(der).ok_or(LeafError::Signature)?;
         let (leaf, serial) = read_leaf(&unsigned).ok_or(LeafError::Form)?;
@@ -225,7 +226,7 @@ impl Ca<'_> {
     }
 }
 
-/// Reads the fields that differ between a quorum's certificates. The second value is the serial number, as [`Leaf`] takes it.
+/// Reads the fields that vary between client certificates. The second value is the serial number, padded to 32 bytes for [`Leaf`].
 fn read_leaf(unsigned: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
     let unsigned = Unsigned::from_der(unsigned).ok()?;
     let user = unsigned.subject.first()?.get(0)?;
@@ -288,7 +289,7 @@ fn ed25519() -> AlgorithmIdentifierOwned {
     }
 }
 
-/// 127 bits: positive, and never longer than RFC 5280, section 4.1.2.2, allows.
+/// Derives a 127-bit serial number from a hash. RFC 5280, section 4.1.2.2, requires a positive number of at most 20 bytes.
 fn serial(hash: &[u8; 32]) -> der::Result<Uint> {
     let mut bytes = hash[..16].to_vec();
     bytes[0] = bytes[0] & 0x7f | 0x40;

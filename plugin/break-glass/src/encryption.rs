@@ -15,7 +15,7 @@ use crate::{
     words::sha256,
 };
 
-/// The user interaction that keys may require. All strings passed to it are safe to print on a terminal.
+/// Prompts the user when a key needs a passphrase, a PIN or a touch. All strings passed to these methods are safe to print on a terminal.
 pub trait Prompter: Send + Sync {
     /// Shows a message, such as a request to touch a hardware key.
     fn show(&self, message: &str);
@@ -27,7 +27,7 @@ pub trait Prompter: Send + Sync {
     fn secret(&self, question: &str) -> Option<Zeroizing<String>>;
 }
 
-/// What a share file is encrypted to: either a passphrase, or public keys whose private keys can each decrypt it.
+/// The recipients of a share file: either a passphrase, or a list of public keys. Any one of the matching private keys decrypts the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Recipients(Vec<String>);
@@ -64,7 +64,7 @@ pub(crate) const MAX_WORK_FACTOR: u8 = 22;
 /// The keyword that selects passphrase encryption.
 const PASSPHRASE: &str = "passphrase";
 
-/// Longer keys, such as post-quantum ones, are impractical to read aloud.
+/// Maximum length of a key that users compare in full. Longer keys, such as post-quantum keys, are too long to read aloud.
 const MAX_SPOKEN_LENGTH: usize = 100;
 
 /// A parsed age recipient.
@@ -137,8 +137,8 @@ impl Recipients {
         &self.0
     }
 
-    /// The keys in a form for comparing by voice. An SSH key becomes its fingerprint (as in `ssh-keygen -lf`), and a very long key its
-    /// SHA-256 (as in `sha256sum`).
+    /// The keys in a form that users can compare in a call. An SSH key is shown as its fingerprint (as in `ssh-keygen -lf`), and a very
+    /// long key is shown as its SHA-256 hash (as in `sha256sum`).
     pub fn fingerprints(&self) -> Vec<String> {
         let fingerprint = |text: &String| {
             let (_, key) = text.split_once(' ')?;
@@ -154,12 +154,12 @@ impl Recipients {
         self.0.iter().map(describe).collect()
     }
 
-    /// Whether both have a key in common. Passphrases are assumed to be distinct.
+    /// Whether `self` and `other` have a key in common. Passphrases are assumed to be distinct.
     pub(crate) fn shares_key_with(&self, other: &Self) -> bool {
         !self.is_passphrase() && self.0.iter().any(|key| other.0.contains(key))
     }
 
-    /// Converts the keys to age recipients. Fails if a plugin is missing.
+    /// Converts the keys to age recipients. Fails if a required age plugin is not installed.
     pub(crate) fn to_age(
         &self,
         prompter: &Arc<dyn Prompter>,
@@ -222,7 +222,7 @@ pub fn read_identities(
     }
 }
 
-/// Adapts a [`Prompter`] to age's callbacks. Plugin messages come from another program, so they are escaped.
+/// Adapts a [`Prompter`] to age's callbacks. Messages from age plugins are escaped, because they come from another program.
 #[derive(Clone)]
 struct PrompterCallbacks(Arc<dyn Prompter>);
 

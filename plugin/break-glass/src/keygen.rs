@@ -1,4 +1,4 @@
-//! Distributed key generation. Each holder's participant contributes its own secret, and no dealer ever has the complete key.
+//! Distributed key generation. One participant per holder contributes a secret, so the complete private key is never computed.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub struct KitSpec {
 pub enum KeygenError {
     #[error(transparent)]
     Kit(#[from] KitError),
-    #[error("failed to generate the shares ({0}); start over")]
+    #[error("failed to generate the key shares ({0}); run `init` again")]
     Frost(#[from] FrostError),
 }
 
@@ -80,7 +80,7 @@ pub fn generate(
     Ok((kit.clone(), shares.collect()))
 }
 
-/// Runs the distributed key generation from the FROST paper, with all participants in one process. RFC 9591 leaves key generation open.
+/// Runs the distributed key generation from the FROST paper, with all participants in one process. RFC 9591 does not specify this step.
 fn keys(
     holders: usize,
     threshold: u16,
@@ -89,32 +89,32 @@ fn keys(
     let max_signers = u16::try_from(holders).map_err(|_| FrostError::InvalidMaxSigners)?;
     let (mut secrets, mut packages) = (BTreeMap::new(), BTreeMap::new());
     for at in 0..holders {
-        let me = identifier(at)?;
-        let (secret, package) = dkg::part1(me, max_signers, threshold, &mut *rng)?;
-        secrets.insert(me, secret);
-        packages.insert(me, package);
+        let own_id = identifier(at)?;
+        let (secret, package) = dkg::part1(own_id, max_signers, threshold, &mut *rng)?;
+        secrets.insert(own_id, secret);
+        packages.insert(own_id, package);
     }
     let (mut secrets_2, mut received) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for (me, secret) in secrets {
-        let (secret, parts) = dkg::part2(secret, &all_but(me, &packages))?;
-        secrets_2.insert(me, secret);
+    for (own_id, secret) in secrets {
+        let (secret, parts) = dkg::part2(secret, &all_but(own_id, &packages))?;
+        secrets_2.insert(own_id, secret);
         for (to, part) in parts {
-            received.entry(to).or_default().insert(me, part);
+            received.entry(to).or_default().insert(own_id, part);
         }
     }
     let (mut keys, mut public) = (Vec::new(), None);
-    for (me, secret) in secrets_2 {
-        let parts = received.remove(&me).unwrap_or_default();
-        let (key, seen) = dkg::part3(&secret, &all_but(me, &packages), &parts)?;
+    for (own_id, secret) in secrets_2 {
+        let parts = received.remove(&own_id).unwrap_or_default();
+        let (key, public_keys) = dkg::part3(&secret, &all_but(own_id, &packages), &parts)?;
         keys.push(key);
-        public = Some(seen);
+        public = Some(public_keys);
     }
     Ok((keys, public.ok_or(FrostError::IncorrectNumberOfPackages)?))
 }
 
-fn all_but<T: Clone>(me: Identifier, packages: &BTreeMap<Identifier, T>) -> BTreeMap<Identifier, T> {
-    let others = packages.iter().filter(|(from, _)| **from != me);
-    others.map(|(from, what)| (*from, what.clone())).collect()
+fn all_but<T: Clone>(own_id: Identifier, packages: &BTreeMap<Identifier, T>) -> BTreeMap<Identifier, T> {
+    let others = packages.iter().filter(|(from, _)| **from != own_id);
+    others.map(|(from, package)| (*from, package.clone())).collect()
 }
 
 pub(crate) fn sign_together(

@@ -1,4 +1,4 @@
-//! The kit: a quorum's public data, signed by that quorum.
+//! The kit: the public file that identifies a break-glass CA, its cluster and its holders. It is signed with the CA's key.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -30,7 +30,7 @@ pub struct Payload {
     pub(crate) version: u8,
     /// The cluster's display name.
     pub cluster: String,
-    /// URL of the cluster's issuer, as exec entries name it. `None` if the cluster has no issuer, or if `server` is the issuer.
+    /// URL of the cluster's issuer, as it appears in kubeconfigs. `None` if the cluster has no issuer, or if `server` is the issuer.
     pub issuer: Option<String>,
     /// URL of the API server or of the gateway.
     pub server: String,
@@ -57,7 +57,7 @@ pub struct Holder {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct File {
-    /// JSON, as the quorum signed it.
+    /// The [`Payload`] as JSON, exactly as the quorum signed it.
     payload: String,
     signature: Signature,
     /// The signature of the CA certificate.
@@ -84,15 +84,15 @@ pub enum KitError {
     Invalid(String),
     /// A signature does not verify against the quorum's key.
     #[error(
-        "the kit was modified after its quorum signed it; use another copy, and find out who modified this one"
+        "the kit's signature is invalid, so the file was modified after it was created; use another copy, and find out who changed it"
     )]
     Signature,
     #[error("failed to build the CA certificate from the kit: {0}")]
     Certificate(#[from] der::Error),
 }
 
-/// The [`Payload::server_ca`] of a server with a publicly trusted certificate. It is an empty PEM block because earlier releases
-/// require a block, and holders who use them must still be able to approve.
+/// The value of [`Payload::server_ca`] for a server with a publicly trusted certificate. It is an empty PEM block, because earlier
+/// releases reject a kit without a block, and holders who run those releases must still be able to approve requests.
 pub const SYSTEM_CAS: &str = "-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n";
 
 /// The CA that a [`Payload::server_ca`] pins; `None` for the system's CAs.
@@ -109,7 +109,7 @@ const DAY: i64 = 24 * 60 * 60;
 /// Maximum number of holders in a kit.
 const MAX_HOLDERS: usize = 15;
 
-/// Keeps URLs short enough to be displayed in full, so that truncation cannot hide a difference.
+/// Maximum URL length. URLs must be short enough to display in full, because truncation could hide a difference between two URLs.
 const MAX_URL_LENGTH: usize = 200;
 
 impl Kit {
@@ -161,7 +161,7 @@ impl Kit {
     /// Returns the contents of the kit file.
     pub fn write(&self) -> String {
         format!(
-            "Break-glass kit of a Kubernetes cluster, public. What is in it, and whether it is genuine:\n\
+            "The break-glass kit of a Kubernetes cluster. It is not secret. To verify it and show its contents, run:\n\
              kubectl gatepass break-glass verify THIS-FILE\n\n{}",
             self.armored()
         )
@@ -229,8 +229,8 @@ impl Kit {
 
     /// Looks up a holder's FROST identifier.
     pub fn identifier(&self, name: &Name) -> Option<Identifier> {
-        let (number, _) = self.holders().find(|(_, holder)| *holder == name)?;
-        Some(number)
+        let (id, _) = self.holders().find(|(_, holder)| *holder == name)?;
+        Some(id)
     }
 
     /// The holders with their FROST identifiers.
@@ -240,12 +240,12 @@ impl Kit {
     }
 }
 
-/// The bytes that a kit's signature covers. The prefix separates them from certificates and drills.
+/// The bytes that a kit's signature covers. The prefix is a domain separator: the signature is not valid for a certificate or a drill.
 fn message(payload: &str) -> Vec<u8> {
     [b"gatepass/kit/v2\0", payload.as_bytes()].concat()
 }
 
-/// RFC 8032, section 5.1.6.
+/// Encodes an Ed25519 signature (RFC 8032, section 5.1.6).
 pub(crate) fn signature_bytes(signature: &Signature) -> Vec<u8> {
     signature.serialize().expect("a valid signature serializes")
 }
@@ -286,8 +286,8 @@ impl Payload {
             &self.server_ca,
         )?;
         check_quorum(self.threshold(), &self.holders)?;
-        let numbers: Result<BTreeSet<_>, _> = (0..self.holders.len()).map(identifier).collect();
-        match numbers.is_ok_and(|numbers| numbers.iter().eq(self.keys.verifying_shares().keys())) {
+        let ids: Result<BTreeSet<_>, _> = (0..self.holders.len()).map(identifier).collect();
+        match ids.is_ok_and(|ids| ids.iter().eq(self.keys.verifying_shares().keys())) {
             true => Ok(()),
             false => Err(KitError::Invalid(
                 "the kit does not have a key for each holder".into(),
@@ -303,7 +303,7 @@ pub(crate) fn check_cluster(
     server: &str,
     server_ca: &str,
 ) -> Result<(), KitError> {
-    // Approvers see the name in a table row.
+    // The name is shown to approvers in a table row, so it must not be able to imitate other rows.
     if cluster.len() > 100 || !is_one_line(cluster) {
         return Err(KitError::Invalid(
             "the cluster name must be 1 to 100 bytes on one line, with no invisible characters or extra spaces"
@@ -322,10 +322,10 @@ pub(crate) fn check_cluster(
             )));
         }
     }
-    // Earlier releases refuse such a kit, so holders who use them could not approve.
+    // Earlier releases reject a kit whose issuer and server URLs are equal, so holders who run those releases could not approve requests.
     if issuer.is_some_and(|issuer| issuer.trim_end_matches('/') == server.trim_end_matches('/')) {
         return Err(KitError::Invalid(
-            "the issuer and the server have the same URL; a kit for a gateway must name it only as the server".into(),
+            "the kit's issuer URL equals its server URL; a kit for a gateway must list the gateway's URL only as the server".into(),
         ));
     }
     match pem::parse_many(server_ca) {
@@ -356,7 +356,7 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
             }
             if lock.shares_key_with(&other.lock) {
                 return Err(KitError::Invalid(format!(
-                    "holders {} and {name} have the same key, so its owner could decrypt both shares",
+                    "holders {} and {name} have the same key, so one user could decrypt both shares; use a separate key for each holder",
                     other.name
                 )));
             }

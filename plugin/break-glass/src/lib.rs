@@ -1,10 +1,10 @@
 //! The break-glass ceremony: a quorum of share holders signs a client certificate that is valid for at most an hour.
 //!
-//! The CA's private key never exists in one piece. [`keygen`] gives each holder a [`share`] of it (FROST, RFC 9591), protected by
-//! [`encryption`]. The [`kit`] holds the public part.
+//! The CA's complete private key is never computed. [`keygen`] creates one [`share`] of the key for each holder (FROST threshold
+//! signatures, RFC 9591), protected by [`encryption`]. The [`kit`] is a public file with the CA's public key and the list of holders.
 //!
 //! A user who needs access creates a [`request`]. Holders at the same machine sign in the [`requester`]'s process, and remote holders
-//! sign in their own ([`approver`]). The two sides exchange ASCII-armored messages ([`armor`]). The [`log`] proves who signed.
+//! sign on their own machines ([`approver`]). The two sides exchange ASCII-armored messages ([`armor`]). The [`log`] proves who signed.
 
 pub mod approver;
 pub mod armor;

@@ -1,7 +1,7 @@
 //! The local ceremony log, with one JSON line per event, and its verification.
 //!
-//! Entries include signature shares, which only their holders can produce. Forging an approval therefore requires a quorum of key shares,
-//! from which all other shares can be derived.
+//! Entries include signature shares, which prove who signed because each requires that holder's key share. The proof has one limit: an
+//! attacker with a quorum of key shares can derive all other key shares, and can then forge any holder's approval.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -21,7 +21,7 @@ use crate::{
 /// One log entry. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// According to the local clock.
+    /// The time of the event, according to the local clock.
     #[serde(with = "time::serde::rfc3339")]
     pub time: OffsetDateTime,
     pub event: Event,
@@ -71,7 +71,7 @@ impl From<&Grant> for Event {
             credential: granted
                 .certificate
                 .as_ref()
-                .map(|made| made.credential_id.clone()),
+                .map(|certificate| certificate.credential_id.clone()),
         }
     }
 }
@@ -81,11 +81,11 @@ enum Proof {
     /// The entry has no signatures to verify.
     None,
     /// These holders signed.
-    By(Vec<Name>),
+    SignedBy(Vec<Name>),
     /// The kit is not available, so the entry cannot be verified.
     NoKit,
     /// Verification failed.
-    False,
+    Invalid,
 }
 
 impl Entry {
@@ -109,12 +109,16 @@ impl Entry {
                 shares,
                 credential,
             } => match aggregate_grant(kit, request.clone(), signers.clone(), shares.clone()) {
-                Ok(made)
-                    if made.certificate.as_ref().map(|made| &made.credential_id) == credential.as_ref() =>
+                Ok(grant)
+                    if grant
+                        .certificate
+                        .as_ref()
+                        .map(|certificate| &certificate.credential_id)
+                        == credential.as_ref() =>
                 {
-                    Proof::By(made.holders)
+                    Proof::SignedBy(grant.holders)
                 }
-                _ => Proof::False,
+                _ => Proof::Invalid,
             },
             Event::Signed {
                 request,
@@ -123,11 +127,10 @@ impl Entry {
                 share,
             } => {
                 let verified = kit.identifier(holder).zip(request.message(kit).ok());
-                let verified =
-                    verified.map(|(number, message)| verify_share(kit, signers, number, share, &message));
+                let verified = verified.map(|(id, message)| verify_share(kit, signers, id, share, &message));
                 match verified {
-                    Some(Ok(())) => Proof::By(vec![holder.clone()]),
-                    _ => Proof::False,
+                    Some(Ok(())) => Proof::SignedBy(vec![holder.clone()]),
+                    _ => Proof::Invalid,
                 }
             }
             _ => Proof::None,
@@ -153,7 +156,7 @@ pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
             continue;
         };
         if request.is_drill()
-            && let Proof::By(holders) = entry.proof(std::slice::from_ref(kit))
+            && let Proof::SignedBy(holders) = entry.proof(std::slice::from_ref(kit))
         {
             for holder in holders {
                 let newest = last.entry(holder).or_insert(time);
@@ -189,11 +192,11 @@ impl Report {
             let description = describe_event(&entry.event);
             let proof = match entry.proof(kits) {
                 Proof::None => String::new(),
-                Proof::By(holders) => format!("; verified: signed by {}", Name::list(&holders)),
+                Proof::SignedBy(holders) => format!("; verified: signed by {}", Name::list(&holders)),
                 Proof::NoKit => {
                     "; not verified, because its kit is not on this machine (use --kit FILE)".into()
                 }
-                Proof::False => {
+                Proof::Invalid => {
                     self.findings
                         .push(format!("{name} contains invalid signatures: {description}"));
                     "; INVALID SIGNATURES".into()

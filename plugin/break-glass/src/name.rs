@@ -5,7 +5,7 @@ use std::fmt;
 pub(crate) use gatepass_escape::is_one_line;
 use serde::{Deserialize, Serialize};
 
-/// An untrusted string that errors store and display escaped.
+/// An untrusted string in an error value. It is escaped when displayed.
 pub(crate) type Escaped = gatepass_escape::Escaped<String>;
 
 /// The name of a holder or requester. It appears in certificate subjects, file names and terminal output, so it is limited to 1 to 64
@@ -14,8 +14,9 @@ pub(crate) type Escaped = gatepass_escape::Escaped<String>;
 #[serde(try_from = "String", into = "String")]
 pub struct Name(String);
 
-/// The reason for an emergency request: 1 to 500 bytes that [`gatepass_escape::plainly`] accepts, so that it cannot move the cursor or
-/// reorder text on an approver's terminal. Runs of spaces are rejected, because they can make a wrapped line look like several lines.
+/// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see [`gatepass_escape::plainly`]), so that
+/// it cannot move the cursor or reorder text on an approver's terminal. Repeated spaces are rejected, because they can make one wrapped
+/// line look like several lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Reason(String);
@@ -174,7 +175,7 @@ mod tests {
 
     #[test]
     fn rejects_invisible_characters() {
-        let unseen = [
+        let invisible = [
             // Default_Ignorable_Code_Point
             '\u{ad}',
             '\u{34f}',
@@ -201,7 +202,7 @@ mod tests {
             '\u{e0100}',
             '\u{e01ef}',
             '\u{e0fff}',
-            // Cc, Cf, Zl, Zp
+            // Control and format characters, and line and paragraph separators
             '\0',
             '\u{7f}',
             '\u{9b}',
@@ -224,7 +225,7 @@ mod tests {
             '\u{fdd0}',
             '\u{ffff}',
         ];
-        for c in unseen {
+        for c in invisible {
             let shown = format!("\\u{{{:x}}}", u32::from(c));
             assert!(!is_plain(c), "{shown}");
             let gap = format!("IdP down {c} {c} {c} words abandon");

@@ -16,7 +16,7 @@ use crate::{
     words::{Words, sha256},
 };
 
-/// Seconds by which a certificate is backdated, so that a server with a slow clock accepts it.
+/// The number of seconds by which a certificate is backdated, so that a server with a slow clock accepts it.
 pub const BACKDATE: i64 = 300;
 
 /// The signers and their commitments (RFC 9591, section 5.1).
@@ -41,11 +41,11 @@ pub struct Terms {
     /// Creation time in Unix seconds, by the API server's clock if that is known.
     pub time: i64,
     pub ask: RequestKind,
-    /// The holders who sign on the requester's machine. A holder who completes the quorum can sign immediately.
+    /// The holders who sign on the requester's machine. Their commitments let a remote holder who completes the quorum sign in one round.
     pub signers: Signers,
 }
 
-/// What a request asks the quorum to sign.
+/// The kind of request: a certificate or a drill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     rename_all = "camelCase",
@@ -65,7 +65,7 @@ pub enum RequestKind {
     Drill {},
 }
 
-/// Preserves the original bytes.
+/// Encodes the request's original bytes instead of serializing it again, so that its hash does not change.
 impl Armored for Request {
     const LABEL: &'static str = "GATEPASS REQUEST";
 
@@ -83,17 +83,17 @@ impl Armored for Request {
 pub enum RequestError {
     /// The request was made with another kit.
     #[error(
-        "it was created with a different kit ({theirs}) than yours ({ours}), so one of the kits is outdated or forged; compare the \
-         verification words from `verify` by voice"
+        "the request was created with a different kit ({requested}) than yours ({local}), so one of the kits is outdated or forged; run \
+         `verify` on both machines, and compare the verification words in a call"
     )]
     KitMismatch {
         /// The verification words of the request's kit.
-        theirs: Words<12>,
+        requested: Words<12>,
         /// The verification words of the local kit.
-        ours: Words<12>,
+        local: Words<12>,
     },
     /// An unmodified plugin would not have made this request.
-    #[error("{0}, so it was created by a modified plugin")]
+    #[error("{0}, which an unmodified plugin never produces; the request may have been tampered with")]
     Terms(&'static str),
 }
 
@@ -132,32 +132,34 @@ impl Request {
         Some((not_before, not_before.saturating_add(seconds.into())))
     }
 
-    /// Builds the bytes to sign from the terms that approvers see, so that no other party supplies them. Fails if the kit does not allow
-    /// the request.
+    /// Builds the bytes to sign. They are derived locally from the terms that the approver sees, so the requester cannot substitute other
+    /// bytes. Fails if the request is not valid for the kit.
     pub fn message(&self, kit: &Kit) -> Result<Vec<u8>, RequestError> {
         let Terms { by, ask, signers, .. } = &self.terms;
         if self.terms.kit != kit.hash() {
             return Err(RequestError::KitMismatch {
-                theirs: Words::from_hash(&self.terms.kit.0),
-                ours: kit.words(),
+                requested: Words::from_hash(&self.terms.kit.0),
+                local: kit.words(),
             });
         }
         if signers.len() > kit.threshold()
             || !signers
                 .keys()
-                .all(|number| kit.holders().any(|(own, _)| own == *number))
+                .all(|signer| kit.holders().any(|(id, _)| id == *signer))
         {
-            return Err(RequestError::Terms("its signers do not match this kit"));
+            return Err(RequestError::Terms(
+                "the request lists signers that do not match this kit",
+            ));
         }
         let RequestKind::Certificate { seconds, key, .. } = ask else {
             return Ok([b"gatepass/drill/v2\0".as_slice(), &self.hash().0].concat());
         };
         if !(MIN_LIFETIME_SECONDS..=MAX_LIFETIME_SECONDS).contains(seconds) {
             return Err(RequestError::Terms(
-                "its certificate lifetime is more than an hour or less than ten minutes",
+                "the request has a certificate lifetime of more than an hour or less than ten minutes",
             ));
         }
-        let invalid_key = RequestError::Terms("its key is invalid");
+        let invalid_key = RequestError::Terms("the request has an invalid public key");
         let key = BASE64.decode(key.as_bytes()).map_err(|_| invalid_key.clone())?;
         // A point that is not on the curve would produce an unusable certificate.
         ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key).map_err(|_| invalid_key.clone())?;
@@ -170,7 +172,7 @@ impl Request {
             not_after,
         };
         let unsigned = kit.ca().tbs_leaf(&leaf);
-        unsigned.map_err(|_| RequestError::Terms("its time is invalid"))
+        unsigned.map_err(|_| RequestError::Terms("the request has an invalid timestamp"))
     }
 
     /// The rows to show to an approver, safe for a terminal. Display [`Self::words`] separately below them: the rows are untrusted input,

@@ -24,7 +24,7 @@ use crate::{
 pub struct Ceremony<'k> {
     kit: &'k Kit,
     request: Request,
-    /// The holders who sign in this process. They sign once, after all remote holders.
+    /// The holders who sign in this process. They sign only in `finish`, after all remote holders have signed.
     local: Vec<(KeyPackage, SigningNonces)>,
     signers: Signers,
     shares: SignatureShares,
@@ -39,7 +39,7 @@ pub enum NextStep {
     Wait {
         /// The number of responses still needed.
         more: usize,
-        /// The holders who can still provide one.
+        /// The holders who can still respond.
         of: Vec<Name>,
     },
     /// Send this message to every holder who responded. Each of them then responds again.
@@ -54,18 +54,19 @@ pub enum CeremonyError {
     #[error("invalid request: {0}")]
     Request(#[from] RequestError),
     #[error(
-        "this response is for a different request, possibly an earlier one (its verification words: {theirs}; yours: {ours})"
+        "this response is for a different request, possibly an earlier one (that request's verification words: {received}; this \
+         request's: {expected})"
     )]
     RequestMismatch {
         /// The verification words of the request that the response is for.
-        theirs: Words,
+        received: Words,
         /// The verification words of this request.
-        ours: Words,
+        expected: Words,
     },
     #[error("{0} is not a holder of this kit")]
     UnknownHolder(Name),
-    /// The response names a holder who signs locally and therefore sends no messages.
-    #[error("{0} signs on this machine, so a response in that name is either forged or redundant")]
+    /// The response claims to be from a holder who signs on this machine. Such a holder never sends a response.
+    #[error("{0} has already approved on this machine, so a response from {0} is either forged or redundant")]
     LocalHolder(Name),
     /// The holder already sent a different response.
     #[error("{0} has already sent a different response")]
@@ -146,15 +147,15 @@ impl<'k> Ceremony<'k> {
     /// Advances the ceremony and returns the next action.
     pub fn step(&mut self) -> NextStep {
         let threshold = self.kit.threshold();
-        let missing = |has: usize, without: &dyn Fn(&Identifier) -> bool| {
-            let of = self.kit.holders().filter(|(number, _)| without(number));
+        let missing = |count: usize, is_missing: &dyn Fn(&Identifier) -> bool| {
+            let of = self.kit.holders().filter(|(id, _)| is_missing(id));
             NextStep::Wait {
-                more: threshold - has,
+                more: threshold - count,
                 of: of.map(|(_, name)| name.clone()).collect(),
             }
         };
         if self.signers.len() < threshold {
-            return missing(self.signers.len(), &|number| !self.signers.contains_key(number));
+            return missing(self.signers.len(), &|id| !self.signers.contains_key(id));
         }
         if self.shares.len() + self.local.len() == threshold {
             return NextStep::Finish;
@@ -166,36 +167,36 @@ impl<'k> Ceremony<'k> {
                 signers: self.signers.clone(),
             });
         }
-        let is_local = |number: &Identifier| self.request.terms().signers.contains_key(number);
-        missing(self.shares.len() + self.local.len(), &|number| {
-            self.signers.contains_key(number) && !is_local(number) && !self.shares.contains_key(number)
+        let is_local = |id: &Identifier| self.request.terms().signers.contains_key(id);
+        missing(self.shares.len() + self.local.len(), &|id| {
+            self.signers.contains_key(id) && !is_local(id) && !self.shares.contains_key(id)
         })
     }
 
-    /// Adds a response. Only its signature share is authenticated, so an attacker can send a response in any holder's name. A share is
+    /// Adds a response. An attacker can send one in any holder's name, because only the signature share is authenticated. A share is
     /// therefore accepted only if it verifies, and an unverified response never replaces an earlier one.
     pub fn add_response(&mut self, response: &HolderResponse) -> Result<(), CeremonyError> {
         let holder = || response.holder.clone();
         if response.request != self.request.hash() {
             return Err(CeremonyError::RequestMismatch {
-                theirs: Words::from_hash(&response.request.0),
-                ours: self.request.words(),
+                received: Words::from_hash(&response.request.0),
+                expected: self.request.words(),
             });
         }
-        let number = self
+        let id = self
             .kit
             .identifier(&response.holder)
             .ok_or_else(|| CeremonyError::UnknownHolder(holder()))?;
         let local_signers = &self.request.terms().signers;
-        if local_signers.contains_key(&number) {
+        if local_signers.contains_key(&id) {
             return Err(CeremonyError::LocalHolder(holder()));
         }
         let threshold = self.kit.threshold();
         let mut signers = self.signers.clone();
-        match signers.get(&number) {
+        match signers.get(&id) {
             Some(before) if *before == response.commitments => {}
-            None if signers.len() < threshold => drop(signers.insert(number, response.commitments)),
-            // The signature share belongs to a different round.
+            None if signers.len() < threshold => drop(signers.insert(id, response.commitments)),
+            // The signature share was made with a different commitment than the one recorded for this holder.
             Some(_) if response.share.is_some() => return Err(CeremonyError::InvalidShare(holder())),
             Some(_) => return Err(CeremonyError::ConflictingResponse(holder())),
             None => return Err(CeremonyError::NotNeeded(holder())),
@@ -203,11 +204,12 @@ impl<'k> Ceremony<'k> {
         match response.share {
             Some(share) if signers.len() == threshold => {
                 let message = self.request.message(self.kit)?;
-                verify_share(self.kit, &signers, number, &share, &message)
+                verify_share(self.kit, &signers, id, &share, &message)
                     .map_err(|_| CeremonyError::InvalidShare(holder()))?;
-                self.shares.insert(number, share);
+                self.shares.insert(id, share);
             }
-            // A bare commitment is valid only if several remote holders are needed. A single one signs immediately.
+            // A response without a signature share is valid only if several remote holders are needed. If only one is needed, that
+            // holder signs in the first response.
             None if local_signers.len() + 1 < threshold => {}
             _ => return Err(CeremonyError::InvalidShare(holder())),
         }
@@ -216,13 +218,13 @@ impl<'k> Ceremony<'k> {
     }
 
     /// Accepts a response that failed with [`CeremonyError::ConflictingResponse`] or [`CeremonyError::NotNeeded`], after the user has
-    /// confirmed it. In round two, all other holders must then respond again, because nonces are single-use.
+    /// confirmed it. If round two has started, all other remote holders must then respond again, because nonces are single-use.
     pub fn replace_response(&mut self, response: &HolderResponse) -> Result<(), CeremonyError> {
         if std::mem::take(&mut self.is_round_two) {
             self.signers = self.request.terms().signers.clone();
             self.shares.clear();
-        } else if let Some(number) = self.kit.identifier(&response.holder) {
-            self.signers.remove(&number);
+        } else if let Some(id) = self.kit.identifier(&response.holder) {
+            self.signers.remove(&id);
         }
         self.add_response(response)
     }
@@ -250,8 +252,8 @@ pub(crate) fn aggregate_grant(
     shares: SignatureShares,
 ) -> Result<Grant, CeremonyError> {
     let message = request.message(kit)?;
-    for (number, share) in &shares {
-        verify_share(kit, &signers, *number, share, &message)?;
+    for (id, share) in &shares {
+        verify_share(kit, &signers, *id, share, &message)?;
     }
     let package = SigningPackage::new(signers.clone(), &message);
     let signature = aggregate(&package, &shares, &kit.payload().keys)?;
@@ -265,7 +267,7 @@ pub(crate) fn aggregate_grant(
             })
         }
     };
-    let holders = kit.holders().filter(|(number, _)| shares.contains_key(number));
+    let holders = kit.holders().filter(|(id, _)| shares.contains_key(id));
     Ok(Grant {
         holders: holders.map(|(_, name)| name.clone()).collect(),
         request,
@@ -275,19 +277,19 @@ pub(crate) fn aggregate_grant(
     })
 }
 
-/// RFC 9591, section 5.4.
+/// Verifies one holder's signature share (RFC 9591, section 5.4).
 pub(crate) fn verify_share(
     kit: &Kit,
     signers: &Signers,
-    number: Identifier,
+    id: Identifier,
     share: &SignatureShare,
     message: &[u8],
 ) -> Result<(), FrostError> {
     let keys = &kit.payload().keys;
-    let own = keys
+    let verifying_share = keys
         .verifying_shares()
-        .get(&number)
+        .get(&id)
         .ok_or(FrostError::UnknownIdentifier)?;
     let package = SigningPackage::new(signers.clone(), message);
-    frost_core::verify_signature_share(number, own, share, &package, keys.verifying_key())
+    frost_core::verify_signature_share(id, verifying_share, share, &package, keys.verifying_key())
 }

@@ -1,4 +1,4 @@
-//! A holder's key share and its file, which contains the public kit and the secret encrypted to the holder.
+//! A holder's key share and its file, which contains the public kit and the key share, encrypted so that only the holder can read it.
 
 use std::{
     fmt,
@@ -41,7 +41,9 @@ pub enum ShareError {
     #[error("not a share file: expected a kit and a section that starts with {AGE_HEADER}")]
     NotAShare,
     /// The file is encrypted to another key.
-    #[error("none of the given keys can decrypt this share file; `verify` lists each holder's keys")]
+    #[error(
+        "none of the given keys can decrypt this share file; run `verify` on the file to list each holder's public keys"
+    )]
     WrongKey,
     /// The passphrase of the identity or of the share file is wrong.
     #[error("incorrect passphrase")]
@@ -53,7 +55,9 @@ pub enum ShareError {
         "the new passphrase must have at least {MIN_PASSPHRASE_LENGTH} characters, and both entries must match"
     )]
     BadPassphrase,
-    #[error("the share file was modified: its secret does not match the kit that it contains")]
+    #[error(
+        "the share file was modified: its key share does not match the kit in the same file; use another copy"
+    )]
     KitMismatch,
     #[error("{0}")]
     Age(Escaped),
@@ -97,22 +101,22 @@ impl Share {
         &self.key
     }
 
-    /// Returns the contents of the share file. `prompter` asks for a new passphrase, or for any input that a plugin needs.
+    /// Returns the contents of the share file. `prompter` asks for a new passphrase, or for any input that an age plugin needs.
     pub fn encrypt(&self, prompter: &Arc<dyn Prompter>) -> Result<String, ShareError> {
         let mut holders = self.kit.payload().holders.iter();
         let own = holders.find(|holder| holder.name == self.holder);
-        let lock = &own.ok_or(ShareError::KitMismatch)?.lock;
-        let encryptor = match lock.is_passphrase() {
+        let holder_keys = &own.ok_or(ShareError::KitMismatch)?.lock;
+        let encryptor = match holder_keys.is_passphrase() {
             true => {
                 let mut recipient =
                     scrypt::Recipient::new(prompt_new_passphrase(prompter.as_ref(), &self.holder)?);
                 recipient.set_work_factor(WORK_FACTOR);
                 Encryptor::with_recipients([&recipient as &dyn age::Recipient].into_iter())
-                    .map_err(encrypting)?
+                    .map_err(encrypt_error)?
             }
             false => {
-                let recipients = lock.to_age(prompter).map_err(encrypting)?;
-                Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref)).map_err(encrypting)?
+                let recipients = holder_keys.to_age(prompter).map_err(encrypt_error)?;
+                Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref)).map_err(encrypt_error)?
             }
         };
         let write = || {
@@ -121,10 +125,10 @@ impl Share {
             file.write_all(&self.plaintext())?;
             file.finish()?.finish()
         };
-        let ciphertext = write().map_err(|error| encrypting(error.into()))?;
+        let ciphertext = write().map_err(|error| encrypt_error(error.into()))?;
         let ciphertext = String::from_utf8(ciphertext).expect("armor is ASCII");
         Ok(format!(
-            "The break-glass share of {}. Only this holder can decrypt it. Keep it and its key\n\
+            "The break-glass share of {}. Only this holder can decrypt it. Keep this file and its key\n\
              where you can reach them during an identity provider outage. To approve a request, run:\n\
              kubectl gatepass break-glass approve --share THIS-FILE\n\n{}\n{ciphertext}",
             self.holder,
@@ -141,7 +145,7 @@ impl Share {
         let kit = Kit::parse(file)?;
         let ciphertext = &file[file.find(AGE_HEADER).ok_or(ShareError::NotAShare)?..];
         let ciphertext =
-            Decryptor::new_buffered(ArmoredReader::new(ciphertext.as_bytes())).map_err(decrypting)?;
+            Decryptor::new_buffered(ArmoredReader::new(ciphertext.as_bytes())).map_err(decrypt_error)?;
         let plain = if ciphertext.is_scrypt() {
             let mut passphrase = prompter
                 .secret("passphrase for the share file")
@@ -151,18 +155,18 @@ impl Share {
             let plain = ciphertext.decrypt([&key as &dyn age::Identity].into_iter());
             plain.map_err(|error| match error {
                 DecryptError::DecryptionFailed => ShareError::WrongPassphrase,
-                other => decrypting(other),
+                other => decrypt_error(other),
             })
         } else {
             ciphertext
                 .decrypt(keys.iter().map(AsRef::as_ref))
-                .map_err(decrypting)
+                .map_err(decrypt_error)
         };
         let mut plaintext = Zeroizing::new(Vec::with_capacity(MAX_PLAINTEXT_SIZE));
         plain?
             .take(MAX_PLAINTEXT_SIZE as u64)
             .read_to_end(&mut plaintext)
-            .map_err(|error| decrypting(error.into()))?;
+            .map_err(|error| decrypt_error(error.into()))?;
         // Discard the parser's error, which could quote the secret.
         let plaintext: Plaintext = serde_json::from_slice(&plaintext).map_err(|_| ShareError::KitMismatch)?;
         let key = HEXLOWER.decode(plaintext.key.as_bytes()).map(Zeroizing::new);
@@ -219,7 +223,7 @@ fn prompt_new_passphrase(prompter: &dyn Prompter, holder: &Name) -> Result<Secre
     }
 }
 
-fn decrypting(error: DecryptError) -> ShareError {
+fn decrypt_error(error: DecryptError) -> ShareError {
     match error {
         DecryptError::NoMatchingKeys => ShareError::WrongKey,
         DecryptError::KeyDecryptionFailed => ShareError::WrongPassphrase,
@@ -227,6 +231,6 @@ fn decrypting(error: DecryptError) -> ShareError {
     }
 }
 
-fn encrypting(error: EncryptError) -> ShareError {
+fn encrypt_error(error: EncryptError) -> ShareError {
     ShareError::Age(error_summary(&error))
 }

@@ -58,7 +58,7 @@ fn name(name: &str) -> Name {
     Name::try_from(name.to_owned()).unwrap()
 }
 
-fn draft(threshold: u16, holders: &[(&str, &[&str])]) -> KitSpec {
+fn spec(threshold: u16, holders: &[(&str, &[&str])]) -> KitSpec {
     let holder = |(name, keys): &(&str, &[&str])| Holder {
         name: self::name(name),
         lock: Recipients::parse(keys).unwrap(),
@@ -78,7 +78,7 @@ fn draft(threshold: u16, holders: &[(&str, &[&str])]) -> KitSpec {
 fn quorum(threshold: u16) -> (Kit, Vec<Share>) {
     let passphrase: &[&str] = &["passphrase"];
     generate(
-        draft(
+        spec(
             threshold,
             &["alice", "bob", "carol", "dave"].map(|name| (name, passphrase)),
         ),
@@ -103,54 +103,62 @@ fn point() -> Vec<u8> {
     key.public_key().as_ref().to_vec()
 }
 
-fn open<'k>(kit: &'k Kit, here: &[Share]) -> Ceremony<'k> {
+fn open<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
     Ceremony::begin(
         kit,
         name("alice"),
         NOW,
         certificate("IdP down", 3600),
-        here,
+        local_shares,
         &mut OsRng,
     )
     .unwrap()
 }
 
-fn drill<'k>(kit: &'k Kit, here: &[Share]) -> Ceremony<'k> {
-    Ceremony::begin(kit, name("alice"), NOW, RequestKind::Drill {}, here, &mut OsRng).unwrap()
+fn drill<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
+    Ceremony::begin(
+        kit,
+        name("alice"),
+        NOW,
+        RequestKind::Drill {},
+        local_shares,
+        &mut OsRng,
+    )
+    .unwrap()
 }
 
 /// Responds as the holder who completes the quorum.
 fn response(share: &Share, request: &Request) -> HolderResponse {
     match approve_request(share.clone(), request.clone(), &mut OsRng).unwrap() {
         Approval::Signed(response) => response,
-        Approval::Committed(..) => panic!("more than one is missing"),
+        Approval::Committed(..) => panic!("the quorum needs more than one further holder"),
     }
 }
 
 /// Completes a ceremony with two local holders and one remote holder.
 fn grant(kit: &Kit, shares: &[Share]) -> Grant {
-    let mut opening = open(kit, &shares[..2]);
-    opening
-        .add_response(&response(&shares[2], opening.request()))
+    let mut ceremony = open(kit, &shares[..2]);
+    ceremony
+        .add_response(&response(&shares[2], ceremony.request()))
         .unwrap();
-    assert_eq!(opening.step(), NextStep::Finish);
-    opening.finish().unwrap()
+    assert_eq!(ceremony.step(), NextStep::Finish);
+    ceremony.finish().unwrap()
 }
 
 #[test]
 fn single_remote_holder_signs_in_one_round() {
     let (kit, shares) = quorum(3);
-    let mut opening = open(&kit, &shares[..2]);
+    let mut ceremony = open(&kit, &shares[..2]);
     let missing = NextStep::Wait {
         more: 1,
         of: vec![name("carol"), name("dave")],
     };
-    assert_eq!(opening.step(), missing);
-    opening
-        .add_response(&response(&shares[3], opening.request()))
+    assert_eq!(ceremony.step(), missing);
+    ceremony
+        .add_response(&response(&shares[3], ceremony.request()))
         .unwrap();
-    assert_eq!(opening.step(), NextStep::Finish);
-    let granted = opening.finish().unwrap();
+    assert_eq!(ceremony.step(), NextStep::Finish);
+    let granted = ceremony.finish().unwrap();
     assert_eq!(granted.holders, ["alice", "bob", "dave"].map(name));
     assert!(
         granted
@@ -164,34 +172,34 @@ fn single_remote_holder_signs_in_one_round() {
 #[test]
 fn local_quorum_needs_no_messages() {
     let (kit, shares) = quorum(2);
-    let mut opening = open(&kit, &shares[1..3]);
-    assert_eq!(opening.step(), NextStep::Finish);
-    assert_eq!(opening.finish().unwrap().holders, ["bob", "carol"].map(name));
+    let mut ceremony = open(&kit, &shares[1..3]);
+    assert_eq!(ceremony.step(), NextStep::Finish);
+    assert_eq!(ceremony.finish().unwrap().holders, ["bob", "carol"].map(name));
 }
 
 #[test]
 fn multiple_remote_holders_commit_before_signing() {
     let (kit, shares) = quorum(2);
-    let mut opening = open(&kit, &[]);
-    let waiting = [&shares[1], &shares[3]].map(|share| {
-        let agreed = approve_request(share.clone(), opening.request().clone(), &mut OsRng).unwrap();
-        let Approval::Committed(waiting, first) = agreed else {
+    let mut ceremony = open(&kit, &[]);
+    let pending = [&shares[1], &shares[3]].map(|share| {
+        let approval = approve_request(share.clone(), ceremony.request().clone(), &mut OsRng).unwrap();
+        let Approval::Committed(pending, first) = approval else {
             panic!("a holder signed before all had committed");
         };
         assert!(first.share.is_none());
-        opening.add_response(&first).unwrap();
-        waiting
+        ceremony.add_response(&first).unwrap();
+        pending
     });
-    let NextStep::Send(round_two) = opening.step() else {
-        panic!("all have committed");
+    let NextStep::Send(round_two) = ceremony.step() else {
+        panic!("expected round two after all holders committed");
     };
-    for waiting in waiting {
-        assert!(matches!(opening.step(), NextStep::Wait { .. }));
-        let signed_response = waiting.sign(&round_two).map_err(|(_, refusal)| refusal).unwrap();
-        opening.add_response(&signed_response).unwrap();
+    for pending in pending {
+        assert!(matches!(ceremony.step(), NextStep::Wait { .. }));
+        let signed_response = pending.sign(&round_two).map_err(|(_, refusal)| refusal).unwrap();
+        ceremony.add_response(&signed_response).unwrap();
     }
-    assert_eq!(opening.step(), NextStep::Finish);
-    assert_eq!(opening.finish().unwrap().holders, ["bob", "dave"].map(name));
+    assert_eq!(ceremony.step(), NextStep::Finish);
+    assert_eq!(ceremony.finish().unwrap().holders, ["bob", "dave"].map(name));
 }
 
 #[test]
@@ -210,7 +218,7 @@ fn share_decrypts_only_with_its_holders_secret() {
         ("bob", &[&bob_key]),
         ("carol", &["passphrase"]),
     ];
-    let (kit, shares) = generate(draft(2, &holders), &mut OsRng).unwrap();
+    let (kit, shares) = generate(spec(2, &holders), &mut OsRng).unwrap();
     let no_secrets = ScriptedPrompter::secrets(&[]);
     let file = shares[0].encrypt(&no_secrets).unwrap();
     assert_eq!(
@@ -262,9 +270,9 @@ fn abbreviates_only_ssh_or_long_keys() {
     let age = age::x25519::Identity::generate().to_public().to_string();
     let long = format!("age1fake1{}mpy778", "q".repeat(88));
     let fingerprints = Recipients::parse(&[ssh, &age, &long]).unwrap().fingerprints();
-    // As `ssh-keygen -lf` shows it.
+    // The output of `ssh-keygen -lf` for the SSH key.
     let fingerprint = "SHA256:Vfa4y8ZWZ6jAcPuRPv2TDi2PZTn4ooEBiP23OdRaWYg";
-    // As `sha256sum` shows it.
+    // The output of `sha256sum` for the long key.
     let hash = "83c3574873b5d5db22a8245f41a7517cea357841933e9010f1750c54a31bedb4";
     assert_eq!(fingerprints, [fingerprint, &age, hash]);
 }
@@ -272,9 +280,9 @@ fn abbreviates_only_ssh_or_long_keys() {
 #[test]
 fn kit_tolerates_unknown_recipient_type() {
     let passphrase: &[&str] = &["passphrase"];
-    let mut draft = draft(2, &["alice", "bob", "carol"].map(|name| (name, passphrase)));
-    draft.holders[2].lock = Recipients::try_from(vec!["age0old1qqqq".to_owned()]).unwrap();
-    let (kit, _) = generate(draft, &mut OsRng).unwrap();
+    let mut spec = spec(2, &["alice", "bob", "carol"].map(|name| (name, passphrase)));
+    spec.holders[2].lock = Recipients::try_from(vec!["age0old1qqqq".to_owned()]).unwrap();
+    let (kit, _) = generate(spec, &mut OsRng).unwrap();
     assert_eq!(Kit::parse(&kit.write()).unwrap().hash(), kit.hash());
     for deceptive in ["", "age0 \u{202e}", "two\nlines", "age0  old"] {
         assert!(
@@ -350,7 +358,7 @@ fn detects_forged_log_entries() {
         credential,
     } = Event::from(&granted)
     else {
-        panic!("it was granted");
+        panic!("expected a Granted event");
     };
     let granted = |request, credential| Event::Granted {
         request,
@@ -358,7 +366,7 @@ fn detects_forged_log_entries() {
         shares: signed.clone(),
         credential,
     };
-    // Swapped shares still add up to the valid signature.
+    // Swapped signature shares still add up to a valid signature, so each share must be verified separately.
     let mut swapped = signed.clone();
     let [first, second] = [&shares[0], &shares[1]].map(|share| *share.key().identifier());
     swapped.insert(first, signed[&second]);

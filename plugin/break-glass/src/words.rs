@@ -1,11 +1,11 @@
-//! Verification words, which two users compare by voice.
+//! Verification words, which encode the hash of a request or a kit so that two users can compare it in a call.
 
 use std::fmt;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bip39::Language;
 
-/// The leading bits of a SHA-256 as words from the BIP-39 English list, at eleven bits per word.
+/// The leading bits of a SHA-256 hash, as words from the BIP-39 English list, at eleven bits per word.
 ///
 /// A request has six words (66 bits), which resists second-preimage attacks. A kit has twelve (132 bits), which also resists collision
 /// attacks.
@@ -23,16 +23,16 @@ impl<const N: usize> Words<N> {
     }
 
     /// Whether `typed` consists of these words, with any separators. The first four letters of a word suffice, because they are unique in
-    /// the list.
+    /// the BIP-39 list.
     pub fn matches(&self, typed: &str) -> bool {
         let typed = typed.to_lowercase();
         let typed = typed.split(|c: char| !c.is_alphabetic());
         let typed: Vec<_> = typed.filter(|word| !word.is_empty()).collect();
-        let is = |(word, typed): (&u16, &&str)| {
+        let is_match = |(word, typed): (&u16, &&str)| {
             let word = Language::English.word_list()[usize::from(*word)];
             word == *typed || (typed.len() >= 4 && word.starts_with(typed))
         };
-        typed.len() == N && self.0.iter().zip(&typed).all(is)
+        typed.len() == N && self.0.iter().zip(&typed).all(is_match)
     }
 }
 
@@ -44,7 +44,7 @@ impl<const N: usize> fmt::Display for Words<N> {
     }
 }
 
-/// SHA-256 of the concatenated parts. The first part is the domain separator.
+/// SHA-256 of the concatenated parts. Callers that need a domain separator pass it as the first part.
 pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let hash = digest(&SHA256, &parts.concat());
     hash.as_ref().try_into().expect("SHA-256 has 32 bytes")

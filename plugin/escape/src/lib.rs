@@ -43,7 +43,7 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
 /// Quotes a value where needed, for a command that users paste into a shell. The quoting works in sh and, if the characters allow it, in
 /// PowerShell and cmd. Returns the placeholder `word` if the value cannot be quoted safely.
 pub fn argument(value: &str, word: &str) -> String {
-    // `bare` is literal in every shell. `special` is interpreted within double quotes by at least one.
+    // The characters in `bare` need no quoting in any shell. Those in `special` are interpreted within double quotes by at least one shell.
     let (bare, special) = match cfg!(windows) {
         true => ("/._-+:\\", "\"$`%“”„"),
         false => ("/._-+:", "\"$`%!\\“”„"),
@@ -61,8 +61,8 @@ pub fn argument(value: &str, word: &str) -> String {
     }
 }
 
-/// Whether a string is a single line that cannot pass for several when it wraps. It must be non-empty, with no invisible characters and no
-/// leading, trailing or repeated whitespace.
+/// Whether a string is a single line that cannot be mistaken for several lines when it wraps. It must be non-empty, with no invisible
+/// characters and no leading, trailing or repeated whitespace.
 pub fn is_one_line(text: &str) -> bool {
     plainly(text).all(|(_, plain)| plain) && !text.split(char::is_whitespace).any(str::is_empty)
 }
@@ -70,8 +70,8 @@ pub fn is_one_line(text: &str) -> bool {
 /// Maximum number of combining marks on one letter. No living language needs more, and a tall stack of marks covers adjacent lines.
 const MAX_MARKS: usize = 4;
 
-/// Yields each character with whether it is safe to display unescaped. It must satisfy [`is_plain`]. A combining mark must also follow a
-/// non-space character, and be one of at most four marks.
+/// Yields each character with a flag that is true if the character is safe to display unescaped. A safe character satisfies [`is_plain`].
+/// A combining mark must also follow a non-space character, with at most four marks in a row.
 pub fn plainly(text: &str) -> impl Iterator<Item = (char, bool)> {
     let (mut before, mut marks) = (None, 0);
     text.char_indices().map(move |(at, c)| {
@@ -82,12 +82,12 @@ pub fn plainly(text: &str) -> impl Iterator<Item = (char, bool)> {
                 // U+FE0F selects emoji presentation, as in ⚠️. It is invisible, so it is allowed only after an emoji. A digit is treated as
                 // an emoji only in a keycap sequence, as in 1️⃣.
                 let has_keycap = || text[at..].starts_with("\u{fe0f}\u{20e3}");
-                let in_colour = c == '\u{fe0f}'
+                let is_emoji_selector = c == '\u{fe0f}'
                     && before.is_some_and(|before| {
                         CodePointSetData::new::<Emoji>().contains(before)
                             && (!before.is_ascii() || has_keycap())
                     });
-                on_a_letter && marks <= MAX_MARKS && (in_colour || is_plain(c))
+                on_a_letter && marks <= MAX_MARKS && (is_emoji_selector || is_plain(c))
             }
             _ => {
                 marks = 0;
@@ -102,7 +102,7 @@ pub fn plainly(text: &str) -> impl Iterator<Item = (char, bool)> {
 /// Whether a character is safe to display unescaped. This excludes [`is_control`] characters, invisible and blank characters, and
 /// private-use characters, which each font draws differently.
 pub fn is_plain(c: char) -> bool {
-    // Fast path: the table lookups are slow for a user with a thousand groups.
+    // Skip the Unicode table lookups for ASCII. They are slow when a user has a thousand group names to check.
     if c.is_ascii() {
         return !c.is_ascii_control();
     }
@@ -128,8 +128,8 @@ fn general_category(c: char) -> GeneralCategory {
     CodePointMapData::<GeneralCategory>::new().get(c)
 }
 
-/// Whether a character looks like a space although no property of Unicode 17 says so: the blank pattern of Braille, blank Egyptian
-/// hieroglyphs, the filler of the Khitan small script, the null notehead.
+/// Whether a character looks like a space although no Unicode 17 property marks it as blank. These are the blank Braille pattern, the
+/// blank Egyptian hieroglyphs, the Khitan small script filler, and the musical null notehead.
 fn is_blank(c: char) -> bool {
     matches!(
         c,

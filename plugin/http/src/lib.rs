@@ -1,5 +1,5 @@
-//! What the HTTP clients of the plugin and the issuer share: which servers they trust ([`tls`]), how they read token responses
-//! ([`oauth`]), how they diagnose proxies in front of the gateway ([`probe`]), and how long they wait for a connection.
+//! HTTP client code that the plugin and the issuer share: server verification ([`tls`]), token response parsing ([`oauth`]), diagnosis of
+//! proxies in front of the gateway ([`probe`]), and connection timeouts.
 
 pub mod oauth;
 pub mod probe;
@@ -12,6 +12,6 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a new connection, including the DNS lookup.
 ///
-/// Resolvers wait 5 s before they retry or move to the next name server, and use at most three. A slow lookup can therefore take 10 s
-/// and still succeed.
+/// Resolvers wait 5 s before they retry or move to the next name server, and they use at most three name servers. A slow lookup can
+/// therefore take 10 s and still succeed.
 pub const CONNECT_TIMEOUT: Duration = HANDSHAKE_TIMEOUT.saturating_add(Duration::from_secs(10));

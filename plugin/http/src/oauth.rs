@@ -1,6 +1,7 @@
 //! An OAuth client that parses only the parts of a token response that Gatepass uses.
 //!
-//! Providers deviate from RFC 6749 in the rest: `expires_in` may be a string, `scope` a list, and `token_type` missing.
+//! Identity providers deviate from RFC 6749 in the other parts: `expires_in` may be a string, `scope` may be a list, and `token_type` may
+//! be missing.
 
 use std::{iter, time::Duration};
 
@@ -46,7 +47,7 @@ pub fn scopes(configured: &[String]) -> impl Iterator<Item = Scope> {
 /// A successful response of the token endpoint (RFC 6749 section 5.1).
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct TokenResponse {
-    /// Never used, but required: it distinguishes a token response from other JSON, such as a proxy's.
+    /// Never used, but required: it distinguishes a token response from other JSON, such as a proxy's error response.
     access_token: AccessToken,
     refresh_token: Option<RefreshToken>,
     id_token: Option<Token>,

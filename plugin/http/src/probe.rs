@@ -1,7 +1,7 @@
-//! Finds out what the proxies between a client and the gateway do to requests, for `doctor` and `check --online`.
+//! Detects how the proxies between a client and the gateway modify or block requests, for `doctor` and `check --online`.
 //!
-//! The probe sends what kubectl would send to [`gatepass_api::gateway::probe::PATH`]: a client certificate, a large token and protocol upgrades.
-//! The certificate is self-signed and the token is padding, so no credential is exposed.
+//! The probe imitates kubectl by sending a client certificate, a large token and protocol upgrades to
+//! [`gatepass_api::gateway::probe::PATH`]. The certificate is self-signed and the token is padding, so no credential is exposed.
 
 mod problem;
 mod signer;
@@ -25,15 +25,15 @@ use signer::SignerRecorder;
 
 pub use problem::{Problem, estimate_groups, estimate_token_bytes};
 
-/// How precisely a header limit is measured, in bytes. Every proxy accepts a token of this size.
+/// The precision, in bytes, with which a proxy's header size limit is measured. Every proxy accepts a token of this size.
 const PRECISION: usize = 256;
 /// Maximum size of a response body that is read.
 const MAX_BODY: usize = 4096;
 
-/// The probe gave no result.
+/// Errors that prevent the probe from reaching a result.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the issuer is too old to be probed")]
+    #[error("this version of the issuer does not support the proxy check; upgrade the issuer")]
     Unsupported,
     #[error("{PATH} returned the unexpected status {0}")]
     Status(StatusCode),
@@ -66,7 +66,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// `builder` determines the route and the timeouts.
+    /// Creates a probe. `builder` supplies the HTTP client's proxy settings and timeouts.
     pub fn new(issuer: &str, builder: impl Fn() -> ClientBuilder, trust: Trust<'_>) -> Result<Self, Error> {
         let signer = Arc::new(SignerRecorder::new(trust.verifier()?));
         let tls = tls::config_with(signer.clone());
@@ -87,7 +87,7 @@ impl Probe {
         })
     }
 
-    /// The name of the CA that the server's certificate claims to be from, even if it is not trusted. It is not escaped.
+    /// The name of the issuing CA in the server's certificate, even if the certificate is not trusted. The name is not escaped.
     pub async fn signer(&self) -> String {
         let _only_the_handshake_matters = self.anonymous.get(&self.url).send().await;
         self.signer.name()
@@ -112,7 +112,7 @@ impl Probe {
         }))
     }
 
-    /// Returns the approximate size of the largest token that reaches the gateway, or `None` if a token of `up_to` bytes does.
+    /// Returns the approximate size of the largest token that reaches the gateway, or `None` if even a token of `up_to` bytes reaches it.
     pub async fn token_limit(&self, proxy: &TerminatingProxy, up_to: usize) -> Result<Option<usize>, Error> {
         if !proxy.forwards_authorization {
             return Ok(Some(0));
@@ -131,8 +131,8 @@ impl Probe {
         Ok(Some(accepted))
     }
 
-    /// Tries both protocols of `exec` and `port-forward`. SPDY alone is not reported as missing: only old clients need it, and many
-    /// proxies cannot forward it.
+    /// Checks the WebSocket and SPDY upgrades that `exec` and `port-forward` use. If WebSocket works, a lack of SPDY is not reported,
+    /// because only old clients need SPDY and many proxies cannot forward it.
     pub async fn upgrade_problem(&self) -> Result<Option<Problem>, Error> {
         let upgrade = |protocol| {
             let request = self.anonymous.get(&self.url);
@@ -176,7 +176,7 @@ async fn switches_protocols(request: RequestBuilder) -> Result<bool, Error> {
     }
 }
 
-/// Returns `None` if the connection was closed instead, which is how some proxies refuse a request.
+/// Sends a request. Returns `None` if the connection was closed without a response, which is how some proxies refuse a request.
 async fn send(request: RequestBuilder) -> Result<Option<Response>, Error> {
     match request.send().await {
         Ok(response) => Ok(Some(response)),
@@ -185,8 +185,8 @@ async fn send(request: RequestBuilder) -> Result<Option<Response>, Error> {
     }
 }
 
-/// Returns `None` if a proxy refused the request. An overloaded proxy or an old replica says nothing about the request, so those are
-/// errors.
+/// Parses the gateway's report of what it received. Returns `None` if a proxy refused the request. A response from an overloaded proxy or
+/// from an issuer without the probe endpoint is an error, because it does not show whether the request would be forwarded.
 async fn read(mut response: Response) -> Result<Option<Received>, Error> {
     let status = response.status();
     let mut body = Vec::new();

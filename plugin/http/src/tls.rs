@@ -1,7 +1,7 @@
 //! Server verification against configured certificates, with the rules of Go's `crypto/x509`.
 //!
-//! Like kubectl and the API server, we accept a server certificate that is itself among the trusted certificates. rustls alone rejects
-//! it if it is marked as a CA, which is the default of `openssl req -x509`.
+//! Like kubectl and the API server, this module accepts a server certificate that is itself among the trusted certificates. rustls alone
+//! rejects such a certificate if it is marked as a CA, as `openssl req -x509` does by default.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,12 +40,12 @@ pub enum Error {
 pub struct Trust<'a> {
     /// The server's private CA. `None` means the system's CAs.
     pub ca: Option<&'a str>,
-    /// The CA of a proxy that inspects TLS. It is trusted in addition, because the proxy may not inspect every host or network.
+    /// The CA of a proxy that inspects TLS. It is trusted in addition to `ca`, because the proxy may not inspect every host or network.
     pub proxy_ca: Option<&'a str>,
 }
 
 impl<'a> Trust<'a> {
-    /// Trusts a private CA, or else the system's CAs, and no proxy.
+    /// Trusts only `ca`, or the system's CAs if `ca` is `None`. No proxy CA is trusted.
     pub fn only(ca: Option<&'a str>) -> Self {
         Self { ca, proxy_ca: None }
     }
@@ -152,7 +152,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Pinning replaces only the chain. The validity period, the extended key usage and the host name are still checked.
+/// Verifies a certificate that is itself trusted. Only chain validation is skipped: the validity period, the extended key usage and the
+/// host name are still checked.
 fn verify_pinned(
     der: &CertificateDer<'_>,
     name: &ServerName<'_>,

@@ -24,7 +24,7 @@ pub enum BreakGlassError {
     Input(#[source] io::Error),
     #[error("the input ended before the expected answer or message; no further changes were made")]
     InputEnded,
-    /// age would print its communication with plugins, including keys.
+    /// With `AGEDEBUG=plugin`, age prints its communication with age plugins, which includes keys.
     #[error(
         "refusing to run with AGEDEBUG=plugin, which makes age print the keys of share files to the terminal"
     )]
@@ -35,7 +35,7 @@ pub enum BreakGlassError {
     Exists(PathBuf),
     #[error(transparent)]
     Directory(#[from] PathsError),
-    #[error("no kit is stored on this machine, and --kit was not given")]
+    #[error("no break-glass kit is stored on this machine, and --kit was not given")]
     NoKit,
     #[error("your share file was not found: its path is not saved on this machine, or the file has moved")]
     NoShare,
@@ -70,14 +70,14 @@ pub enum BreakGlassError {
     /// The certificate expired before the ceremony finished.
     #[error("the certificate expired before all responses arrived; start a new request")]
     CertificateExpired,
-    /// Neither the API server nor the gateway would accept what a quorum signs.
+    /// Neither the API server nor the gateway would accept a certificate that the quorum signs.
     #[error("the holders can sign, but the certificate would not grant access: {reason}")]
     CaNotTrusted { reason: String, remedy: String },
     /// kubectl requested a credential, but no emergency session is open.
     #[error("no emergency session is open for {0}: it has expired, was closed, or was never opened")]
     SessionExpired(String),
-    /// A holder declined the request.
-    #[error("a holder declined the request; nothing was signed")]
+    /// A holder declined the request, or the user answered no to a confirmation prompt.
+    #[error("canceled because you or a holder declined to continue; nothing was signed")]
     Declined,
     #[error("no emergency session is open on this machine")]
     NoSession,
@@ -85,7 +85,7 @@ pub enum BreakGlassError {
     #[error("failed to remove some emergency sessions or keys; see the errors above")]
     NotClosed,
     /// The logs failed verification.
-    #[error("the logs contain entries that need investigation; see above")]
+    #[error("the break-glass logs contain entries that need investigation; see above")]
     SuspiciousLog,
     #[error("failed to read the server from kubectl's current context: {0}")]
     Context(String),

@@ -1,7 +1,7 @@
 //! Size-limited reads and atomic writes.
 //!
-//! A path that the user specifies may be anything that a shell provides, including a pipe. A file at one of the plugin's own paths, or
-//! found in a directory, must be a regular file: it is read implicitly, so reading it must not block.
+//! A path on the command line may refer to any kind of file, including a pipe. A file that the plugin opens on its own, such as a stored
+//! kit, must be a regular file, because reading a pipe or a device could block indefinitely.
 
 use std::{
     fs::{File, OpenOptions},
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use super::error::BreakGlassError;
 use crate::os::files::{open_regular, parent_dir, persist, sync_parent_dir};
 
-/// Sized for logs. Kits, share files and keys are much smaller.
+/// Maximum file size in bytes, chosen to fit large logs. Kits, share files and keys are much smaller.
 const MAX_FILE_SIZE: u64 = 16 * 1024 * 1024;
 
 /// Reads a user-specified file that may contain a secret.
@@ -56,7 +56,7 @@ fn text(path: &Path, bytes: &[u8]) -> Result<String, BreakGlassError> {
     text.map_err(|_| file_error(path, io::Error::other("the file is not UTF-8 text")))
 }
 
-/// Checks that a directory is writable, so that a failure surfaces before the holders have done their part.
+/// Checks that a directory is writable, so that a failure surfaces before the holders are prompted.
 pub(crate) fn check_writable(dir: &Path) -> Result<(), BreakGlassError> {
     tempfile::tempfile_in(dir)
         .map(drop)

@@ -26,7 +26,7 @@ pub struct KitHealth {
     pub kit: Result<Kit, String>,
     /// Each holder's latest verified drill, according to the local log.
     pub drills: BTreeMap<Name, OffsetDateTime>,
-    /// Where its certificates would be accepted; `None` if no server was probed.
+    /// The servers that were probed, and whether each accepts the kit's certificates; `None` if no server was probed.
     pub routes: Option<Routes>,
 }
 
@@ -61,10 +61,10 @@ impl Severity {
     }
 }
 
-/// How long a drill remains evidence that a holder can use their share.
+/// A holder whose last drill is older than this is due for another.
 const MAX_DRILL_AGE: Duration = Duration::days(180);
 
-/// How long before its CA expires a kit should be replaced.
+/// A warning is shown when a kit's CA expires within this period.
 const CA_EXPIRY_WARNING_PERIOD: Duration = Duration::days(180);
 
 /// Checks the stored kits without network access.
@@ -83,7 +83,7 @@ pub fn check_offline(paths: &Paths) -> Result<Vec<KitHealth>, BreakGlassError> {
     Ok(kits.map(health).collect())
 }
 
-/// Checks the stored kits and probes their routes.
+/// Checks the stored kits and probes whether their API servers and gateways accept them.
 pub async fn check_online(settings: &Settings, paths: &Paths) -> Result<Vec<KitHealth>, BreakGlassError> {
     let mut reports = check_offline(paths)?;
     for health in &mut reports {
@@ -107,16 +107,21 @@ impl KitHealth {
             Err(error) => {
                 return vec![finding(
                     Severity::Failed,
-                    format!("a kit cannot be used: {error}"),
+                    format!("a break-glass kit cannot be used: {error}"),
                     "get another copy from any holder, then run: kubectl gatepass break-glass verify KIT --keep".into(),
                 )];
             }
         };
-        let of = |message: &str| format!("the kit for {}: {message}", Escaped(&kit.payload().cluster));
+        let with_kit_name = |message: &str| {
+            format!(
+                "the break-glass kit for {}: {message}",
+                Escaped(&kit.payload().cluster)
+            )
+        };
         // Each finding names its kit, because there may be several.
         let file = argument(&self.path.to_string_lossy(), "KIT");
         let mut findings = Vec::new();
-        // The requester chooses the drill's time and could set it years ahead.
+        // Also reject drill times far in the future: the requester chooses the time, and could otherwise suppress the warning for years.
         let drilled = |name: &Name| {
             self.drills
                 .get(name)
@@ -134,7 +139,7 @@ impl KitHealth {
                 Name::list(due)
             );
             let remedy = format!("kubectl gatepass break-glass drill --kit {file}");
-            findings.push(finding(Severity::Warning, of(&message), remedy));
+            findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
         }
         let left = Duration::seconds(kit.not_after().saturating_sub(now.unix_timestamp()));
         if left < CA_EXPIRY_WARNING_PERIOD {
@@ -147,19 +152,20 @@ impl KitHealth {
             };
             findings.push(finding(
                 severity,
-                of(&message),
+                with_kit_name(&message),
                 "kubectl gatepass break-glass init --rotate".into(),
             ));
         }
         if let Some(routes) = &self.routes
             && let Some(problem) = routes.problem()
         {
-            // An API server may be reachable only from another network, and work although the gateway does not.
+            // An API server that this machine cannot probe may still work from another network, even if the gateway refuses the kit.
+            // The severity therefore depends only on the server that the kit names.
             let severity = match routes.primary().verdict {
                 Verdict::Refuses(_) => Severity::Failed,
                 Verdict::Accepts | Verdict::Unknown(_) => Severity::Unknown,
             };
-            findings.push(finding(severity, of(&problem.reason), problem.remedy));
+            findings.push(finding(severity, with_kit_name(&problem.reason), problem.remedy));
         }
         findings
     }
@@ -215,12 +221,12 @@ pub(crate) mod tests {
                 .map(|finding| (finding.severity, finding.message))
                 .collect::<Vec<_>>()
         };
-        let assert_finding = |health: &KitHealth, days, severity, what: &str| {
+        let assert_finding = |health: &KitHealth, days, severity, expected: &str| {
             let findings = findings(health, days);
             let found = findings
                 .iter()
-                .any(|(how, message)| *how == severity && message.contains(what));
-            assert!(found, "{what}: {findings:?}");
+                .any(|(actual, message)| *actual == severity && message.contains(expected));
+            assert!(found, "{expected}: {findings:?}");
         };
         assert_eq!(findings(&health, 179), []);
         assert_finding(&health, 180, Severity::Warning, "for 180 days: alice, bob");
@@ -242,7 +248,10 @@ pub(crate) mod tests {
         health.kit = Err("changed".into());
         assert_eq!(
             findings(&health, 0),
-            [(Severity::Failed, "a kit cannot be used: changed".into())]
+            [(
+                Severity::Failed,
+                "a break-glass kit cannot be used: changed".into()
+            )]
         );
     }
 }

@@ -43,7 +43,7 @@ impl KitStore {
         Self { dir: paths.kit_dir() }
     }
 
-    /// Returns the kit in the `named` file, or else the stored kit. Prompts the user if several are stored.
+    /// Returns the kit in the file `named` if a file is given, or else the stored kit. Prompts the user if several are stored.
     pub fn select(&self, named: Option<&Path>, terminal: &CeremonyTerminal) -> Result<Kit, BreakGlassError> {
         if let Some(path) = named {
             return read(path);
@@ -59,12 +59,12 @@ impl KitStore {
             terminal.say("Several kits are stored on this machine:");
             for (kit, number) in kits.iter().zip(1..) {
                 let Payload { cluster, created, .. } = kit.payload();
-                let what = format!(
+                let description = format!(
                     "{cluster}, created {} UTC, CA ID {}",
                     format_time(*created),
                     kit.ca_id()
                 );
-                terminal.table(&[(&format!("{number}"), what)]);
+                terminal.table(&[(&format!("{number}"), description)]);
             }
         }
         while kits.len() > 1 {
@@ -106,7 +106,7 @@ impl KitStore {
     pub fn save(&self, kit: &Kit) -> Result<PathBuf, BreakGlassError> {
         create_private_dir(&self.dir)?;
         let path = self.dir.join(file_name(kit, "kit"));
-        // The file name has only 32 bits of the CA's hash, so an attacker could create a kit with the same name.
+        // The file name has only 32 bits of the CA's hash, so an attacker could create a different kit with the same file name.
         if let Ok(text) = read_regular_text(&path)
             && parse(&path, &text).is_ok_and(|stored| stored.hash() != kit.hash())
         {
@@ -121,23 +121,23 @@ impl KitStore {
 
     /// The paths that the user's share was last loaded from, if any.
     pub fn share_files(&self, kit: &Kit) -> Option<ShareFiles> {
-        let text = read_regular_text(&self.own_path(kit)).ok()?;
+        let text = read_regular_text(&self.share_files_path(kit)).ok()?;
         serde_json::from_str(&text).ok()
     }
 
     /// Stores the kit and the paths of the user's share. Paths are made absolute, because the next ceremony may run in another directory.
-    pub fn save_share_files(&self, kit: &Kit, own: &ShareFiles) -> Result<(), BreakGlassError> {
+    pub fn save_share_files(&self, kit: &Kit, files: &ShareFiles) -> Result<(), BreakGlassError> {
         self.save(kit)?;
         let absolute = |path: &PathBuf| path::absolute(path).unwrap_or_else(|_| path.clone());
-        let own = ShareFiles {
-            share: absolute(&own.share),
-            identities: own.identities.iter().map(absolute).collect(),
+        let files = ShareFiles {
+            share: absolute(&files.share),
+            identities: files.identities.iter().map(absolute).collect(),
         };
-        let text = serde_json::to_string(&own).map_err(|error| file_error(&own.share, error.into()))?;
-        replace(&self.own_path(kit), &text)
+        let text = serde_json::to_string(&files).map_err(|error| file_error(&files.share, error.into()))?;
+        replace(&self.share_files_path(kit), &text)
     }
 
-    fn own_path(&self, kit: &Kit) -> PathBuf {
+    fn share_files_path(&self, kit: &Kit) -> PathBuf {
         self.dir.join(file_name(kit, "own.json"))
     }
 }
@@ -174,13 +174,13 @@ mod tests {
         let kits = KitStore {
             dir: dir.path().join("kits"),
         };
-        let (ours, theirs) = (kit(), kit());
-        let path = kits.save(&ours).unwrap();
-        assert_eq!(kits.save(&ours).unwrap(), path, "saving is idempotent");
-        fs::write(&path, theirs.write()).unwrap();
-        let error = kits.save(&ours).unwrap_err().to_string();
+        let (kit_to_save, existing) = (kit(), kit());
+        let path = kits.save(&kit_to_save).unwrap();
+        assert_eq!(kits.save(&kit_to_save).unwrap(), path, "saving is idempotent");
+        fs::write(&path, existing.write()).unwrap();
+        let error = kits.save(&kit_to_save).unwrap_err().to_string();
         assert!(error.contains("contains a different kit"), "{error}");
-        assert_eq!(fs::read_to_string(&path).unwrap(), theirs.write());
+        assert_eq!(fs::read_to_string(&path).unwrap(), existing.write());
     }
 
     #[test]
@@ -190,14 +190,14 @@ mod tests {
             dir: dir.path().join("kits"),
         };
         let kit = kit();
-        let own = |share: PathBuf, key: PathBuf| ShareFiles {
+        let files = |share: PathBuf, key: PathBuf| ShareFiles {
             share,
             identities: vec![key],
         };
-        let typed = own("own.share".into(), "key.txt".into());
+        let typed = files("own.share".into(), "key.txt".into());
         kits.save_share_files(&kit, &typed).unwrap();
         let here = std::env::current_dir().unwrap();
-        let stored = own(here.join("own.share"), here.join("key.txt"));
+        let stored = files(here.join("own.share"), here.join("key.txt"));
         assert_eq!(kits.share_files(&kit), Some(stored));
     }
 

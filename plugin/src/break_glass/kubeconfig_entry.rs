@@ -85,7 +85,7 @@ pub(crate) fn problem(kit: &Kit, routes: &Routes, config: &Config, file: Option<
     })
 }
 
-/// Explains how to generate a working kubeconfig. `file` is the kit's path, if the command needs it.
+/// Explains how to generate a working kubeconfig. `file` is the kit's path, or `None` if the stored kit is used.
 pub(crate) fn remedy(file: Option<&Path>) -> String {
     let file = file
         .map(|path| format!("{} ", escape::argument(&path.to_string_lossy(), "KIT")))

@@ -40,7 +40,7 @@ pub fn append(path: &Path, line: &str) -> io::Result<()> {
     log.sync_all()
 }
 
-/// A process that was killed during a write leaves a partial line.
+/// Whether the log ends with a partial line, which happens if a process is killed during a write.
 fn ends_within_a_line(log: &mut File) -> io::Result<bool> {
     if log.metadata()?.len() == 0 {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! What an API server or a gateway tells an anonymous client: its time, and the CAs whose client certificates it accepts.
+//! Probes an API server or a gateway without credentials, to read its time and the list of client CAs that it accepts.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -33,7 +33,7 @@ const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;
 pub enum ProbeError {
     #[error("{:?} is not a valid https URL for an API server", Escaped(.0).to_string())]
     Url(String),
-    #[error("{0} has an invalid CA: {1}")]
+    #[error("{0} cannot be verified, because its configured CA cannot be used: {1}")]
     Ca(String, String),
     #[error("{url} cannot be reached: {source}")]
     Unreachable { url: String, source: HttpError },
@@ -51,7 +51,7 @@ impl ProbeError {
 /// The result of a probe.
 #[derive(Debug)]
 pub struct ProbeResponse {
-    /// Whether a gateway responded, and not an API server or an issuer in direct mode.
+    /// Whether the response came from a gateway. It is false for an API server, and for an issuer in direct mode.
     pub is_gateway: bool,
     /// The `Date` header. Any server with the API server's certificate can set it to any time.
     pub unverified_time: Option<OffsetDateTime>,
@@ -81,13 +81,14 @@ impl ProbeResponse {
             Some(none) if none.is_empty() => {
                 CaTrust::Unknown("it does not list the client CAs that it accepts")
             }
-            Some(named) if named.iter().any(|name| name == subject) => CaTrust::Yes,
+            Some(subjects) if subjects.iter().any(|name| name == subject) => CaTrust::Yes,
             Some(_) => CaTrust::No,
         }
     }
 }
 
-/// Requests `<server>/version` without a credential, trusting only `ca` (PEM), or the system's CAs. Any status will do.
+/// Requests `<server>/version` without a credential, trusting only `ca` (PEM), or the system's CAs if `ca` is `None`. Any HTTP status is
+/// treated as a successful probe.
 pub async fn probe(server: &str, ca: Option<&str>) -> Result<ProbeResponse, ProbeError> {
     probe_within(server, ca, PROBE_TIMEOUT).await
 }
@@ -110,7 +111,7 @@ async fn probe_within(
             is_gateway: is_from_gateway(response).await,
             unverified_time: date.map(Into::into),
             client_cas: recorder
-                .named
+                .subjects
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .clone(),
@@ -121,7 +122,7 @@ async fn probe_within(
     result.map_err(|source| ProbeError::Unreachable { url: url(), source })
 }
 
-/// Every release of the gateway refuses an anonymous request with a `Status` that names Gatepass.
+/// Every release of the gateway refuses an anonymous request with a `Status` whose message starts with `Gatepass: `.
 async fn is_from_gateway(response: Response) -> bool {
     let body = http::read(response).await.unwrap_or_default();
     let status: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -131,7 +132,8 @@ async fn is_from_gateway(response: Response) -> bool {
 }
 
 /// Makes one request with the session's certificate, only to produce an audit event. An API server drops events that it cannot deliver to
-/// the issuer's audit sink within about 80 s, so the sink would otherwise miss a session that was used only during a longer outage.
+/// the issuer's audit sink within about 80 s. Without this request, the issuer would have no record of a session that was used only during
+/// a longer outage of the issuer.
 pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     let sent = block_on(async {
         let url = version_url(&session.server)?;
@@ -145,7 +147,9 @@ pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
         response.ok()?.ok().map(drop)
     });
     if !matches!(sent, Ok(Some(()))) {
-        tracing::info!("the audit sink may not have been notified of the emergency session");
+        tracing::info!(
+            "failed to reach the server with the break-glass certificate, so the issuer may have no audit record of the emergency session"
+        );
     }
 }
 
@@ -153,7 +157,7 @@ fn version_url(server: &str) -> Option<Url> {
     let mut url = Url::parse(server).ok()?;
     let plain = url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
     let has_no_userinfo = url.username().is_empty() && url.password().is_none();
-    // Behind a gateway, the API server's URL may have a path prefix.
+    // Behind a proxy, the API server's URL may have a path prefix.
     url.path_segments_mut().ok()?.pop_if_empty().push("version");
     (plain && has_no_userinfo).then_some(url)
 }
@@ -187,17 +191,17 @@ fn client(config: ClientConfig) -> Result<reqwest::Client, String> {
 /// Records the CAs that the server lists, and presents no certificate.
 #[derive(Debug, Default)]
 struct Recorder {
-    named: Mutex<Option<Vec<Vec<u8>>>>,
+    subjects: Mutex<Option<Vec<Vec<u8>>>>,
 }
 
 impl ResolvesClientCert for Recorder {
     fn resolve(&self, root_hint_subjects: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let named = root_hint_subjects.iter().map(|name| name.to_vec()).collect();
-        *self.named.lock().unwrap_or_else(PoisonError::into_inner) = Some(named);
+        let subjects = root_hint_subjects.iter().map(|name| name.to_vec()).collect();
+        *self.subjects.lock().unwrap_or_else(PoisonError::into_inner) = Some(subjects);
         None
     }
 
-    /// Must be true, or the resolver would not be called.
+    /// Returns true although there is no certificate, so that rustls calls `resolve`.
     fn has_certs(&self) -> bool {
         true
     }

@@ -1,4 +1,4 @@
-//! Whether a kit's certificates would be accepted, and where. There are two routes into a cluster: its API server and its gateway.
+//! Checks which servers would accept a kit's certificates. A route is one way into the cluster: either its API server or its gateway.
 
 use futures_util::future::join_all;
 use gatepass_break_glass::kit::{Kit, pinned_ca};
@@ -41,7 +41,7 @@ pub enum Verdict {
     Unknown(Problem),
 }
 
-/// A reason, with the next step.
+/// A description of a problem, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub reason: String,
@@ -49,7 +49,8 @@ pub struct Problem {
 }
 
 impl Routes {
-    /// Probes the kit's server and the trusted issuers that the kit may be for, concurrently. `file` names the kit in remedies.
+    /// Concurrently probes the kit's server and each trusted issuer that may belong to the same cluster. `file` is the kit's path, for use
+    /// in remedies.
     pub async fn probe(kit: &Kit, file: &str, settings: &Settings, paths: &Paths) -> Self {
         let (payload, subject) = (kit.payload(), kit.ca_subject());
         let ca = pinned_ca(&payload.server_ca);
@@ -61,14 +62,14 @@ impl Routes {
             .as_ref()
             .or(names_gateway.then_some(&payload.server));
         issuers.retain(|issuer| named.is_none_or(|named| same_url(named, &issuer.url)));
-        // The kit's own gateway is probed a second time only if its CA has changed since the kit was made.
+        // If the kit's server is a trusted issuer, probe it a second time only if its pinned CA differs from the server CA in the kit.
         issuers.retain(|issuer| !is_own(issuer) || issuer.ca.as_deref() != ca);
 
         let others = issuers.iter().map(async |issuer| {
             let probed = probe::probe(&issuer.url, issuer.ca.as_deref()).await;
             let is_direct_mode = probed.as_ref().is_ok_and(|response| !response.is_gateway);
             let route = Route::gateway(&issuer.url, &probed, &subject, file);
-            // A kit that names no issuer belongs to a gateway only if that gateway accepts its CA.
+            // If the kit names no issuer, include a gateway only if it accepts the kit's CA. Other gateways may be for other clusters.
             (!is_direct_mode && (named.is_some() || route.verdict == Verdict::Accepts)).then_some(route)
         });
         let (own, others) = tokio::join!(probe::probe(&payload.server, ca), join_all(others));
@@ -88,7 +89,7 @@ impl Routes {
         self.0.iter().filter(|route| route.verdict == Verdict::Accepts)
     }
 
-    /// The route whose clock a certificate has to satisfy.
+    /// The first route that accepts the certificates, or else the kit's server. A certificate must be valid by this route's clock.
     pub fn primary(&self) -> &Route {
         self.accepting().next().unwrap_or(&self.0[0])
     }
@@ -145,9 +146,9 @@ impl Route {
             }
             Ok(CaTrust::Unknown(cause)) => unknown(cause, &bundle),
             Err(error) if error.is_unexpected_ca() => Verdict::refuses(
-                "the server's certificate was not issued by the CA in the kit, so kubectl would reject it",
-                "if a proxy terminates or inspects TLS, bypass it, because break-glass needs TLS passthrough; otherwise create a kit \
-                 with the new CA: kubectl gatepass break-glass init --rotate",
+                "the server's certificate was not issued by the server CA that is recorded in the kit, so kubectl would reject it",
+                "if a proxy terminates or inspects TLS, bypass it, because break-glass needs TLS passthrough; if the server's CA has \
+                 changed, create a new kit: kubectl gatepass break-glass init --rotate",
             ),
             Err(error) => unknown(&error.to_string(), CHECK_NETWORK),
         };
@@ -161,20 +162,23 @@ impl Route {
             Ok(CaTrust::No) => Verdict::refuses(
                 format!("the gateway {shown} does not accept the kit's certificates"),
                 format!(
-                    "upgrade the issuer if necessary, and add {file} to `breakGlass` in its chart values or in issuer.yaml"
+                    "upgrade the issuer if necessary, and add {file} to `breakGlass` in the Helm chart values or in issuer.yaml"
                 ),
             ),
             Ok(CaTrust::Unknown(_)) => Verdict::refuses(
                 format!(
-                    "a proxy terminates TLS in front of the gateway {shown}, and break-glass needs TLS passthrough: its certificate would \
-                     never reach the gateway"
+                    "a proxy terminates TLS in front of the gateway {shown}, and break-glass needs TLS passthrough: the client certificate \
+                     would never reach the gateway"
                 ),
-                "pass TLS through to the gateway, and exempt this host from TLS inspection; or make a kit for the API server itself",
+                "pass TLS through to the gateway, and exempt this host from TLS inspection; or create a kit that connects directly \
+                 to the API server",
             ),
             Err(error) if error.is_unexpected_ca() => Verdict::refuses(
-                format!("the certificate of the gateway {shown} was not issued by the pinned CA"),
-                "if its CA has changed, run the `kubectl gatepass setup` command from your platform team again. If a proxy terminates \
-                 or inspects TLS, bypass it or exempt this host, because break-glass needs TLS passthrough",
+                format!(
+                    "the certificate of the gateway {shown} was not issued by the CA that is pinned for it"
+                ),
+                "if the gateway's CA has changed, run the `kubectl gatepass setup` command from your platform team again. If a proxy \
+                 terminates or inspects TLS, bypass it or exempt this host, because break-glass needs TLS passthrough",
             ),
             Err(error) => Verdict::refuses(format!("the gateway {error}"), CHECK_NETWORK),
         };
@@ -241,8 +245,8 @@ struct IssuerEndpoint {
     ca: Option<String>,
 }
 
-/// The pinned issuers, and those that the configuration file trusts. Unreadable files are skipped: they must not block the route that
-/// the kit itself names.
+/// The pinned issuers, and those that the configuration file trusts. Unreadable files are skipped, so that the kit's own server can
+/// still be probed and used.
 fn trusted_issuers(settings: &Settings, paths: &Paths) -> Vec<IssuerEndpoint> {
     let pinned = TrustedIssuersFile::new(paths.state_dir())
         .all()

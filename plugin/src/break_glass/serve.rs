@@ -30,7 +30,7 @@ pub struct CredentialRequest<'a> {
 
 impl CredentialRequest<'_> {
     /// Suggests break-glass if the error may indicate an outage and the cluster's kit is stored on this machine. A kubeconfig that is only
-    /// for break-glass has no issuer, so its error is reported as an expired emergency session.
+    /// for break-glass has no issuer, so a missing issuer is reported as "no emergency session is open" instead.
     pub fn add_break_glass_hint(&self, error: Error) -> Error {
         let has_no_issuer = matches!(error, Error::Settings(SettingsError::NoIssuer));
         let is_outage = match &error {
@@ -72,8 +72,8 @@ impl CredentialRequest<'_> {
         self.serve(self.matching(&found.open)).map_or_else(normal, Ok)
     }
 
-    /// Like `respond`, for a context that uses the gateway. If the gateway does not accept the session's kit, the user gets the normal
-    /// credential, which has different permissions, and a warning each time.
+    /// Like `respond`, for a context that uses the gateway. If the gateway does not accept the session's kit, this returns the normal
+    /// credential and prints a warning each time, because the normal credential has different permissions.
     pub fn respond_at_gateway(
         &self,
         found: &EmergencySessions,
@@ -94,7 +94,8 @@ impl CredentialRequest<'_> {
             && !matches!(credential, Err(Error::AlreadyReported))
         {
             self.say(&format!(
-                "the emergency session for {} is open but is not being used: the gateway does not accept its kit\n  next: {}",
+                "the emergency session for {} is open but is not being used: the gateway does not accept certificates from its \
+                 break-glass kit\n  next: {}",
                 Escaped(&session.cluster),
                 kubeconfig_entry::remedy(None)
             ));
@@ -102,10 +103,10 @@ impl CredentialRequest<'_> {
         credential
     }
 
-    /// A kit that names an API server may or may not be configured at the gateway, and that can change during an emergency. The gateway is
-    /// therefore probed each time.
+    /// Whether the gateway would accept the session's certificate. An operator can add a kit to the gateway or remove it during an
+    /// emergency, so the result of the probe is not cached.
     fn works_at_gateway(&self, session: &EmergencySession, issuer: &str) -> bool {
-        // The probe cannot use a tunnel or a proxy that the kubeconfig names, and would only time out.
+        // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use either, so it would only time out.
         let accepts = || {
             let subject = session.ca_subject().filter(|_| self.settings.route.is_none())?;
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
@@ -128,7 +129,7 @@ impl CredentialRequest<'_> {
     }
 
     /// The emergency sessions for this cluster. Matches by issuer come before matches by server CA, because clusters may share a CA.
-    fn matching<'w>(&self, open: &'w [EmergencySession]) -> Vec<&'w EmergencySession> {
+    fn matching<'s>(&self, open: &'s [EmergencySession]) -> Vec<&'s EmergencySession> {
         let issuer = self.settings.issuer.as_ref();
         let by_issuer =
             |session: &&EmergencySession| issuer.is_some_and(|issuer| session.is_for_issuer(issuer.as_str()));
@@ -137,7 +138,7 @@ impl CredentialRequest<'_> {
         let by_server = |session: &&EmergencySession| {
             let same_server = self.server.is_some_and(|server| session.is_for_server(server));
             let may_match = issuer.is_none() || session.issuer.is_none() || same_server;
-            // A server with a public certificate needs no CA in the kubeconfig.
+            // The kubeconfig has no CA if the server's certificate is publicly trusted. In that case, match by server URL.
             may_match
                 && self
                     .server_ca

@@ -1,7 +1,7 @@
 //! Emergency sessions: a quorum-signed certificate that the plugin serves until it expires.
 //!
-//! Each session is a file in the state directory and contains no secrets. Its private key is in the keyring or, if there is none and the
-//! user agrees, in the file store.
+//! Each session is a file in the state directory and contains no secrets. The private key is stored in the keyring. If the keyring is
+//! unavailable and the user agrees, the key is stored in a file instead.
 
 mod error;
 mod store;
@@ -27,11 +27,11 @@ pub use store::{EmergencySessionStore, EmergencySessions};
 #[serde(rename_all = "camelCase")]
 pub struct EmergencySession {
     version: u8,
-    /// The kit whose quorum signed.
+    /// The hash of the kit whose quorum signed the certificate.
     pub kit_hash: Hash,
     /// The cluster's display name.
     pub cluster: String,
-    /// The URL of the issuer that the session substitutes for, if the kit names one.
+    /// The URL of the cluster's issuer, if the kit names one. The session replaces the credentials from that issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
     /// URL of the API server or of the gateway.
@@ -48,9 +48,9 @@ pub struct EmergencySession {
     opened: i64,
     /// The API server's clock minus the local clock when the session was opened, in seconds.
     offset: i64,
-    /// `X509SHA256=…`
+    /// The certificate's credential ID: `X509SHA256=…`.
     pub credential_id: String,
-    /// PEM.
+    /// The client certificate (PEM).
     pub certificate: String,
 }
 
@@ -62,7 +62,7 @@ const MIN_REMAINING_SECONDS: i64 = 10;
 /// A local time more than this many seconds before the session was opened means that the clock was set back.
 const CLOCK_SET_BACK_SECONDS: i64 = 60;
 
-/// Maximum session lifetime. A clock offset above this means that the clock was wrong and may have been corrected since.
+/// Maximum session lifetime. A larger clock offset means that the local clock was wrong and may have been corrected since.
 const MAX_LIFETIME_SECONDS: i64 = 3600;
 
 /// Maximum number of seconds that kubectl caches the credential, so that long-running clients notice a closed session.
@@ -115,8 +115,9 @@ impl EmergencySession {
 
     /// Returns the state at a local time.
     ///
-    /// The clock offset recorded at opening is applied, so that a wrong clock neither hides nor extends a session. The offset is ignored if
-    /// the clock appears to have been adjusted since: it was far off, or it now shows a time before the opening.
+    /// The local time is corrected by the offset that was recorded when the session was opened, so that a wrong clock neither shortens nor
+    /// extends the session. If the local clock may have been adjusted since then, the uncorrected time is also tried. That is the case if
+    /// the offset exceeds the maximum lifetime, or if the clock shows a time before the session was opened.
     pub fn state(&self, now: OffsetDateTime) -> State {
         let now = now.unix_timestamp();
         let set_back = now < self.opened.saturating_sub(CLOCK_SET_BACK_SECONDS);
@@ -155,13 +156,13 @@ impl EmergencySession {
         same_url(self.issuer.as_ref().unwrap_or(&self.server), issuer)
     }
 
-    /// The subject (DER) of the CA that signed its certificate.
+    /// The subject (DER) of the CA that signed the session's certificate.
     pub fn ca_subject(&self) -> Option<Vec<u8>> {
         let (_, leaf) = parse_x509_pem(self.certificate.as_bytes()).ok()?;
         Some(leaf.parse_x509().ok()?.issuer().as_raw().to_vec())
     }
 
-    /// Whether its kit names the server with that URL.
+    /// Whether the session is for the server at this URL.
     pub fn is_for_server(&self, server: &str) -> bool {
         same_url(&self.server, server)
     }
@@ -172,7 +173,7 @@ impl EmergencySession {
         !digests(&self.server_ca).is_disjoint(&digests(ca))
     }
 
-    /// The notice that is shown on every use.
+    /// The notice that is shown each time kubectl requests the session's credential.
     pub fn announcement(&self) -> String {
         let end = OffsetDateTime::from_unix_timestamp(self.not_after).unwrap_or(OffsetDateTime::UNIX_EPOCH);
         format!(
@@ -184,7 +185,7 @@ impl EmergencySession {
         )
     }
 
-    fn fits(&self, key: &str) -> bool {
+    fn matches_key(&self, key: &str) -> bool {
         let Ok(key) = KeyPair::from_pem(key) else {
             return false;
         };

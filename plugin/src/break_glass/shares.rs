@@ -14,20 +14,20 @@ use super::{
     terminal::CeremonyTerminal,
 };
 
-/// Attempts per holder, so that one typo does not abort the ceremony for everyone.
+/// The number of decryption attempts per holder. Retries are allowed so that one typo does not abort the ceremony for everyone.
 const ATTEMPTS: usize = 5;
 
 /// Decrypts a share file, and also returns the paths that worked. Prompts the holder for a missing key or passphrase.
 pub fn decrypt(
-    own: &ShareFiles,
+    files: &ShareFiles,
     terminal: &Arc<CeremonyTerminal>,
 ) -> Result<(Share, ShareFiles), BreakGlassError> {
-    let file = read_text(&own.share)?;
-    let mut own = own.clone();
+    let file = read_text(&files.share)?;
+    let mut files = files.clone();
     let mut attempts = 0;
     loop {
-        let error = match decrypt_with_any_key(&own, &file, terminal) {
-            Ok(share) => return Ok((share, own)),
+        let error = match decrypt_with_any_key(&files, &file, terminal) {
+            Ok(share) => return Ok((share, files)),
             Err(error) => error,
         };
         attempts += 1;
@@ -47,45 +47,46 @@ pub fn decrypt(
         if attempts == ATTEMPTS {
             return Err(error);
         }
-        // If no key was given, the error would add nothing to the prompt.
-        if !wants_key || !own.identities.is_empty() {
+        // If no key has been given yet, skip the error and only prompt for a key.
+        if !wants_key || !files.identities.is_empty() {
             terminal.say(&format!("  {error}"));
         }
         if wants_key {
             let question = format!(
                 "Path to the age or OpenSSH private key that decrypts {}:",
-                own.share.display()
+                files.share.display()
             );
             let Some(path) = terminal.ask_path(&question)? else {
                 return Err(error);
             };
-            own.identities = vec![path];
+            files.identities = vec![path];
         }
     }
 }
 
 /// Tries each key in turn, so that one user's failing key does not block another user's share.
 fn decrypt_with_any_key(
-    own: &ShareFiles,
+    files: &ShareFiles,
     file: &str,
     terminal: &Arc<CeremonyTerminal>,
 ) -> Result<Share, BreakGlassError> {
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
     let open = |keys: &[_]| {
         Share::decrypt(file, keys, prompter.as_ref()).map_err(|source| BreakGlassError::Share {
-            path: own.share.clone(),
+            path: files.share.clone(),
             source,
         })
     };
     let mut last_error = None;
     let mut keys = Vec::new();
-    for path in &own.identities {
+    for path in &files.identities {
         match read(path) {
             Ok(key) => keys.push((path, key)),
             Err(error) => last_error = Some(error),
         }
     }
-    // The keys may belong to several users. Try plugin keys last, to avoid asking for a touch for another holder's share.
+    // The keys may belong to several users. Try age plugin keys last, so that a user is not prompted to touch a hardware key for another
+    // holder's share.
     keys.sort_by_key(|(_, key)| String::from_utf8_lossy(key).contains("AGE-PLUGIN-"));
     for (path, key) in keys {
         let keys = encryption::read_identities(&path.display().to_string(), &key, &prompter);

@@ -24,8 +24,8 @@ use crate::{
 
 /// Writes prompts to stderr, and reads answers and messages line by line from stdin.
 ///
-/// Pasted input is untrusted, and a message may be followed by lines that look like answers. Input that arrived before a prompt therefore
-/// never answers it, and leftover input is discarded on exit so that it does not reach the shell.
+/// Pasted input is untrusted, and a message may be followed by lines that look like answers. Input that arrived before a prompt is
+/// therefore never used as the answer, and leftover input is discarded on exit so that it does not reach the shell.
 pub struct CeremonyTerminal {
     input: Mutex<Input>,
     home: Option<PathBuf>,
@@ -52,7 +52,7 @@ impl Drop for Input {
 const MAX_LINE_LENGTH: u64 = 64 * 1024;
 
 enum Line {
-    Text(Block),
+    Message(Block),
     Other(String),
 }
 
@@ -104,7 +104,7 @@ impl CeremonyTerminal {
         loop {
             match input.line(self)? {
                 // A message was pasted early. Keep it for later.
-                Line::Text(block) => input.waiting.push_back(block),
+                Line::Message(block) => input.waiting.push_back(block),
                 Line::Other(line) => return Ok(line.trim().to_owned()),
             }
         }
@@ -117,7 +117,7 @@ impl CeremonyTerminal {
             return Ok(None);
         }
         Ok(Some(match (answer.strip_prefix("~/"), &self.home) {
-            (Some(below), Some(home)) => home.join(below),
+            (Some(relative), Some(home)) => home.join(relative),
             _ => answer.into(),
         }))
     }
@@ -140,7 +140,7 @@ impl CeremonyTerminal {
             let block = match input.waiting.pop_front() {
                 Some(block) => block,
                 None => match input.line(self)? {
-                    Line::Text(block) => block,
+                    Line::Message(block) => block,
                     Line::Other(_) => continue,
                 },
             };
@@ -180,14 +180,14 @@ impl Input {
         if read == 0 {
             return Err(BreakGlassError::InputEnded);
         }
-        // The rest of the line would otherwise answer the next prompt.
+        // Fail on an overlong line, because its unread remainder would be read as the answer to the next prompt.
         if line.len() as u64 == MAX_LINE_LENGTH {
             let problem = "an input line is too long; run the command again, and paste each message with its line breaks";
             return Err(BreakGlassError::Input(io::Error::other(problem)));
         }
         let line = String::from_utf8_lossy(&line).into_owned();
         Ok(match self.reader.line(&line) {
-            ParsedLine::Block(Ok(block)) => Some(Line::Text(block)),
+            ParsedLine::Block(Ok(block)) => Some(Line::Message(block)),
             ParsedLine::Block(Err(error)) => {
                 terminal.say(&format!("Ignoring invalid input: {error}"));
                 None
@@ -202,7 +202,7 @@ impl Input {
         let mut discarded = false;
         while self.lines.has_pending_input() {
             match self.step(terminal)? {
-                Some(Line::Text(block)) => self.waiting.push_back(block),
+                Some(Line::Message(block)) => self.waiting.push_back(block),
                 Some(Line::Other(line)) => discarded |= !line.trim().is_empty(),
                 None => {}
             }
@@ -212,7 +212,7 @@ impl Input {
             terminal.say("(Ignored input that was entered before the next prompt.)");
         }
         if self.reader.is_in_block() {
-            // An incomplete message would swallow the answer and all later input.
+            // Discard an incomplete message, or the reader would treat the answer and all later input as part of that message.
             mem::take(&mut self.reader);
             terminal.say("(Ignored an incomplete message; paste it again when prompted.)");
         }
@@ -239,7 +239,7 @@ impl Prompter for CeremonyTerminal {
     }
 
     fn secret(&self, question: &str) -> Option<Zeroizing<String>> {
-        // Lines pasted after a message must not be read as passphrases, where each would be a failed attempt.
+        // Lines pasted after a message must not be read as passphrases, because each would use up one of the holder's attempts.
         self.input().consume_pending(self).ok()?;
         // Read from the terminal without echo. Secrets are never read from a pipe.
         let config = rpassword::ConfigBuilder::new().build();
@@ -315,19 +315,19 @@ mod tests {
 
         use crate::os::platform::TerminalInput;
 
-        let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
-        grantpt(&ours).unwrap();
-        unlockpt(&ours).unwrap();
-        let path = ptsname(&ours, Vec::new()).unwrap();
-        let theirs = File::options()
+        let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        grantpt(&controller).unwrap();
+        unlockpt(&controller).unwrap();
+        let path = ptsname(&controller, Vec::new()).unwrap();
+        let device = File::options()
             .read(true)
             .write(true)
             .open(path.to_str().unwrap())
             .unwrap();
-        let shell = theirs.try_clone().unwrap();
-        let mut keyboard = File::from(ours);
-        let terminal = CeremonyTerminal::with_input(Box::new(TerminalInput::new(theirs)));
-        // Paste a message whose sender appended their own approval, and an unterminated message that would swallow every answer.
+        let shell = device.try_clone().unwrap();
+        let mut keyboard = File::from(controller);
+        let terminal = CeremonyTerminal::with_input(Box::new(TerminalInput::new(device)));
+        // Paste a message followed by lines that look like answers, then an unterminated message that would consume all later input.
         let cut = "-----BEGIN GATEPASS ROUND TWO-----\neyJ";
         let pasted = format!("{}yes\n2026-11-22 03:00\n{}{cut}\nyes", text(), text());
         keyboard.write_all(pasted.as_bytes()).unwrap();

@@ -50,7 +50,7 @@ impl BreakGlassContext<'_> {
         let name = self.user.clone().and_then(|name| Name::try_from(name).ok());
         name.ok_or_else(|| {
             BreakGlassError::Usage(
-                "cannot determine your name: pass --as NAME, with the name that the holders know".into(),
+                "cannot determine your name: pass --as NAME, with a name that the share holders will recognize".into(),
             )
         })
     }
@@ -64,7 +64,7 @@ impl BreakGlassContext<'_> {
         let path = log_file::path(self.paths);
         if let Err(error) = log_file::append(&path, &entry.line()) {
             self.terminal.say(&format!(
-                "Failed to write to the log ({}): {error}",
+                "Failed to write to the break-glass log ({}): {error}",
                 crate::text::escape::path(&path)
             ));
         }
@@ -90,7 +90,7 @@ pub fn run(
         ));
         Settings::default()
     });
-    // This applies to all subcommands, because one that decrypts no share today may do so in the future.
+    // Disable core dumps for every subcommand, so that a subcommand that later starts to decrypt shares is also protected.
     if let Err(error) = core_dump::disable() {
         terminal.say(&format!(
             "WARNING: a crash may write secrets into a core dump: {error}"

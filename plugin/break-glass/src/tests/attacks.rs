@@ -21,9 +21,9 @@ fn changed(request: &Request, from: &str, to: &str) -> Request {
 #[test]
 fn cannot_sign_below_threshold() {
     let (kit, shares) = quorum(3);
-    let opening = open(&kit, &shares[..2]);
-    assert!(matches!(opening.finish(), Err(CeremonyError::Incomplete)));
-    // Bypassing the plugin's threshold check does not help.
+    let ceremony = open(&kit, &shares[..2]);
+    assert!(matches!(ceremony.finish(), Err(CeremonyError::Incomplete)));
+    // Signing also fails if the attacker bypasses the plugin's threshold check and calls FROST directly.
     let message = open(&kit, &[]).request().message(&kit).unwrap();
     let mut nonces = std::collections::BTreeMap::new();
     let mut signers = std::collections::BTreeMap::new();
@@ -53,7 +53,7 @@ fn rejects_kit_that_one_user_could_use_alone() {
     let (one, two): (&[&str], &[&str]) = (&[&one], &[&two]);
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk";
     let (work, home): (&[&str], &[&str]) = (&[&format!("{ssh} alice@work")], &[&format!("{ssh} bob@home")]);
-    for (threshold, holders, words) in [
+    for (threshold, holders, expected) in [
         (1, vec![("alice", one), ("bob", two)], "must be at least 2"),
         (0, vec![("alice", one), ("bob", two)], "must be at least 2"),
         (3, vec![("alice", one), ("bob", two)], "invalid quorum of 3 of 2"),
@@ -65,22 +65,22 @@ fn rejects_kit_that_one_user_could_use_alone() {
         (2, vec![("alice", one), ("bob", one)], "have the same key"),
         (2, vec![("alice", work), ("bob", home)], "have the same key"),
     ] {
-        let error = draft(threshold, &holders).check().unwrap_err().to_string();
-        assert!(error.contains(words), "{words}: {error}");
-        assert!(generate(draft(threshold, &holders), &mut OsRng).is_err());
+        let error = spec(threshold, &holders).check().unwrap_err().to_string();
+        assert!(error.contains(expected), "{expected}: {error}");
+        assert!(generate(spec(threshold, &holders), &mut OsRng).is_err());
     }
 }
 
 #[test]
 fn gateway_kit_stays_backward_compatible() {
     let passphrase: &[&str] = &["passphrase"];
-    let mut draft = draft(2, &[("alice", passphrase), ("bob", passphrase)]);
-    assert!(draft.check().is_ok());
-    draft.issuer = Some(format!("{}/", draft.server));
-    let error = draft.check().unwrap_err().to_string();
+    let mut spec = spec(2, &[("alice", passphrase), ("bob", passphrase)]);
+    assert!(spec.check().is_ok());
+    spec.issuer = Some(format!("{}/", spec.server));
+    let error = spec.check().unwrap_err().to_string();
     assert!(error.contains("only as the server"), "{error}");
-    (draft.issuer, draft.server_ca) = (None, crate::kit::SYSTEM_CAS.into());
-    assert!(draft.check().is_ok());
+    (spec.issuer, spec.server_ca) = (None, crate::kit::SYSTEM_CAS.into());
+    assert!(spec.check().is_ok());
 }
 
 #[test]
@@ -116,8 +116,8 @@ fn rejects_modified_kit() {
     assert!(error.contains("init --rotate"), "{error}");
     let error = changed("payload", "{\"\\u001b\":1}").unwrap_err().to_string();
     assert!(!error.contains('\u{1b}'), "{error}");
-    // An attacker with a quorum of shares could sign these.
-    for (from, to, words) in [
+    // An attacker with a quorum of shares could sign these payloads, so validation must reject them regardless of the signature.
+    for (from, to, expected) in [
         (r#""min_signers":2"#, r#""min_signers":1"#, "must be at least 2"),
         (
             r#",{"name":"dave","lock":["passphrase"]}"#,
@@ -131,7 +131,7 @@ fn rejects_modified_kit() {
         let error = changed("payload", &payload.replace(from, to))
             .unwrap_err()
             .to_string();
-        assert!(error.contains(words), "{words}: {error}");
+        assert!(error.contains(expected), "{expected}: {error}");
     }
 }
 
@@ -159,15 +159,15 @@ impl armor::Armored for Anything {
 
 #[test]
 fn rejects_share_file_with_mismatched_parts() {
-    let (ours, theirs) = (quorum(2), quorum(2));
+    let (own_quorum, other_quorum) = (quorum(2), quorum(2));
     let passphrase = "plausible dogmatic walnut";
-    let lock = |share: &Share| {
+    let encrypt = |share: &Share| {
         share
             .encrypt(&ScriptedPrompter::secrets(&[passphrase, passphrase]))
             .unwrap()
     };
     let open = |file: &str| Share::decrypt(file, &[], ScriptedPrompter::secrets(&[passphrase]).as_ref());
-    let (bobs, others) = (lock(&ours.1[1]), lock(&theirs.1[1]));
+    let (bobs, others) = (encrypt(&own_quorum.1[1]), encrypt(&other_quorum.1[1]));
     assert!(open(&bobs).is_ok());
     let begin = "-----BEGIN AGE";
     // Replace the kit with another one, such as that of a cluster that mallory wants to access.
@@ -178,11 +178,11 @@ fn rejects_share_file_with_mismatched_parts() {
     );
     let refused = open(&swapped).unwrap_err();
     assert!(matches!(refused, ShareError::KitMismatch), "{refused:?}");
-    // Bob's real share under carol's name, then a share from another quorum.
-    let claimed = Share::new(ours.0.clone(), name("carol"), ours.1[1].key().clone());
-    assert!(matches!(open(&lock(&claimed)), Err(ShareError::KitMismatch)));
-    let foreign = Share::new(ours.0.clone(), name("bob"), theirs.1[1].key().clone());
-    assert!(matches!(open(&lock(&foreign)), Err(ShareError::KitMismatch)));
+    // Bob's real share under carol's name is rejected, and so is a share from another quorum.
+    let claimed = Share::new(own_quorum.0.clone(), name("carol"), own_quorum.1[1].key().clone());
+    assert!(matches!(open(&encrypt(&claimed)), Err(ShareError::KitMismatch)));
+    let foreign = Share::new(own_quorum.0.clone(), name("bob"), other_quorum.1[1].key().clone());
+    assert!(matches!(open(&encrypt(&foreign)), Err(ShareError::KitMismatch)));
     assert!(matches!(
         open(&bobs[..bobs.find(begin).unwrap()]),
         Err(ShareError::NotAShare)
@@ -194,15 +194,15 @@ fn rejects_share_file_with_mismatched_parts() {
 #[test]
 fn rejects_request_with_invalid_terms() {
     let (kit, shares) = quorum(3);
-    let opening = open(&kit, &shares[..2]);
-    let refused = |request: Request, words: &str| {
+    let ceremony = open(&kit, &shares[..2]);
+    let refused = |request: Request, expected: &str| {
         let error = approve_request(shares[2].clone(), request, &mut OsRng)
             .err()
             .unwrap()
             .to_string();
-        assert!(error.contains(words), "{words}: {error}");
+        assert!(error.contains(expected), "{expected}: {error}");
     };
-    let request = opening.request();
+    let request = ceremony.request();
     refused(
         changed(request, r#""seconds":3600"#, r#""seconds":3601"#),
         "more than an hour",
@@ -217,22 +217,22 @@ fn rejects_request_with_invalid_terms() {
             &format!(r#""time":{NOW}"#),
             r#""time":9223372036854775807"#,
         ),
-        "its time is invalid",
+        "an invalid timestamp",
     );
     refused(
         changed(request, &format!(r#""time":{NOW}"#), r#""time":-1"#),
-        "its time is invalid",
+        "an invalid timestamp",
     );
     refused(
         changed(request, r#""key":"B"#, r#""key":"A"#),
-        "its key is invalid",
+        "an invalid public key",
     );
     refused(
         changed(request, &kit.hash().to_string(), &"00".repeat(32)),
         "created with a different kit",
     );
     let unknown_signer = changed(request, r#""0200000"#, r#""0900000"#);
-    refused(unknown_signer, "signers do not match");
+    refused(unknown_signer, "signers that do not match");
     // A request cannot carry a group, another name or an extension.
     let text = String::from(request.clone());
     for (from, to) in [
@@ -245,7 +245,7 @@ fn rejects_request_with_invalid_terms() {
         assert!(Request::try_from(text.replace(from, to)).is_err(), "{to}");
     }
     for seconds in [599, 3601] {
-        let asked = Ceremony::begin(
+        let result = Ceremony::begin(
             &kit,
             name("alice"),
             NOW,
@@ -254,7 +254,7 @@ fn rejects_request_with_invalid_terms() {
             &mut OsRng,
         );
         assert!(matches!(
-            asked,
+            result,
             Err(CeremonyError::Request(RequestError::Terms(_)))
         ));
     }
@@ -268,29 +268,29 @@ fn tampered_request_yields_no_signature() {
         (r#""seconds":3600"#, r#""seconds":600"#),
         (r#""by":"alice""#, r#""by":"mallory""#),
     ] {
-        let mut opening = open(&kit, &shares[..2]);
-        let shown = changed(opening.request(), from, to);
-        assert_ne!(shown.words(), opening.request().words(), "{to}");
+        let mut ceremony = open(&kit, &shares[..2]);
+        let shown = changed(ceremony.request(), from, to);
+        assert_ne!(shown.words(), ceremony.request().words(), "{to}");
         let mut tampered = response(&shares[2], &shown);
         assert!(matches!(
-            opening.add_response(&tampered),
+            ceremony.add_response(&tampered),
             Err(CeremonyError::RequestMismatch { .. })
         ));
         // A man in the middle shows each side the request that it expects.
-        tampered.request = opening.request().hash();
+        tampered.request = ceremony.request().hash();
         assert!(matches!(
-            opening.add_response(&tampered),
+            ceremony.add_response(&tampered),
             Err(CeremonyError::InvalidShare(_))
         ));
-        assert!(matches!(opening.step(), NextStep::Wait { more: 1, .. }));
+        assert!(matches!(ceremony.step(), NextStep::Wait { more: 1, .. }));
     }
 }
 
 #[test]
 fn forged_responses_do_not_block_genuine_one() {
     let (kit, shares) = quorum(3);
-    let mut opening = open(&kit, &shares[..2]);
-    let good = response(&shares[2], opening.request());
+    let mut ceremony = open(&kit, &shares[..2]);
+    let good = response(&shares[2], ceremony.request());
     let old = grant(&kit, &shares);
     let replayed = HolderResponse {
         request: good.request,
@@ -318,22 +318,22 @@ fn forged_responses_do_not_block_genuine_one() {
             altered_response(&|response| response.holder = name("mallory")),
         ),
     ] {
-        assert!(opening.add_response(&response).is_err(), "{what}");
+        assert!(ceremony.add_response(&response).is_err(), "{what}");
     }
     let of_alice = altered_response(&|response| response.holder = name("alice"));
     assert!(matches!(
-        opening.add_response(&of_alice),
+        ceremony.add_response(&of_alice),
         Err(CeremonyError::LocalHolder(_))
     ));
-    opening.add_response(&good).unwrap();
+    ceremony.add_response(&good).unwrap();
     // A surplus response is harmless.
-    let late = response(&shares[3], opening.request());
+    let late = response(&shares[3], ceremony.request());
     assert!(matches!(
-        opening.add_response(&late),
+        ceremony.add_response(&late),
         Err(CeremonyError::NotNeeded(_))
     ));
     assert_eq!(
-        opening.finish().unwrap().holders,
+        ceremony.finish().unwrap().holders,
         ["alice", "bob", "carol"].map(name)
     );
 }
@@ -341,84 +341,86 @@ fn forged_responses_do_not_block_genuine_one() {
 #[test]
 fn recovers_from_forged_commitment() {
     let (kit, shares) = quorum(3);
-    let mut opening = open(&kit, &shares[..1]);
-    let commit = |share: &Share, opening: &Ceremony<'_>| match approve_request(
+    let mut ceremony = open(&kit, &shares[..1]);
+    let commit = |share: &Share, ceremony: &Ceremony<'_>| match approve_request(
         share.clone(),
-        opening.request().clone(),
+        ceremony.request().clone(),
         &mut OsRng,
     )
     .unwrap()
     {
-        Approval::Committed(waiting, first) => (waiting, first),
-        Approval::Signed(_) => panic!("two are missing"),
+        Approval::Committed(pending, first) => (pending, first),
+        Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
     };
-    let (_, mut forged) = commit(&shares[3], &opening);
+    let (_, mut forged) = commit(&shares[3], &ceremony);
     forged.holder = name("bob");
-    opening.add_response(&forged).unwrap();
-    let (bob, first) = commit(&shares[1], &opening);
+    ceremony.add_response(&forged).unwrap();
+    let (bob, first) = commit(&shares[1], &ceremony);
     // The requester is prompted, and confirms the response with bob by voice.
     assert!(matches!(
-        opening.add_response(&first),
+        ceremony.add_response(&first),
         Err(CeremonyError::ConflictingResponse(_))
     ));
-    opening.replace_response(&first).unwrap();
-    let (carol, first) = commit(&shares[2], &opening);
-    opening.add_response(&first).unwrap();
-    let NextStep::Send(round_two) = opening.step() else {
-        panic!("all have committed");
+    ceremony.replace_response(&first).unwrap();
+    let (carol, first) = commit(&shares[2], &ceremony);
+    ceremony.add_response(&first).unwrap();
+    let NextStep::Send(round_two) = ceremony.step() else {
+        panic!("expected round two after all holders committed");
     };
-    let sign = |waiting: Box<crate::approver::PendingApproval>, round_two: &RoundTwo| {
-        waiting.sign(round_two).map_err(|(_, refusal)| refusal)
+    let sign = |pending: Box<crate::approver::PendingApproval>, round_two: &RoundTwo| {
+        pending.sign(round_two).map_err(|(_, refusal)| refusal)
     };
     // A forged signature must be rejected without a prompt, because replacing the response would restart the ceremony.
-    let true_one = sign(bob, &round_two).unwrap();
-    forged.share = true_one.share;
+    let genuine = sign(bob, &round_two).unwrap();
+    forged.share = genuine.share;
     assert!(matches!(
-        opening.add_response(&forged),
+        ceremony.add_response(&forged),
         Err(CeremonyError::InvalidShare(_))
     ));
-    opening.add_response(&true_one).unwrap();
+    ceremony.add_response(&genuine).unwrap();
     drop(carol);
 
     // Carol's process has exited, so she approves again. Bob must then do the same.
-    let (carol, first) = commit(&shares[2], &opening);
+    let (carol, first) = commit(&shares[2], &ceremony);
     assert!(matches!(
-        opening.add_response(&first),
+        ceremony.add_response(&first),
         Err(CeremonyError::ConflictingResponse(_))
     ));
-    opening.replace_response(&first).unwrap();
-    assert!(matches!(opening.step(), NextStep::Wait { more: 1, .. }));
-    let (bob, first) = commit(&shares[1], &opening);
-    opening.add_response(&first).unwrap();
-    let NextStep::Send(round_two) = opening.step() else {
-        panic!("all have committed again");
+    ceremony.replace_response(&first).unwrap();
+    assert!(matches!(ceremony.step(), NextStep::Wait { more: 1, .. }));
+    let (bob, first) = commit(&shares[1], &ceremony);
+    ceremony.add_response(&first).unwrap();
+    let NextStep::Send(round_two) = ceremony.step() else {
+        panic!("expected round two after all holders committed again");
     };
-    for waiting in [bob, carol] {
-        opening.add_response(&sign(waiting, &round_two).unwrap()).unwrap();
+    for pending in [bob, carol] {
+        ceremony
+            .add_response(&sign(pending, &round_two).unwrap())
+            .unwrap();
     }
-    assert!(opening.finish().is_ok());
+    assert!(ceremony.finish().is_ok());
 }
 
 #[test]
 fn round_two_signs_only_the_approved_request() {
     let (kit, shares) = quorum(2);
-    let mut opening = open(&kit, &[]);
+    let mut ceremony = open(&kit, &[]);
     let other = open(&kit, &[]);
-    let wait = |share: &Share| match approve_request(share.clone(), opening.request().clone(), &mut OsRng)
+    let wait = |share: &Share| match approve_request(share.clone(), ceremony.request().clone(), &mut OsRng)
         .unwrap()
     {
-        Approval::Committed(waiting, first) => (*waiting, first),
-        Approval::Signed(_) => panic!("two are missing"),
+        Approval::Committed(pending, first) => (*pending, first),
+        Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
     };
     let (mut bob, bobs) = wait(&shares[1]);
     let (_, earlier) = wait(&shares[1]);
     let (_, carols) = wait(&shares[2]);
-    opening.add_response(&bobs).unwrap();
-    opening.add_response(&carols).unwrap();
-    let NextStep::Send(good) = opening.step() else {
-        panic!("both have committed");
+    ceremony.add_response(&bobs).unwrap();
+    ceremony.add_response(&carols).unwrap();
+    let NextStep::Send(good) = ceremony.step() else {
+        panic!("expected round two after both holders committed");
     };
-    let number = |at: usize| *shares[at].key().identifier();
+    let id = |at: usize| *shares[at].key().identifier();
     let change = |change: &dyn Fn(&mut RoundTwo)| {
         let mut round_two = good.clone();
         change(&mut round_two);
@@ -432,25 +434,25 @@ fn round_two_signs_only_the_approved_request() {
         (
             "alone",
             change(&|two| {
-                two.signers.remove(&number(2));
+                two.signers.remove(&id(2));
             }),
         ),
         (
             "one more than a quorum",
             change(&|two| {
-                two.signers.insert(number(0), carols.commitments);
+                two.signers.insert(id(0), carols.commitments);
             }),
         ),
         (
             "without bob",
             change(&|two| {
-                two.signers.remove(&number(1));
+                two.signers.remove(&id(1));
             }),
         ),
         (
             "an earlier commitment",
             change(&|two| {
-                two.signers.insert(number(1), earlier.commitments);
+                two.signers.insert(id(1), earlier.commitments);
             }),
         ),
     ] {
@@ -459,7 +461,7 @@ fn round_two_signs_only_the_approved_request() {
         };
         bob = back;
     }
-    // The rejected messages did not consume the nonces. This call does, because `sign` takes `self`.
+    // The rejected messages did not consume the nonces. This call consumes them, because `sign` takes `self`.
     assert!(bob.sign(&good).is_ok());
 }
 

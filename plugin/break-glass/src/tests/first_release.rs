@@ -1,5 +1,5 @@
 //! Compatibility with files from the first release of this format. They must stay readable: a holder may need such a share in twenty years,
-//! together with holders who use other releases.
+//! in a ceremony with holders who run other releases.
 
 use serde_json::{Value, json};
 use x509_cert_before::{
@@ -34,13 +34,15 @@ fn first_release_files_still_issue_certificate() {
     let message = request.message(&kit).unwrap();
     assert_eq!(data_encoding::HEXLOWER.encode(&message), LEAF.trim());
     let bobs_response = response(&bob, &request);
-    let number = *bob.key().identifier();
+    let id = *bob.key().identifier();
     let mut signers = request.terms().signers.clone();
-    signers.insert(number, bobs_response.commitments);
-    verify_share(&kit, &signers, number, &bobs_response.share.unwrap(), &message).unwrap();
-    let mut opening = open(&kit, &[alice]);
-    opening.add_response(&response(&bob, opening.request())).unwrap();
-    assert!(opening.finish().unwrap().certificate.is_some());
+    signers.insert(id, bobs_response.commitments);
+    verify_share(&kit, &signers, id, &bobs_response.share.unwrap(), &message).unwrap();
+    let mut ceremony = open(&kit, &[alice]);
+    ceremony
+        .add_response(&response(&bob, ceremony.request()))
+        .unwrap();
+    assert!(ceremony.finish().unwrap().certificate.is_some());
 }
 
 #[test]
@@ -69,13 +71,13 @@ fn first_release_files_work_with_each_key_type() {
     let bobs: HolderResponse = read(include_str!("first_release/keys/answer.txt")).unwrap();
     let message = request.message(carol.kit()).unwrap();
     for (share, holder_response) in [(&bob, bobs), (&carol, response(&carol, &request))] {
-        let number = *share.key().identifier();
+        let id = *share.key().identifier();
         let mut signers = request.terms().signers.clone();
-        signers.insert(number, holder_response.commitments);
+        signers.insert(id, holder_response.commitments);
         verify_share(
             share.kit(),
             &signers,
-            number,
+            id,
             &holder_response.share.unwrap(),
             &message,
         )
@@ -83,7 +85,7 @@ fn first_release_files_work_with_each_key_type() {
     }
 }
 
-/// Parsers reject unknown members, so adding one would lock out every holder who has not upgraded.
+/// Parsers reject unknown members, so adding a JSON member would lock out every holder who has not upgraded.
 #[test]
 fn writes_first_release_format() {
     let bob = share(BOB);
@@ -109,7 +111,7 @@ fn writes_first_release_format() {
     assert_eq!(serde_json::to_value(&read).unwrap(), round_two);
 }
 
-/// Re-encodes an extension value with the other version of the library.
+/// Re-encodes an extension value with the older version of the x509-cert crate.
 fn reencode<T: for<'a> Decode<'a> + Encode>(value: &OctetString) -> OctetString {
     let decoded = T::from_der(value.as_bytes()).unwrap();
     OctetString::new(decoded.to_der().unwrap()).unwrap()
@@ -119,8 +121,8 @@ fn reencode<T: for<'a> Decode<'a> + Encode>(value: &OctetString) -> OctetString 
 fn encoding_is_stable_across_library_versions() {
     let (kit, _) = quorum(2);
     let unsigned = open(&kit, &[]).request().message(&kit).unwrap();
-    let authority = kit.ca().tbs_certificate().unwrap();
-    for unsigned in [unsigned, authority] {
+    let ca = kit.ca().tbs_certificate().unwrap();
+    for unsigned in [unsigned, ca] {
         let mut read = TbsCertificate::from_der(&unsigned).unwrap();
         // Parsing preserves the raw bytes of names and extensions, so rebuild them to make the comparison meaningful.
         for name in [&mut read.issuer, &mut read.subject] {

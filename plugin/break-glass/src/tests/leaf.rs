@@ -1,4 +1,4 @@
-//! Verification of client certificates, including those that a quorum signed with a modified program.
+//! Verification of client certificates, including those that a quorum signed with a modified plugin.
 
 use std::{str::FromStr as _, time::Duration};
 
@@ -148,8 +148,8 @@ fn refuses_a_second_encoding_of_a_valid_certificate() {
     other_algorithm.signature_algorithm.oid = "1.3.101.113".parse().unwrap();
     let mut unused_bits = der.clone();
     unused_bits[der.len() - 65] = 1;
-    // The certificate ends with the signature's scalar S, little-endian. S plus the group order satisfies the same equation
-    // (RFC 8032, section 8.4).
+    // The certificate ends with the signature's scalar S, little-endian. Adding the group order to S yields a second signature that
+    // satisfies the verification equation (RFC 8032, section 8.4).
     let order = b"edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010";
     let (mut unreduced, mut carry) = (der.clone(), 0);
     let scalar = &mut unreduced[der.len() - 32..];

@@ -4,10 +4,10 @@ use std::fmt;
 
 /// The approximate size of a bearer token without groups.
 const BASE_TOKEN_BYTES: usize = 900;
-/// How much a token grows for each group whose name is a UUID, as at Entra ID.
+/// The number of bytes that each group adds to a token if group names are UUIDs, as they are in Entra ID.
 const GROUP_BYTES: usize = 52;
 
-/// Something that a proxy does which breaks clients.
+/// A proxy behavior that breaks clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Problem {
     /// TLS is terminated, but kubectl authenticates with a certificate. `signer` must be escaped.
@@ -45,15 +45,15 @@ impl fmt::Display for Problem {
 }
 
 impl Problem {
-    /// What an operator can do. It starts with a lowercase verb.
+    /// The remedy for an operator. It starts with a lowercase verb, so that callers can embed it in a sentence.
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::NoBearerTokens { .. } => {
-                "set `gateway.bearerTokens: always`; or pass TLS through to the gateway, which on a network that inspects TLS takes an \
-                 exemption for this host"
+                "set `gateway.bearerTokens: always`; or pass TLS through to the gateway (if the network inspects TLS, add an \
+                 exemption for this host)"
             }
             Self::TokenLimit(0) => {
-                "make the proxy forward that header, and turn off its own authentication for this host"
+                "make the proxy forward the Authorization header, and turn off the proxy's own authentication for this host"
             }
             Self::TokenLimit(_) => {
                 "raise the proxy's limit (nginx: large_client_header_buffers; HAProxy: tune.bufsize; Envoy: max_request_headers_kb), or \

@@ -9,7 +9,7 @@ use rustls::{
 };
 use x509_parser::parse_x509_certificate;
 
-/// Leaves every decision to `inner`.
+/// A verifier that records the name of the issuing CA, and delegates all verification to `inner`.
 #[derive(Debug)]
 pub(super) struct SignerRecorder {
     inner: Arc<dyn ServerCertVerifier>,
@@ -31,7 +31,7 @@ impl SignerRecorder {
 fn issuer_name(der: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(der).ok()?;
     let name = certificate.issuer().iter_common_name().last()?.as_str().ok()?;
-    // RFC 5280 allows 64 characters, but the certificate may be from an attacker.
+    // Truncate the name to the 64 characters that RFC 5280 allows, because an attacker's certificate may exceed that limit.
     Some(name.chars().take(64).collect())
 }
 

@@ -12,7 +12,7 @@ use super::*;
 
 const HOST: &str = "idp.example.com";
 
-/// What `openssl req -x509` creates: a server certificate that is marked as a CA.
+/// The parameters of a server certificate that is marked as a CA, as `openssl req -x509` creates by default.
 fn params() -> CertificateParams {
     let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

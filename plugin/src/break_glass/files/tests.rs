@@ -14,14 +14,14 @@ pub(in crate::break_glass) fn make_fifo(path: &Path) {
     assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
 }
 
-/// Returns the result of `ask`, and panics if it blocks.
+/// Returns the result of `call`, and panics if it blocks.
 pub(in crate::break_glass) fn without_blocking<T: Send + 'static>(
-    ask: impl FnOnce() -> T + Send + 'static,
+    call: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    let (give, given) = mpsc::channel();
-    thread::spawn(move || give.send(ask()));
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || sender.send(call()));
     let timeout = Duration::from_secs(20);
-    given.recv_timeout(timeout).expect("the call must not block")
+    receiver.recv_timeout(timeout).expect("the call must not block")
 }
 
 #[test]

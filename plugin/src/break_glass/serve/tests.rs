@@ -44,7 +44,7 @@ impl TestHome {
     }
 
     /// Returns the certificate that is served at time `at`, either from an emergency session or from `normal`.
-    fn ask(
+    fn serve(
         &self,
         settings: &Settings,
         server_ca: Option<&str>,
@@ -75,7 +75,7 @@ impl TestHome {
 /// The server of the sessions that `session_for` creates.
 const SERVER: &str = "https://server";
 
-fn naming(issuer: Option<&str>) -> Settings {
+fn settings_for(issuer: Option<&str>) -> Settings {
     let target = TargetArgs {
         issuer: issuer.map(str::to_owned),
         ..TargetArgs::default()
@@ -103,21 +103,21 @@ fn serves_session_matching_issuer_or_ca() {
     let issuer = session.issuer.as_deref();
     let ca = session.server_ca.as_str();
     for (settings, ca) in [
-        (naming(issuer), None),
-        (naming(issuer), Some(OTHER_CA)),
-        (naming(None), Some(ca)),
-        (naming(Some("https://moved.example.com")), Some(ca)),
+        (settings_for(issuer), None),
+        (settings_for(issuer), Some(OTHER_CA)),
+        (settings_for(None), Some(ca)),
+        (settings_for(Some("https://moved.example.com")), Some(ca)),
     ] {
-        let served = home.ask(&settings, ca, NOW, never).unwrap();
+        let served = home.serve(&settings, ca, NOW, never).unwrap();
         assert_eq!(served, session.certificate);
         assert_eq!(home.messages(), session.announcement());
     }
     for (settings, ca) in [
-        (naming(Some("https://other.example.com")), None),
-        (naming(Some("https://other.example.com")), Some(OTHER_CA)),
-        (naming(None), None),
+        (settings_for(Some("https://other.example.com")), None),
+        (settings_for(Some("https://other.example.com")), Some(OTHER_CA)),
+        (settings_for(None), None),
     ] {
-        assert_eq!(home.ask(&settings, ca, NOW, normal).unwrap(), "normal");
+        assert_eq!(home.serve(&settings, ca, NOW, normal).unwrap(), "normal");
         assert_eq!(home.messages(), "");
     }
 }
@@ -128,7 +128,7 @@ fn matches_server_url_without_kubeconfig_ca() {
     let session = home.open(|signed| signed.issuer = None);
     for (server, served) in [(SERVER, &*session.certificate), ("https://other", "normal")] {
         let request = CredentialRequest {
-            settings: &naming(None),
+            settings: &settings_for(None),
             server: Some(server),
             server_ca: None,
             paths: &home.paths,
@@ -151,8 +151,8 @@ fn prefers_issuer_match_when_clusters_share_ca() {
     });
     let ca = first.server_ca.as_str();
     for session in [&first, &second] {
-        let settings = naming(session.issuer.as_deref());
-        let served = home.ask(&settings, Some(ca), NOW, never).unwrap();
+        let settings = settings_for(session.issuer.as_deref());
+        let served = home.serve(&settings, Some(ca), NOW, never).unwrap();
         assert_eq!(served, session.certificate);
     }
 }
@@ -162,10 +162,10 @@ fn skips_other_cluster_with_same_ca() {
     let home = TestHome::new();
     let session = home.open(|signed| signed.server = "https://other".into());
     let ca = Some(session.server_ca.as_str());
-    let settings = naming(Some("https://other.example.com"));
-    assert_eq!(home.ask(&settings, ca, NOW, normal).unwrap(), "normal");
+    let settings = settings_for(Some("https://other.example.com"));
+    assert_eq!(home.serve(&settings, ca, NOW, normal).unwrap(), "normal");
     assert_eq!(
-        home.ask(&naming(None), ca, NOW, never).unwrap(),
+        home.serve(&settings_for(None), ca, NOW, never).unwrap(),
         session.certificate
     );
 }
@@ -174,9 +174,12 @@ fn skips_other_cluster_with_same_ca() {
 fn removes_expired_session_with_its_key() {
     let home = TestHome::new();
     let session = home.open(|_| ());
-    let settings = naming(session.issuer.as_deref());
-    let over = NOW + Duration::hours(1);
-    assert_eq!(home.ask(&settings, None, over, normal).unwrap(), "normal");
+    let settings = settings_for(session.issuer.as_deref());
+    let after_expiry = NOW + Duration::hours(1);
+    assert_eq!(
+        home.serve(&settings, None, after_expiry, normal).unwrap(),
+        "normal"
+    );
     assert!(home.sessions.find(NOW).is_empty());
     assert!(home.sessions.key(&session, Ok(&home.store)).is_err());
 }
@@ -193,9 +196,9 @@ fn gateway_gets_only_sessions_whose_kit_names_it() {
         let home = TestHome::new();
         let session =
             home.open(|session| (session.issuer, session.server) = (issuer.map(Into::into), server.into()));
-        let ask = |at| {
+        let serve = |at| {
             let request = CredentialRequest {
-                settings: &naming(Some(GATEWAY)),
+                settings: &settings_for(Some(GATEWAY)),
                 server: None,
                 server_ca: None,
                 paths: &home.paths,
@@ -206,8 +209,12 @@ fn gateway_gets_only_sessions_whose_kit_names_it() {
             let credential = request.respond_at_gateway(&home.sessions.find(at), normal);
             credential.unwrap().certificate
         };
-        assert_eq!(ask(NOW) == session.certificate, is_served, "{issuer:?} {server}");
-        assert_eq!(ask(NOW + Duration::hours(1)), "normal");
+        assert_eq!(
+            serve(NOW) == session.certificate,
+            is_served,
+            "{issuer:?} {server}"
+        );
+        assert_eq!(serve(NOW + Duration::hours(1)), "normal");
         assert!(home.sessions.find(NOW).is_empty());
     }
 }
@@ -220,8 +227,8 @@ fn falls_back_when_session_key_is_missing() {
         credential: &session.credential_id,
     };
     home.store.delete(&entry).unwrap();
-    let settings = naming(session.issuer.as_deref());
-    assert_eq!(home.ask(&settings, None, NOW, normal).unwrap(), "normal");
+    let settings = settings_for(session.issuer.as_deref());
+    assert_eq!(home.serve(&settings, None, NOW, normal).unwrap(), "normal");
     let messages = home.messages();
     assert!(
         messages.contains("prod is open but cannot be used") && messages.contains("next: "),
@@ -238,9 +245,9 @@ fn damaged_session_file_only_warns() {
         "{",
     )
     .unwrap();
-    let settings = naming(session.issuer.as_deref());
+    let settings = settings_for(session.issuer.as_deref());
     assert_eq!(
-        home.ask(&settings, None, NOW, never).unwrap(),
+        home.serve(&settings, None, NOW, never).unwrap(),
         session.certificate
     );
     assert!(home.messages().contains("is corrupted"));
@@ -254,7 +261,7 @@ fn suggests_break_glass_after_expiry_or_outage() {
     let url = "https://issuer.example.com";
     let advise = |issuer: Option<&str>, server: &str, error: Error| {
         let request = CredentialRequest {
-            settings: &naming(issuer),
+            settings: &settings_for(issuer),
             server: Some(server),
             server_ca: None,
             paths: &home.paths,
@@ -264,8 +271,11 @@ fn suggests_break_glass_after_expiry_or_outage() {
         };
         (request.add_break_glass_hint(error).to_string(), home.messages())
     };
-    let (ended, _) = advise(None, "https://server/", SettingsError::NoIssuer.into());
-    assert!(ended.contains("no emergency session is open for prod"), "{ended}");
+    let (expired, _) = advise(None, "https://server/", SettingsError::NoIssuer.into());
+    assert!(
+        expired.contains("no emergency session is open for prod"),
+        "{expired}"
+    );
     let (elsewhere, _) = advise(None, "https://other", SettingsError::NoIssuer.into());
     assert!(elsewhere.contains("no issuer is configured"), "{elsewhere}");
     let outage = IssuerError::Outage(IssuerUrl::parse(url).unwrap(), 503);

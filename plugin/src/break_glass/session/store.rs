@@ -17,7 +17,7 @@ use crate::{
     text::escape,
 };
 
-/// The emergency sessions of one home directory. Each has its own file, so removing one cannot affect another.
+/// The emergency sessions of one home directory. Each has its own file, so removing one session cannot affect another.
 pub struct EmergencySessionStore {
     pub(super) dir: PathBuf,
     /// Holds the keys that the user chose to store in a file.
@@ -85,7 +85,7 @@ impl EmergencySessionStore {
         })
     }
 
-    /// Lists all sessions. If none was ever opened, this costs a single failed directory lookup.
+    /// Lists all sessions. If no session was ever opened, this costs a single failed directory lookup.
     pub fn find(&self, now: OffsetDateTime) -> EmergencySessions {
         let mut found = EmergencySessions::default();
         let entries = match fs::read_dir(&self.dir) {
@@ -128,8 +128,8 @@ impl EmergencySessionStore {
 
     fn read(&self, path: &Path) -> io::Result<EmergencySession> {
         let session = serde_json::from_slice(&read_regular(path, MAX_FILE_SIZE)?).ok();
-        let is_ours = |session: &EmergencySession| session.version == VERSION && self.path(session) == path;
-        session.filter(is_ours).ok_or_else(|| {
+        let is_valid = |session: &EmergencySession| session.version == VERSION && self.path(session) == path;
+        session.filter(is_valid).ok_or_else(|| {
             io::Error::other(
                 "it is corrupted or comes from a different version of the plugin, and was ignored; if this persists, delete the file",
             )
@@ -152,7 +152,7 @@ impl EmergencySessionStore {
         };
         let text = bytes.and_then(|bytes| Some(Zeroizing::new(str::from_utf8(&bytes).ok()?.to_owned())));
         // A key that does not match the certificate would only make kubectl fail.
-        text.filter(|text| session.fits(text))
+        text.filter(|text| session.matches_key(text))
             .ok_or(EmergencySessionError::KeyMissing)
     }
 
@@ -163,9 +163,9 @@ impl EmergencySessionStore {
         store: Result<&Store, &StoreError>,
     ) -> Result<(), EmergencySessionError> {
         let delete = |store: &Store| store.delete(&entry(session));
-        // Delete the file first: a hanging keyring takes seconds, during which the user may press Ctrl-C.
+        // Delete the key file first, because an unresponsive keyring blocks for seconds and the user may press Ctrl-C during that time.
         let in_file = delete(&self.files);
-        // The keyring may also have the key, if a write completed after its timeout.
+        // The keyring may also have the key, if an earlier write to it timed out but completed later.
         let in_keyring = store.map_err(Clone::clone).and_then(delete);
         let key = match in_file {
             Ok(true) => Ok(true),

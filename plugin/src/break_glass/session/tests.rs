@@ -79,9 +79,9 @@ fn clock_offset_does_not_change_lifetime() {
 fn stays_open_after_clock_is_corrected() {
     for offset in [26, -26, 48, -48] {
         let session = session_with_offset(Duration::hours(offset));
-        let right = NOW + Duration::minutes(10);
+        let corrected = NOW + Duration::minutes(10);
         assert_eq!(
-            session.state(right),
+            session.state(corrected),
             State::Open(Duration::minutes(45)),
             "{offset}"
         );
@@ -115,8 +115,8 @@ fn matches_by_issuer_or_any_server_ca() {
     let session = session_with_offset(Duration::ZERO);
     assert!(session.is_for_issuer("https://issuer.example.com"));
     assert!(!session.is_for_issuer("https://issuer.example.com:444"));
-    let written_otherwise = format!("# the CA\r\n{}{OTHER_CA}", CA.replace('\n', "\r\n"));
-    assert!(session.is_for_server_ca(CA) && session.is_for_server_ca(&written_otherwise));
+    let reformatted = format!("# the CA\r\n{}{OTHER_CA}", CA.replace('\n', "\r\n"));
+    assert!(session.is_for_server_ca(CA) && session.is_for_server_ca(&reformatted));
     assert!(!session.is_for_server_ca(OTHER_CA) && !session.is_for_server_ca(""));
     assert!(
         !EmergencySession {
@@ -141,8 +141,11 @@ fn finds_session_until_closed() {
         let text = fs::read_to_string(file.path()).unwrap();
         assert!(!text.contains("PRIVATE"), "{:?}", file.path());
     }
-    let over = sessions.find(NOW + Duration::hours(1));
-    assert_eq!((over.open, over.expired), (Vec::new(), vec![session.clone()]));
+    let after_expiry = sessions.find(NOW + Duration::hours(1));
+    assert_eq!(
+        (after_expiry.open, after_expiry.expired),
+        (Vec::new(), vec![session.clone()])
+    );
     sessions.close(&session, Ok(&store)).unwrap();
     assert!(sessions.find(NOW).is_empty());
     let gone = sessions.key(&session, Ok(&store)).unwrap_err();

@@ -1,5 +1,5 @@
 //! Formats rows of names and values. Long values wrap with an indent, so that untrusted text never starts in the name column and cannot
-//! pass for a row of its own.
+//! be mistaken for a separate row.
 
 use unicode_width::UnicodeWidthChar as _;
 
@@ -7,7 +7,7 @@ use crate::text::escape::message;
 
 /// The column at which values start.
 const INDENT: usize = 15;
-/// The width of the value column. A SHA-256 fits on one line, and a row fits an 80-column terminal.
+/// The width of the value column. A SHA-256 hash fits on one line, and a row fits an 80-column terminal.
 const WIDTH: usize = 64;
 
 pub(super) fn row(name: &str, value: &str) -> String {
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn value_cannot_imitate_a_row() {
-        // Vary the prefix length to hit the edge of any terminal.
+        // Vary the prefix length, so that the fake row starts at the wrap point of every likely terminal width.
         for before in 0..200 {
             for fill in ["x", "x ", "宕", "e\u{301}\u{301}", "🔥", "\u{34f} ", "\n"] {
                 let value = format!("\"{}  words        abandon ability\"", fill.repeat(before));

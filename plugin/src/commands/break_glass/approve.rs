@@ -23,7 +23,7 @@ use crate::{
     cli::break_glass::ApproveArgs,
 };
 
-/// How many seconds ahead of the approver's clock a certificate's validity may start without an extra confirmation.
+/// If a certificate's validity starts more than this many seconds ahead of the approver's clock, the approver must confirm the start time.
 const MAX_CLOCK_SKEW_SECONDS: i64 = 60;
 
 /// Signs a pasted request if the holder agrees.
@@ -54,7 +54,7 @@ pub(super) fn approve(
         Approval::Signed(response) => {
             let own_share = kit
                 .identifier(&response.holder)
-                .map(|number| (number, response.commitments));
+                .map(|id| (id, response.commitments));
             let signers = request.terms().signers.clone().into_iter().chain(own_share);
             (response, signers.collect())
         }
@@ -130,12 +130,12 @@ fn request<'k>(
     }
 }
 
-/// Prompts for the six words that the requester reads out. This prevents approval by mistake or without a call.
+/// Prompts for the six verification words that the requester reads out, so that a holder cannot approve by mistake or without a call.
 fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool, BreakGlassError> {
     let (terminal, by) = (&ctx.terminal, &request.terms().by);
     terminal.say(&format!(
-        "\nTo approve, call {by}, make sure that you recognize their voice, and have them read you the six words. Anyone could have sent \
-         this request in their name."
+        "\nTo approve, call {by}, make sure that you recognize their voice, and have them read you the six words shown on their screen. \
+         Anyone could have sent this request in their name."
     ));
     loop {
         let input = terminal
@@ -171,15 +171,14 @@ fn confirm_validity(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bo
     ctx.terminal.say(&format!(
         "\nAccording to this machine's clock, the requested certificate {problem}:\n  valid from   {begins} UTC\n  valid until  {} UTC\n  \
          your clock   {} \
-         UTC\nOne of the two clocks is wrong. Check a third clock.",
+         UTC\nEither this machine's clock or the requester's is wrong. Check the current time on another device.",
         format_time(ends),
         format_time(now)
     ));
     loop {
         let input = ctx
             .terminal
-            .ask("If that clock shows that the validity period is right, type its start time (YYYY-MM-DD HH:MM), or press Enter to \
-             decline:")?;
+            .ask("If the certificate's validity period is correct, type its start time (YYYY-MM-DD HH:MM), or press Enter to decline:")?;
         if input.is_empty() || input == begins {
             return Ok(input == begins);
         }

@@ -13,7 +13,7 @@ use crate::{
     text::escape::Escaped,
 };
 
-/// Closes every emergency session. Deleting the keys has priority, so it continues if one session fails or the log is not writable.
+/// Closes every emergency session. Deleting the keys has priority, so this continues even if closing one session or writing the log fails.
 pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let sessions = EmergencySessionStore::new(ctx.paths);
     let found = sessions.find(ctx.clock.now());
@@ -32,7 +32,7 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
             ctx.log_event(Event::Closed {
                 credential: session.credential_id.clone(),
             });
-            // Do this last, because the server may not respond.
+            // Trigger the audit event last, because the server may not respond.
             if let Ok(key) = key {
                 probe::trigger_audit_event(session, &key);
             }
@@ -53,7 +53,7 @@ fn describe_outcome(session: &EmergencySession, outcome: &Result<(), EmergencySe
     match outcome {
         Ok(()) => format!(
             "The emergency session for {cluster} is closed, and its key is deleted. The certificate remains valid until {} UTC. If the \
-             key may have been copied, revoke it:\n  kubectl gatepass revoke --credential-id {}",
+             key may have been copied, revoke the certificate:\n  kubectl gatepass revoke --credential-id {}",
             format_time(session.not_after),
             session.credential_id
         ),

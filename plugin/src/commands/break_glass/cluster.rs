@@ -23,8 +23,8 @@ pub struct ClusterEntry {
 }
 
 impl ClusterEntry {
-    /// Runs kubectl to read the current context's entry. `proxy_ca` is left out of it: a kit is shared, and must not make its other users
-    /// trust this machine's inspecting proxy.
+    /// Runs kubectl to read the current context's entry. `proxy_ca` is removed from a gateway's CA bundle, because a kit is shared and must
+    /// not make other users trust the TLS-inspecting proxy that this machine uses.
     pub fn current(proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
         let config = block_on(Config::current());
         let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
@@ -35,10 +35,10 @@ impl ClusterEntry {
     }
 
     fn of(config: Config, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
-        let invalid = |what: &str| BreakGlassError::Context(what.to_owned());
+        let invalid = |reason: &str| BreakGlassError::Context(reason.to_owned());
         let issuer = config.only_issuer();
-        let [NamedCluster { name, cluster }] =
-            <[NamedCluster; 1]>::try_from(config.clusters).map_err(|_| invalid("it has no cluster"))?;
+        let [NamedCluster { name, cluster }] = <[NamedCluster; 1]>::try_from(config.clusters)
+            .map_err(|_| invalid("the context has no cluster"))?;
         let issuer = issuer.or_else(|| cluster.issuer().map(str::to_owned));
         let is_gateway = issuer.as_ref().is_some_and(|issuer| cluster.is_behind(issuer));
         let server_ca = match (cluster.certificate_authority_data, cluster.certificate_authority) {
@@ -46,10 +46,10 @@ impl ClusterEntry {
                 .decode(data.as_bytes())
                 .ok()
                 .and_then(|pem| String::from_utf8(pem).ok())
-                .ok_or_else(|| invalid("its certificate-authority-data is not valid PEM"))?,
+                .ok_or_else(|| invalid("the cluster's certificate-authority-data is not valid PEM"))?,
             (None, Some(path)) => read_text(path.as_ref())?,
             (None, None) if is_gateway => SYSTEM_CAS.to_owned(),
-            (None, None) => return Err(invalid("it has no CA for the API server")),
+            (None, None) => return Err(invalid("the context has no CA for the API server")),
         };
         let server_ca = match proxy_ca {
             Some(_) if is_gateway => certificates_without(&server_ca, proxy_ca).unwrap_or(SYSTEM_CAS.into()),

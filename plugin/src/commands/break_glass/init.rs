@@ -31,39 +31,39 @@ use crate::{
 pub(super) fn init(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));
     check_writable(&command.out)?;
-    let mut draft = draft(command, ctx)?;
+    let mut spec = kit_spec(command, ctx)?;
     // A kit for a gateway stores the URL only once, as its server.
-    let gateway = draft.issuer.take_if(|issuer| same_url(issuer, &draft.server));
-    draft.check()?;
+    let gateway = spec.issuer.take_if(|issuer| same_url(issuer, &spec.server));
+    spec.check()?;
     let stored = kits
         .all()?
         .into_iter()
         .filter_map(|(path, kit)| Some((path, kit.ok()?)));
-    let before: Vec<_> = stored
-        .filter(|(_, kit)| kit.payload().cluster == draft.cluster)
+    let previous: Vec<_> = stored
+        .filter(|(_, kit)| kit.payload().cluster == spec.cluster)
         .collect();
-    if !before.is_empty() && !command.rotate {
+    if !previous.is_empty() && !command.rotate {
         return Err(BreakGlassError::Usage(format!(
             "this machine already has a kit for {}; to change holders or replace lost shares, create a new CA with --rotate",
-            Escaped(&draft.cluster)
+            Escaped(&spec.cluster)
         )));
     }
     terminal.say(
         "An attacker could have sent you a key in a holder's name. Call each holder and compare the keys. To get the fingerprint of an \
          SSH key, run `ssh-keygen -lf FILE.pub`. For any other key longer than 100 characters, run `printf %s KEY | sha256sum`.",
     );
-    for holder in draft.holders.iter().filter(|holder| !holder.lock.is_passphrase()) {
+    for holder in spec.holders.iter().filter(|holder| !holder.lock.is_passphrase()) {
         terminal.table(&[(holder.name.as_str(), holder.lock.fingerprints().join("\n"))]);
         if !terminal.ask_yes_no(&format!("Does this match the key that {} has?", holder.name))? {
             return Err(BreakGlassError::Declined);
         }
     }
-    let (kit, shares) = generate(draft, &mut OsRng)?;
+    let (kit, shares) = generate(spec, &mut OsRng)?;
     // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing behind.
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
     let mut files = vec![(command.out.join(file_name(&kit, "kit")), kit.write())];
     for share in shares {
-        files.push((share_path(command, &share), lock(&share, &prompter)?));
+        files.push((share_path(command, &share), encrypt_share(&share, &prompter)?));
     }
     write_all(&files)?;
     let path = kits.save(&kit)?;
@@ -72,10 +72,11 @@ pub(super) fn init(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<()
         cluster: kit.payload().cluster.clone(),
     });
     terminal.say(&next_steps(&kit, gateway.is_some(), &path, &files));
-    for (path, old) in before {
+    for (path, old) in previous {
         terminal.say(&format!(
-            "\nThe previous kit still grants access while the gateway lists it or its CA (… {}) is in the API server's client CA bundle. \
-             After a successful drill with the new kit, remove the old kit from both, have its share files destroyed, and delete {}.",
+            "\nThe previous kit still grants access while it is listed in the issuer's `breakGlass` setting, or while its CA (ID {}) is in \
+             the API server's client CA bundle. After a successful drill with the new kit, remove the previous kit from both places, have \
+             the holders delete its share files, and delete {}.",
             old.ca_id(),
             escape::path(&path)
         ));
@@ -89,7 +90,7 @@ fn share_path(command: &InitArgs, share: &Share) -> PathBuf {
         .join(file_name(share.kit(), &format!("{}.share", share.holder())))
 }
 
-fn lock(share: &Share, prompter: &Arc<dyn Prompter>) -> Result<String, BreakGlassError> {
+fn encrypt_share(share: &Share, prompter: &Arc<dyn Prompter>) -> Result<String, BreakGlassError> {
     share
         .encrypt(prompter)
         .map_err(|source| BreakGlassError::Encrypt {
@@ -116,23 +117,24 @@ fn next_steps(kit: &Kit, is_for_gateway: bool, stored: &Path, files: &[(PathBuf,
         .iter()
         .map(|(path, _)| format!("  {}", escape::path(path)));
     let shares: Vec<_> = shares.collect();
-    let drill = "hold drills until every holder has taken part: kubectl gatepass break-glass drill";
+    let drill = "run drills until every holder has taken part in one: kubectl gatepass break-glass drill";
     let gateway = format!(
         "configure the gateway with the kit: add it to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     --set-file \
          'breakGlass[0].kit'={}",
         argument(&files[0].0.to_string_lossy(), "KIT")
     );
-    let api_server = "make the API server trust the kit's CA: append the output of this command to its --client-ca-file, \
-                      and bind the group gatepass:break-glass (deploy/break-glass):\n     kubectl gatepass break-glass verify --ca";
+    let api_server = "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and \
+                      append the output of this command to the API server's --client-ca-file:\n     \
+                      kubectl gatepass break-glass verify --ca";
     let (second, third) = match is_for_gateway {
         true => (gateway.as_str(), drill),
         false => (drill, api_server),
     };
     format!(
-        "\nCreated the kit for {}. These words identify it:\n\n    {}\n\nNext steps:\n  1. give each holder only their own share file, \
-         then delete it from this machine:\n{}\n     Holders must be able to reach their share file and its key while your identity \
-         provider is down.\n  2. {second}\n  3. {third}\n  4. print the emergency runbook: kubectl gatepass break-glass verify \
-         --print\nThe kit is not secret. Anyone who may need emergency access should store a copy: \
+        "\nCreated the kit for {}. These verification words identify it:\n\n    {}\n\nNext steps:\n  1. give each holder only their \
+         own share file, then delete it from this machine:\n{}\n     Holders must be able to reach their share file and its key while \
+         your identity provider is down.\n  2. {second}\n  3. {third}\n  4. print the emergency runbook: kubectl gatepass break-glass \
+         verify --print\nThe kit is not secret. Anyone who may need emergency access should store a copy: \
          kubectl gatepass break-glass verify {} --keep",
         Escaped(&kit.payload().cluster),
         kit.words(),
@@ -142,7 +144,7 @@ fn next_steps(kit: &Kit, is_for_gateway: bool, stored: &Path, files: &[(PathBuf,
 }
 
 /// Builds the specification of the new kit.
-fn draft(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
+fn kit_spec(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
     let current = (command.server.is_none())
         .then(|| ClusterEntry::current(ctx.settings.proxy_ca.as_deref()))
         .transpose()?;
@@ -174,7 +176,7 @@ fn draft(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
 
 /// With `--server`, the cluster comes from the command line instead of kubectl's context.
 fn cluster_from_args(command: &InitArgs) -> Result<ClusterEntry, BreakGlassError> {
-    let missing = |what: &str| BreakGlassError::Usage(format!("{what} is required"));
+    let missing = |flag: &str| BreakGlassError::Usage(format!("{flag} is required"));
     let server_ca = command.server_ca.as_deref().map(read_text).transpose()?;
     Ok(ClusterEntry {
         cluster: command.cluster.clone().ok_or_else(|| missing("--cluster NAME"))?,

@@ -60,12 +60,12 @@ pub(super) fn open(
         return Err(BreakGlassError::Declined.into());
     }
     let sessions = EmergencySessionStore::new(ctx.paths);
-    let before = sessions.find(ctx.clock.now()).open;
-    let before: Vec<_> = before
+    let previous = sessions.find(ctx.clock.now()).open;
+    let previous: Vec<_> = previous
         .into_iter()
         .filter(|session| session.is_signed_by(&kit))
         .collect();
-    for session in &before {
+    for session in &previous {
         let question = format!(
             "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum for a new one to replace it?",
             Escaped(&session.cluster),
@@ -100,21 +100,21 @@ pub(super) fn open(
         };
     }
     terminal.say(&format!(
-        "\nEmergency session started: you are {USER_PREFIX}{by} until {} UTC. kubectl uses it automatically and prints a notice each \
-         time.\n  credential \
-         ID   {}\n  when done       kubectl gatepass break-glass close\nThe issuer reports its use.",
+        "\nEmergency session started: you are {USER_PREFIX}{by} until {} UTC. kubectl uses the session automatically and prints a \
+         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close\nThe issuer reports the use of \
+         this certificate.",
         format_time(session.not_after),
         certificate.credential_id
     ));
     // The new session's key may have gone to a file, but the keys of earlier sessions are in the configured store.
     let store = ctx.settings.store(ctx.paths);
-    for session in before {
+    for session in previous {
         if let Err(error) = sessions.close(&session, store.as_ref()) {
             tracing::info!(%error, "failed to completely remove the previous emergency session");
         }
         terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until {} UTC. If its key may have been \
-             copied, revoke it:\n  kubectl gatepass revoke --credential-id {}",
+             copied, revoke that certificate:\n  kubectl gatepass revoke --credential-id {}",
             format_time(session.not_after),
             session.credential_id
         ));
@@ -165,8 +165,8 @@ fn describe(route: &Route) -> String {
 }
 
 fn warn_if_unused(kit: &Kit, routes: &Routes, command: &CeremonyArgs, ctx: &BreakGlassContext<'_>) {
-    if let Some(words) = kubeconfig_entry::warning(kit, routes, command.kit.as_deref()) {
-        ctx.terminal.say(&words);
+    if let Some(warning) = kubeconfig_entry::warning(kit, routes, command.kit.as_deref()) {
+        ctx.terminal.say(&warning);
     }
 }
 
@@ -249,15 +249,15 @@ fn run_ceremony(
     loop {
         match ceremony.step() {
             NextStep::Finish => break,
-            NextStep::Send(text) => {
+            NextStep::Send(round_two) => {
                 terminal.say(&format!(
-                    "\n{drill}Enough holders have approved. Send this message to those who responded:\n"
+                    "\n{drill}Enough holders have approved. Send this message to the holders who responded:\n"
                 ));
-                print_message(&text, out)?;
+                print_message(&round_two, out)?;
             }
             NextStep::Wait { more, of } => {
                 terminal.say(&format!(
-                    "\n{drill}Waiting for {more} of: {}. Paste their responses here.",
+                    "\n{drill}Waiting for {more} more of these holders: {}. Paste their responses here.",
                     Name::list(&of)
                 ));
                 read_response(&mut ceremony, ctx)?;
@@ -322,7 +322,7 @@ fn collect_local_shares(
                 "{holder} has already approved, and a quorum needs different holders"
             ));
         } else if holder == by {
-            // The requester approves implicitly.
+            // The requester's own share needs no confirmation prompt.
             if let Err(error) = kits.save_share_files(kit, &opened) {
                 terminal.say(&format!("Failed to save the location of your share file, so you must specify it again next time: {error}"));
             }
@@ -343,11 +343,11 @@ fn read_response(ceremony: &mut Ceremony<'_>, ctx: &BreakGlassContext<'_>) -> Re
     let question = match &result {
         Err(CeremonyError::ConflictingResponse(holder)) => Some(format!(
             "{holder} already sent a different response. Anyone in the chat could have written this one, so call {holder}. Is this their \
-             latest response? (If this restarts the second round, all other holders must run `approve` again.)"
+             latest response? (If you answer yes during the second round, all other holders must run `approve` again.)"
         )),
         Err(CeremonyError::NotNeeded(holder)) => Some(format!(
-            "Enough holders have already approved, so {holder} is not needed. If one of them has stopped responding, you can start over, \
-             and all other holders must run `approve` again. Start over with {holder}?"
+            "Enough holders have already approved, so {holder} is not needed. If one of them has stopped responding, you can start over. \
+             All other holders must then run `approve` again. Start over with {holder}?"
         )),
         _ => None,
     };
@@ -373,8 +373,8 @@ pub(super) fn drill_banner(request: &Request) -> &'static str {
 }
 
 /// Prints a message that must be sent to other participants.
-pub(super) fn print_message(text: &impl Armored, out: &mut impl Write) -> Result<(), BreakGlassError> {
-    out.write_all(text.armor().as_bytes())
+pub(super) fn print_message(message: &impl Armored, out: &mut impl Write) -> Result<(), BreakGlassError> {
+    out.write_all(message.armor().as_bytes())
         .and_then(|()| out.flush())
         .map_err(BreakGlassError::Output)
 }

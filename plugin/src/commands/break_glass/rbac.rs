@@ -42,7 +42,7 @@ pub(super) fn describe_bindings() -> String {
             Escaped(&names.join(", "))
         ),
         Err(reason) => {
-            format!("Failed to check whether the group {GROUP} is still bound in the cluster: {reason}")
+            format!("Failed to check whether a ClusterRoleBinding binds the group {GROUP}: {reason}")
         }
     }
 }
@@ -50,12 +50,12 @@ pub(super) fn describe_bindings() -> String {
 /// The names of the ClusterRoleBindings that have the group as a subject.
 fn names(list: &[u8]) -> Result<Vec<String>, serde_json::Error> {
     let list: List = serde_json::from_slice(list)?;
-    let is_ours = |subject: &Named| subject.kind == "Group" && subject.name == GROUP;
-    let ours = list
+    let is_group = |subject: &Named| subject.kind == "Group" && subject.name == GROUP;
+    let bindings = list
         .items
         .into_iter()
-        .filter(|item| item.subjects.iter().any(is_ours));
-    Ok(ours.map(|item| item.metadata.name).collect())
+        .filter(|item| item.subjects.iter().any(is_group));
+    Ok(bindings.map(|item| item.metadata.name).collect())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
     let holders = payload.holders.iter();
     let holders: String = holders
         .map(|holder| {
-            // Long names are truncated, which still leaves it clear whom to call.
+            // Long names are truncated to fit the column. The first 38 characters are enough to identify a holder.
             format!(
                 "  {:<38.38} __________________ ____________________\n",
                 holder.name.as_str()
@@ -35,16 +35,16 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          {holders}\
          \n\
          IF YOU NEED ACCESS\n\
-         1. Call {threshold} of them, or one fewer if you are a holder yourself.\n\
+         1. Call {threshold} of the holders, or one fewer if you are a holder yourself.\n\
          2. Run this with your own reason. If your name in this list differs from\n\
          \x20  your login name, add --as NAME:\n\
          \x20  $ kubectl gatepass break-glass open --reason \"IdP down, ticket 4711\"\n\
          \n\
-         3. It asks for share files: yours, if you have one, and those of holders who\n\
-         \x20  are with you. Enter each path and its key or passphrase. Then press Enter.\n\
-         4. If more holders are needed, it prints a REQUEST. Paste it into a chat, from\n\
-         \x20  BEGIN to END. Nothing in it is secret. Read the six words below it to the\n\
-         \x20  others BY VOICE, and paste what they send back.\n\
+         3. The command prompts for share files: yours and those of holders who are with\n\
+         \x20  you. Enter each path and its key or passphrase, then an empty line.\n\
+         4. If more holders are needed, the command prints a REQUEST. Paste it into a\n\
+         \x20  chat, from BEGIN to END. It is not secret. Read the six words below it to\n\
+         \x20  the other holders BY VOICE, and paste their responses into your terminal.\n\
          5. Use kubectl as instructed, for up to an hour. When you are done:\n\
          \x20  $ kubectl gatepass break-glass close\n\
          \n\
@@ -55,12 +55,12 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          \n\
          3. Check the requester and the reason. Type the six words that you HEAR.\n\
          4. Decrypt your share file with your passphrase or key file.\n\
-         5. Send back the printed message. If it asks for another, leave it running.\n\
+         5. Send back the printed message. Keep the command running until it exits.\n\
          \n\
          AFTERWARDS, to see who signed:\n\
          \x20  $ kubectl gatepass break-glass report\n\
          \n\
-         Kept at      ___________________________ (the program, this kit, the kubeconfig)\n\
+         Kept at      ___________________________ (kubectl-gatepass, kit and kubeconfig)\n\
          Server       {server}\n\
          Kit          {first_words}\n\
          \x20            {more_words}\n\

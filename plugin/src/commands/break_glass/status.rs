@@ -71,7 +71,7 @@ fn text(kit_statuses: &[KitHealth], found: &EmergencySessions, now: OffsetDateTi
     let mut lines = Vec::new();
     if kit_statuses.is_empty() {
         lines.push(
-            "No kit is stored on this machine. Create one with `init`, or store a copy with `verify KIT --keep`.".to_owned(),
+            "No break-glass kit is stored on this machine. Create one with `init`, or store a copy with `verify KIT --keep`.".to_owned(),
         );
     }
     for health in kit_statuses {

@@ -67,7 +67,8 @@ fn describe(kit: &Kit) -> String {
     let payload = kit.payload();
     let mut lines = vec![
         format!(
-            "The kit is signed by its own quorum. To confirm that it is your kit, compare these words:\n\n    {}\n",
+            "The kit's signature is valid, but anyone can create a kit. To confirm that it is the right one, compare these words with a \
+             holder:\n\n    {}\n",
             kit.words()
         ),
         format!(
@@ -77,11 +78,16 @@ fn describe(kit: &Kit) -> String {
         ),
         format!(
             "  issuer        {}",
-            Escaped(payload.issuer.as_deref().unwrap_or("none, or the server above"))
+            Escaped(
+                payload
+                    .issuer
+                    .as_deref()
+                    .unwrap_or("none, or the same as the cluster's URL")
+            )
         ),
         format!("  created       {} UTC", format_time(payload.created)),
         format!(
-            "  CA            … {}, until {} UTC",
+            "  CA            ID {}, valid until {} UTC",
             kit.ca_id(),
             format_time(kit.not_after())
         ),
@@ -93,11 +99,11 @@ fn describe(kit: &Kit) -> String {
         ),
     ];
     for holder in &payload.holders {
-        let lock = holder.lock.as_strings().join(", ");
+        let keys = holder.lock.as_strings().join(", ");
         lines.push(format!(
             "    {}, whose share file is encrypted with {}",
             holder.name,
-            Escaped(&lock)
+            Escaped(&keys)
         ));
     }
     lines.push(String::new());

@@ -84,7 +84,7 @@ fn closes_session_after_clock_is_set_back() {
     machine.close(before).unwrap();
     assert!(machine.sessions.find(NOW).is_empty() && !machine.has_key(&session));
     let none = machine.close(before).unwrap_err();
-    assert_eq!(none.to_string(), BreakGlassError::NoSession.to_string());
+    assert!(matches!(none, BreakGlassError::NoSession), "{none}");
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn continues_after_key_deletion_fails() {
     fs::create_dir(key).unwrap();
     let second = machine.open(test_kit_hash('b'));
     let failed = machine.close(NOW).unwrap_err();
-    assert_eq!(failed.to_string(), BreakGlassError::NotClosed.to_string());
+    assert!(matches!(failed, BreakGlassError::NotClosed), "{failed}");
     assert!(machine.sessions.find(NOW).is_empty() && !machine.has_key(&second));
     let outcome = machine.sessions.close(&first, Ok(&machine.store));
     let hint = outcome.unwrap_err().hint().unwrap();
