@@ -1,11 +1,11 @@
 //! Obtains credentials: short-lived client certificates, with a gateway token where the cluster has a gateway.
 //!
-//! [`login`] starts a session at the identity provider. [`renewal`] refreshes the session and exchanges its ID token for a
-//! [`credential`], whose [`certificate`] is checked before it is stored. Both take their dependencies from a [`context`].
+//! [`login`] starts a session at the identity provider. [`renewal`] refreshes the session and exchanges its ID token for a [`credential`],
+//! whose [`certificate`] is checked before it is stored. Login and renewal take their dependencies from a [`context`].
 //!
-//! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login, one renewal and one error message.
-//! A [`batch`] renews for many clusters at once. On a remote host, `forwarded_sockets` finds the connections that
-//! `kubectl gatepass ssh` has forwarded.
+//! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login, one renewal and one error message. A
+//! [`batch`] renews the credentials of many clusters at once. On a remote host, `forwarded_sockets` finds the sockets that `kubectl
+//! gatepass ssh` has forwarded.
 
 pub mod attempts;
 pub mod batch;

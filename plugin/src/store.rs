@@ -1,7 +1,7 @@
 //! Stores secrets: the credential of each cluster, the session of each identity provider, and the keys of emergency sessions.
 //!
-//! Each storage location implements [`Backend`]. The kernel keyring, Secret Service and file backends are written here, because
-//! existing crates open unlock dialogs on reads and support neither timeouts nor expiry. macOS and Windows use existing crates.
+//! Each storage location implements [`Backend`]. The kernel keyring, Secret Service and file backends are implemented in this crate,
+//! because existing crates open unlock dialogs on reads and support neither timeouts nor expiry. macOS and Windows use existing crates.
 
 mod encrypted;
 mod entry;
@@ -81,7 +81,7 @@ type Secret = Zeroizing<Vec<u8>>;
 struct Attributes {
     /// The name shown in the keyring's user interface.
     label: String,
-    /// When to delete the secret.
+    /// The time after which the backend deletes the secret.
     expires_in: Option<Duration>,
 }
 
@@ -104,8 +104,8 @@ pub struct StoredSecret {
 impl Store {
     /// Creates the store without contacting the desktop keyring.
     ///
-    /// `kernel_allowed` controls whether [`StoreKind::Keyring`] may use the kernel keyring. The default is yes, except for uid 0, which
-    /// shares that keyring with every container. `timeout` applies to every call that could hang.
+    /// `kernel_allowed` controls whether [`StoreKind::Keyring`] may use the kernel keyring. It defaults to true, except for uid 0, because
+    /// root shares that keyring with every container that runs as root. `timeout` applies to every call that could hang.
     pub fn new(
         kind: StoreKind,
         kernel_allowed: Option<bool>,
@@ -146,8 +146,8 @@ impl Store {
         }
     }
 
-    /// The directory for state files and locks that belong to these secrets. Administrators who share the root account have separate
-    /// secrets, so they must neither wait for each other's logins nor mistake one for their own.
+    /// The directory for the state files and locks that belong to these secrets. If secrets are stored in memory, this directory is in
+    /// memory too and is separate for each login user. Administrators who share the root account then do not share locks or login records.
     pub fn metadata_dir(&self) -> PathBuf {
         let is_separate = (self.volatile.first()).is_some_and(|backend| backend.name() == MEMORY);
         let separate = is_separate.then(|| fallback_for(&self.state_dir, true));
@@ -158,9 +158,9 @@ impl Store {
     pub fn check_hint_shown(&self, error: &StoreError) -> bool {
         let mut last_hint = self.last_hint.lock().unwrap_or_else(PoisonError::into_inner);
         let hint = error.hint();
-        let known = last_hint.as_ref() == Some(&hint);
+        let was_shown = last_hint.as_ref() == Some(&hint);
         *last_hint = Some(hint);
-        known
+        was_shown
     }
 
     /// Returns an entry's secret, or `None` if there is none.
@@ -220,15 +220,16 @@ impl Store {
         while let Some((backend, falls_back)) = backends.next() {
             match backend.set(&key, secret, &attributes) {
                 Err(error) if falls_back(&error) => {
-                    // A stale secret in this backend would shadow the new one in the fallback.
+                    // Delete any stale secret in this backend, because it would shadow the new secret in the fallback.
                     let _ = backend.delete(&key);
                     tracing::debug!(%error, "storing the secret in the next backend");
                     refused = Some(error);
                 }
-                // Prefer the error of the backend that is available, because its hint is more useful.
+                // If this backend is unavailable, report the previous backend's error instead, because its hint is more useful.
                 Err(error) if error.is_unavailable() => return Err(refused.unwrap_or(error)),
                 done => {
-                    // Otherwise a shell without a desktop would use an older session, whose refresh token may already have been used.
+                    // Delete the session from the fallback backends. A shell without a desktop would otherwise find an older session there,
+                    // whose refresh token may already have been used.
                     if done.is_ok() && matches!(entry, Entry::Session { .. }) {
                         backends.for_each(|(backend, _)| drop(backend.delete(&key)));
                     }
@@ -286,9 +287,9 @@ impl Store {
     ) -> impl Iterator<Item = (&dyn Backend, impl Fn(&StoreError) -> bool)> {
         let (persistent, volatile) = (self.persistent.iter(), self.volatile.iter());
         let (backends, starts_persistent): (Vec<_>, _) = match entry {
-            // Every kubectl process reads the credential, and hundreds at once would overload a desktop keyring.
+            // Keep credentials out of the desktop keyring. Every kubectl process reads one, and hundreds at once would overload it.
             Entry::Credential { .. } if !self.volatile.is_empty() => (volatile.collect(), false),
-            // Both expire within an hour.
+            // Prefer the volatile backends, because credentials and break-glass keys expire within an hour.
             Entry::Credential { .. } | Entry::BreakGlass { .. } => {
                 (volatile.chain(persistent).collect(), false)
             }

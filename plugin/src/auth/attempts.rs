@@ -1,4 +1,4 @@
-//! Records the result of the last attempt at each issuer and identity provider, per profile.
+//! Records the result of the last login or renewal attempt for each issuer, identity provider and profile.
 //!
 //! client-go runs a failing plugin five times per command and shows every message, and dozens of processes may need the same
 //! login. Each process checks these records first, so that it does not repeat a message, wait for the same timeout or open
@@ -16,19 +16,19 @@ use crate::{
     error::Error, keys::sha256_base64url, os::state_file::StateFile, session::Session, store::Entry,
 };
 
-/// How long after a failed login no process opens another browser.
+/// The time after a failed login during which no process opens another browser.
 const LOGIN_RETRY_INTERVAL: Duration = Duration::seconds(10);
 
 /// After a browser was opened for an issuer, processes without a terminal do not open another one for this long, whether or not
 /// the login succeeded. Such processes may request a credential every few seconds.
 const BROWSER_INTERVAL: Duration = Duration::hours(1);
 
-/// How long a caller that has seen a failure gets neither the message again nor a retry. This covers client-go's five consecutive
-/// runs, but lets a long-lived caller retry soon.
+/// After a failure is reported to a calling process, such as kubectl, the plugin neither retries nor repeats the message for that caller
+/// for this long. The interval covers client-go's five consecutive runs of the plugin, but lets a long-lived caller retry soon.
 const REPORT_INTERVAL: Duration = Duration::seconds(5);
 
-/// How long to remember that the issuer rejected a login immediately. A later rejection may have another cause that a new login
-/// fixes, such as session expiry.
+/// The maximum age of the record that the issuer rejected a new login. The record suppresses login prompts, and must expire because a later
+/// rejection may have a cause that a new login fixes, such as session expiry.
 const REJECTED_LOGIN_MAX_AGE: Duration = Duration::hours(8);
 
 /// The last attempts in one home directory, keyed by the keyring entry that each tried to obtain: a credential from an issuer, or
@@ -39,23 +39,23 @@ pub struct Attempts {
     now: OffsetDateTime,
 }
 
-/// Contains no secrets.
+/// The stored record for one keyring entry. It contains no secrets.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Attempt {
     failure: Option<Failure>,
-    /// The callers that have seen the failure, and when.
+    /// The calling processes that the failure was reported to, with the time of each report.
     #[serde(rename = "told")]
     reported: BTreeMap<String, OffsetDateTime>,
-    /// The last login, if the issuer rejected it immediately. Its session is still sent to the issuer, because the rejection may
-    /// be lifted, but the user is not prompted to log in again.
+    /// The last login, if the issuer rejected the first certificate request after it. The plugin keeps trying that session, because the
+    /// cause of the rejection may be fixed, but does not prompt the user to log in again.
     #[serde(rename = "useless")]
     rejected_login: Option<RejectedLogin>,
     /// When a browser was last opened.
     #[serde(rename = "asked")]
     browser_opened: Option<OffsetDateTime>,
-    /// The last login. If the keyring can neither store the new session nor delete the old one, it still holds a session that may
-    /// belong to another account.
+    /// The time and account of the last login, used to detect a stale session. If the keyring could neither store the new session nor
+    /// delete the old one, it still holds the old session, which may belong to another account.
     login: Option<LastLogin>,
     /// When the session was logged out or found revoked. The next login clears it.
     ended: Option<OffsetDateTime>,
@@ -105,8 +105,8 @@ impl Attempts {
         }
     }
 
-    /// Returns a failure that another process recorded since `started`, while this one was waiting. Processes that start later
-    /// retry, because a retry does not disturb the user.
+    /// Returns a failure that another process recorded since `started`, while the current process was waiting. Earlier failures are
+    /// ignored, so that a process that starts after a failure makes its own attempt.
     pub fn failure_since(&self, entry: &Entry<'_>, started: OffsetDateTime) -> Option<Error> {
         let failure = self.last(entry).failure?;
         // Ignore a failure dated in the future: the clock has been set back since.
@@ -130,12 +130,12 @@ impl Attempts {
         browser_opened.is_some_and(|at| self.is_within(BROWSER_INTERVAL, at))
     }
 
-    /// Whether the issuer would reject a new login as it rejected this session's. `login_after` is the time after which a login
-    /// can succeed, according to the issuer's latest response.
+    /// Whether prompting for a new login is pointless, because the issuer already rejected `session` immediately after its login.
+    /// `login_after` is the time after which a login can succeed, according to the issuer's latest response.
     pub fn would_reject_login(&self, entry: &Entry<'_>, session: &Session, login_after: Option<i64>) -> bool {
         self.last(entry).rejected_login.is_some_and(|rejected_login| {
-            // A login that was only too early does not block the next one, unless the issuer reports a later time after each
-            // login.
+            // If the login was rejected only because it happened before `login_after`, a new login may succeed. That does not apply if the
+            // issuer has since moved `login_after` forward, because it may do so after every login.
             let was_early = login_after.is_some() && login_after <= rejected_login.login_after;
             rejected_login.login == session.fingerprint()
                 && !was_early
@@ -150,7 +150,7 @@ impl Attempts {
         last.is_some_and(|last| stored.time <= last.time && stored.account != last.account)
     }
 
-    /// Whether this caller was just shown the failure.
+    /// Whether the failure was reported to this caller within `REPORT_INTERVAL`.
     pub fn was_reported(&self, entry: &Entry<'_>, caller: &str) -> bool {
         let reported = self.last(entry).reported;
         reported
@@ -193,7 +193,8 @@ impl Attempts {
     /// Records that the issuer rejected a new login immediately.
     pub fn record_rejected_login(&self, entry: &Entry<'_>, session: &Session, login_after: Option<i64>) {
         self.update(entry, |attempt| {
-            // If the issuer rejects two consecutive logins as too early, there is no third, whatever time it reports.
+            // Store `login_after` only for the first rejection. If the issuer rejects two consecutive logins as too early, the user is not
+            // prompted a third time.
             let last = attempt.rejected_login.take();
             let is_first = last.is_none_or(|last| !self.is_within(REJECTED_LOGIN_MAX_AGE, last.at));
             attempt.rejected_login = Some(RejectedLogin {
@@ -222,7 +223,7 @@ impl Attempts {
         });
     }
 
-    /// How long ago the session was logged out or found revoked, unless the user has logged in since.
+    /// The time since the session was logged out or found revoked. `None` if the user has logged in since.
     pub fn since_session_ended(&self, entry: &Entry<'_>) -> Option<Duration> {
         Some(self.now - self.last(entry).ended?)
     }
@@ -355,9 +356,9 @@ mod tests {
         let (refused, other) = (test_session("a", 1000, "t"), test_session("a", 1000, "t"));
         attempts(0).record_rejected_login(&ISSUER, &refused, None);
         let rejected_login = |seconds, session| attempts(seconds).would_reject_login(&ISSUER, session, None);
-        let day = REJECTED_LOGIN_MAX_AGE.whole_seconds();
-        assert!(rejected_login(0, &refused) && rejected_login(day - 1, &refused));
-        assert!(!rejected_login(0, &other) && !rejected_login(day, &refused));
+        let max_age = REJECTED_LOGIN_MAX_AGE.whole_seconds();
+        assert!(rejected_login(0, &refused) && rejected_login(max_age - 1, &refused));
+        assert!(!rejected_login(0, &other) && !rejected_login(max_age, &refused));
         assert!(
             !rejected_login(-1, &refused),
             "a record dated in the future is ignored"

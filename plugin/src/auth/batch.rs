@@ -24,14 +24,14 @@ use crate::{
     session::Session,
 };
 
-/// The sessions that a set of clusters share. A login makes it obsolete.
+/// Caches the sessions that a set of clusters share. Create a new batch after a login, because the cached sessions are then stale.
 pub struct Batch {
     file: TrustedIssuersFile,
     /// The clusters' trusted issuers, by URL.
     issuers: HashMap<String, TrustedIssuer>,
     /// By profile, identity provider and client ID.
     sessions: RefCell<HashMap<[String; 3], Rc<OnceCell<SharedSession>>>>,
-    /// The session lifetimes that are longer than the recorded ones, by URL.
+    /// The session lifetimes that issuers granted, by issuer URL. Contains only values that exceed the one in the trusted issuers file.
     lifetimes: RefCell<HashMap<String, Option<i64>>>,
 }
 
@@ -63,8 +63,8 @@ impl Batch {
         })
     }
 
-    /// Requests a credential with the shared session. Returns `None` if this cluster needs the standard renewal, which handles every
-    /// unusual case: an issuer that is not pinned, or that needs more scopes or a newer token, or has revoked the session.
+    /// Requests a credential with the shared session. Returns `None` if the caller must fall back to the standard renewal: when the issuer
+    /// is not pinned, requires more scopes or a newer token, or has revoked the session.
     pub async fn credential(&self, context: &AuthContext<'_>) -> Result<Option<Credential>, Error> {
         let Some(trusted) = self.issuers.get(context.issuer.as_str()) else {
             return Ok(None);
@@ -95,20 +95,21 @@ impl Batch {
         build_credential(context, issued, &key, session.fingerprint(), None).map(Some)
     }
 
-    /// Reads the session and refreshes it if necessary. Also records it at every issuer that may receive it, so that a logout finds them.
+    /// Reads the session and refreshes it if necessary. Also records the session in the trusted issuers file for every issuer that may
+    /// receive it, so that a logout contacts all of those issuers.
     async fn load_session(&self, context: &AuthContext<'_>, trusted: &TrustedIssuer) -> SharedSession {
-        // Scopes are checked for each cluster.
-        let mut any = trusted.clone();
-        any.identity_provider.scopes.clear();
+        // Skip the scope check here, because `credential` checks each cluster's scopes separately.
+        let mut without_scopes = trusted.clone();
+        without_scopes.identity_provider.scopes.clear();
         let keep = async |session: &Session| Ok(session.clone());
-        let loaded = exchange(context, &any, context.clock.now(), keep, |_| {}).await;
+        let loaded = exchange(context, &without_scopes, context.clock.now(), keep, |_| {}).await;
         if let Ok(Renewal::Credential(session)) = &loaded {
             let login = session.fingerprint();
             let is_unrecorded = |issuer: &TrustedIssuer| {
                 self.issuers.contains_key(&issuer.url)
                     && issuer
                         .identity_provider
-                        .shares_session_with(&any.identity_provider)
+                        .shares_session_with(&without_scopes.identity_provider)
                     && !issuer.logins.contains(&login)
             };
             if self.issuers.values().any(is_unrecorded) {

@@ -1,4 +1,4 @@
-//! Validates the issued certificate before it is stored. A bad one would otherwise be served to kubectl until it expires.
+//! Validates an issued certificate before it is stored, so that kubectl does not receive an unusable certificate from the cache.
 
 use gatepass_api::{CertificateResponse, revocation::CREDENTIAL_ID_PREFIX};
 use x509_parser::pem::parse_x509_pem;

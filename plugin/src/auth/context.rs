@@ -27,7 +27,7 @@ use crate::{
     store::{Entry, Store, StoreError, lock::Locks},
 };
 
-/// The consequence of a session that could not be stored, for [`AuthContext::warn_not_saved`].
+/// The `consequence` argument of [`AuthContext::warn_not_saved`] when a session could not be stored.
 pub const LOG_IN_AGAIN: &str = "you will have to log in again when the credential expires";
 
 /// The settings and services that a command uses to authenticate.
@@ -45,8 +45,8 @@ pub struct AuthContext<'a> {
     pub cluster_ca: Option<&'a str>,
 }
 
-/// Returns the stored session and the name of its backend. A backend without a session means that the entry is unreadable or too
-/// old, or that another account has logged in since. The next login replaces such an entry.
+/// Returns the stored session and the name of the backend that holds it. If only the backend's name is returned, the entry exists but is
+/// unusable: it is unreadable or too old, or another account has logged in since it was stored. The next login replaces such an entry.
 pub fn stored_session(
     store: &Store,
     entry: &Entry<'_>,
@@ -106,7 +106,7 @@ impl AuthContext<'_> {
         trusted.identity_provider.session_entry(&self.settings.profile)
     }
 
-    /// Loads the stored session. Returns `None` if another account has logged in since.
+    /// Loads the stored session. Returns `None` if there is no usable session, or if another account has logged in since it was stored.
     pub fn session(&self, trusted: &TrustedIssuer) -> Result<Option<Session>, StoreError> {
         Ok(stored_session(self.store, &self.session_entry(trusted), self.clock.now())?.0)
     }
@@ -145,8 +145,8 @@ impl AuthContext<'_> {
         }
     }
 
-    /// Warns that `what` could not be stored, and of the `consequence`. If the session and the credential fail for the same
-    /// reason, the reason and the hint are shown only once.
+    /// Warns the user that a secret could not be stored. `what` names the secret, and `consequence` describes the effect on the user. If
+    /// the session and the credential fail for the same reason, the reason and the hint are shown only once.
     pub fn warn_not_saved(&self, what: &str, consequence: &str, error: &StoreError) {
         self.say(&match self.store.check_hint_shown(error) {
             false => format!(
@@ -166,7 +166,7 @@ impl AuthContext<'_> {
         }
     }
 
-    /// Builds a client for the issuer. See [`Settings::trust`] for `ca`.
+    /// Builds a client for the issuer. `ca` is the issuer's private CA, if it has one.
     pub fn issuer_client(&self, ca: Option<&str>) -> Result<IssuerClient<'_>, IssuerError> {
         IssuerClient::new(
             self.issuer,
@@ -176,7 +176,8 @@ impl AuthContext<'_> {
         )
     }
 
-    /// Stores the clock offset for this issuer only. A change of a few seconds is not worth a write.
+    /// Stores the clock offset for this issuer, and warns if it exceeds a minute. Changes of up to 5 s are ignored, to avoid needless
+    /// writes.
     pub fn save_clock_offset(&self, trusted: &TrustedIssuer, offset: Duration) {
         if (offset - trusted.clock_offset()).abs() <= Duration::seconds(5) {
             return;
@@ -184,7 +185,7 @@ impl AuthContext<'_> {
         if offset.abs() > Duration::minutes(1) {
             let difference = describe_offset(-offset);
             self.say(&format!(
-                "this machine's clock is {difference} the issuer's; please set it"
+                "this machine's clock is {difference} the issuer's; check this machine's time synchronization"
             ));
         }
         self.update_issuer(|trusted| trusted.clock_offset_seconds = offset.whole_seconds());

@@ -24,8 +24,8 @@ pub struct Credential {
     /// The certificate-bound gateway token, if the cluster has a gateway.
     #[serde(default)]
     pass: Option<String>,
-    /// The other authentication methods that the gateway accepts for this credential. `None` if the cluster has no
-    /// gateway, or if an older issuer or plugin handled the credential.
+    /// The authentication methods that the gateway accepts besides the gateway token. `None` if the cluster has no gateway, or if the
+    /// credential was issued or stored by an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// A token that authenticates without the key, if the gateway allows that.
@@ -34,7 +34,7 @@ pub struct Credential {
     /// The first certificate issued for this key, if `certificate` is a later one.
     #[serde(default)]
     first_certificate: Option<String>,
-    /// The [`Session::fingerprint`](crate::session::Session::fingerprint) of the login that it was issued for.
+    /// The [`Session::fingerprint`](crate::session::Session::fingerprint) of the login that the credential was issued for.
     #[serde(default)]
     login: String,
     /// The SSH client that holds the session, if the credential was forwarded by `kubectl gatepass ssh`.
@@ -43,28 +43,29 @@ pub struct Credential {
     pub ssh_client: String,
     /// Certificate expiry, in Unix seconds by the issuer's clock.
     pub not_after: i64,
-    /// When it was obtained, Unix seconds by the local clock.
+    /// The time at which the credential was obtained, in Unix seconds by the local clock.
     obtained: i64,
-    /// When a renewal is due, Unix seconds by the issuer's clock.
+    /// The time at which renewal is due, in Unix seconds by the issuer's clock.
     renew_at: i64,
-    /// The issuer's clock minus ours when the credential was obtained, in seconds.
+    /// The issuer's clock minus the local clock when the credential was obtained, in seconds.
     offset: i64,
-    /// `X509SHA256=…`
+    /// `X509SHA256=` followed by the certificate's SHA-256 hash.
     pub credential_id: String,
-    /// Common name.
+    /// The certificate's common name.
     pub username: String,
-    /// UID attribute.
+    /// The UID attribute of the certificate's subject.
     pub uid: String,
-    /// Groups, except the one that the issuer adds to identify the session.
+    /// The user's groups, without the session marker (the group that the issuer adds to identify the session).
     pub groups: Vec<String>,
     /// Explanations for missing groups. Not stored, because they are shown only at login.
     #[serde(skip)]
     pub warnings: Vec<String>,
-    /// Session id.
+    /// The session ID.
     pub session: String,
     /// Session expiry, RFC 3339.
     pub session_end: String,
-    /// The clusters that this credential and its predecessors were obtained for, as digests of their CAs. Empty if unknown.
+    /// Digests of the CAs of the API servers that this credential was obtained for, including those of the credentials that it replaced.
+    /// Empty if unknown.
     #[serde(default)]
     clusters: BTreeSet<String>,
 }
@@ -74,7 +75,8 @@ const VERSION: u8 = 1;
 /// A credential with fewer seconds left is not served, because it could expire before the request arrives.
 const MIN_REMAINING_SECONDS: i64 = 10;
 
-/// Renewal is due at a random point between 700 and 850 permille of the lifetime, so that clients do not all renew at once.
+/// Renewal is due at a random point between 70% and 85% of the lifetime, so that clients do not all renew at once. Both values are in
+/// thousandths of the lifetime.
 const RENEW_FROM: i64 = 700;
 const RENEW_SPREAD: i64 = 150;
 
@@ -84,15 +86,15 @@ const MAX_LIFETIME_SECONDS: i64 = 3600;
 /// Delay before a failed renewal is retried, in seconds.
 const RETRY_DELAY_SECONDS: i64 = 30;
 
-/// What to do with a cached credential.
+/// The state of a cached credential.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Freshness {
-    /// Serve it.
+    /// The credential can be used without renewal.
     Fresh,
-    /// Renew it, and serve it if renewal fails.
+    /// The credential should be renewed, but can still be used if renewal fails.
     RenewalDue,
-    /// Do not use it: it has expired, or the local clock was set back.
+    /// The credential must not be used: it has expired, or the local clock was set back.
     Expired,
 }
 
@@ -166,8 +168,8 @@ impl Credential {
         !self.login.is_empty() && self.login == self.session
     }
 
-    /// Builds the response for this kind of server. If the kind is unknown, the newest certificate and the gateway token work for
-    /// both: an API server that accepts the certificate ignores the token.
+    /// Builds the `ExecCredential` for this kind of server. If the kind is unknown, returns the newest certificate and the gateway token.
+    /// That combination works with both kinds, because an API server that accepts the certificate ignores the token.
     pub fn into_exec_credential(self, server: ServerKind) -> ExecCredential {
         ExecCredential {
             expires: self.expires(),
@@ -187,9 +189,8 @@ impl Credential {
         cluster_ca.is_none_or(|ca| self.clusters.is_empty() || self.clusters.contains(ca))
     }
 
-    /// Whether a client library should start with this credential rather than a new one. The library may never run the plugin
-    /// again, so at least half of the lifetime must remain. `gateway` must also be set, because the library may be unable to use
-    /// a credential from an older issuer.
+    /// Whether this cached credential may be returned to a client library. The library may never run the plugin again, so at least half of
+    /// the lifetime must remain. `gateway` must also be set, because the library may be unable to use a credential from an older issuer.
     pub fn suits_library(&self, now: OffsetDateTime) -> bool {
         let age = now.unix_timestamp().saturating_sub(self.obtained);
         self.gateway.is_some() && age <= self.remaining(now).whole_seconds()
@@ -207,7 +208,7 @@ impl Credential {
         Zeroizing::new(serde_json::to_vec(self).expect("a credential is plain JSON"))
     }
 
-    /// `now` is by the local clock.
+    /// Classifies the credential at `now`, which is by the local clock.
     pub fn freshness(&self, now: OffsetDateTime) -> Freshness {
         // If the local clock was set back since issuance, the stored offset is wrong.
         if now.unix_timestamp() < self.obtained.saturating_sub(60)
@@ -230,7 +231,8 @@ impl Credential {
         self
     }
 
-    /// How long to store the credential. It is kept beyond its expiry if the next credential must reuse its key.
+    /// The time to keep the credential in the store. With a gateway token, it is kept until the session expires, because the next
+    /// credential must reuse its key.
     pub fn storage_ttl(&self, now: OffsetDateTime) -> std::time::Duration {
         let end = OffsetDateTime::parse(&self.session_end, &Rfc3339).ok();
         let left = match end.filter(|_| self.pass.is_some()) {

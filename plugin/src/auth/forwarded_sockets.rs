@@ -21,7 +21,7 @@ pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
         let name = name.to_string_lossy();
         let is_named = name.starts_with("gatepass-") && name.ends_with(".sock");
         let metadata = is_named.then(|| fs::symlink_metadata(&path).ok()).flatten()?;
-        // Another user's socket could serve credentials for that user's account.
+        // Ignore other users' sockets, which could return credentials for the wrong account.
         let is_ours = metadata.uid() == geteuid().as_raw() && metadata.file_type().is_socket();
         is_ours.then_some((path, metadata))
     })
@@ -31,7 +31,7 @@ pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
 pub fn client_id(socket: &Path) -> String {
     let name = socket.file_name().unwrap_or_default().to_string_lossy();
     let name = name.trim_start_matches("gatepass-");
-    // In earlier versions, the name contains only the connection.
+    // Older versions of the plugin name their sockets `gatepass-CONNECTION.sock`, so use the whole remainder if there is no hyphen.
     name.split_once('-').map_or(name, |(client, _)| client).to_owned()
 }
 

@@ -1,7 +1,7 @@
-//! Login: commits to a key and a salt, obtains tokens through a login flow, then validates and stores them.
+//! Login: obtains tokens from the identity provider through one of the login flows, then validates and stores them.
 //!
-//! The ID token's nonce is the digest of the key and the salt, so the token is useless without the key, which never leaves this
-//! machine.
+//! The ID token is bound to a session key: its nonce is a digest of the public key and a salt. A stolen token is useless without the
+//! private key, which never leaves this machine.
 
 mod browser;
 mod confirm;
@@ -100,11 +100,13 @@ struct FlowInput<'a> {
     idp: &'a IdentityProvider,
     nonce: &'a str,
     args: &'a LoginArgs,
-    /// Why a login is needed, if the user did not run `login` explicitly.
+    /// The reason for the login prompt. `None` if the user ran `login` explicitly.
     reason: Option<&'a str>,
-    /// Whether the user has been prompted. An earlier failure does not disturb the user, so the next command may retry.
+    /// Set once the user has been prompted. If the login fails before the prompt, the next command may retry immediately, because the user
+    /// was not interrupted.
     has_prompted: &'a Cell<bool>,
-    /// Publishes the login URL to waiting commands. `None` for a confirmation, which no other command may complete.
+    /// Publishes the login URL to waiting commands. `None` when the user re-authenticates to confirm an action, because other commands must
+    /// not offer that login page.
     pending: Option<&'a PendingLogin>,
 }
 
@@ -129,7 +131,7 @@ pub async fn log_in(
     if let Some(source) = &context.settings.workload {
         return for_workload(context, source).await;
     }
-    // Record the failure for processes that are waiting on the same issuer. The user has not been prompted yet, hence `false`.
+    // Record a failure for the processes that are waiting on the same issuer. `was_login` is false, because there has been no prompt yet.
     let (trusted, requested, get_tokens) =
         trust::refresh_pins(context, trusted, args)
             .await
@@ -163,12 +165,12 @@ pub async fn log_in(
             pending: Some(&pending),
         };
         let (tokens, browser) = get_tokens(&input).await?;
-        let who = tokens.id_token.display_name.clone();
+        let account = tokens.id_token.display_name.clone();
         let lacks_refresh_token =
             tokens.refresh_token.is_none() && requested.scopes.iter().any(|scope| scope == "offline_access");
         let stored = check_and_store(context, &trusted, &commitment, tokens, reason.is_none()).await;
         if let Some(browser) = browser {
-            browser::show_result(browser, stored.as_ref().map(|_| (who.as_str(), &trusted))).await;
+            browser::show_result(browser, stored.as_ref().map(|_| (account.as_str(), &trusted))).await;
         }
         let credential = stored?;
         if lacks_refresh_token {
@@ -180,7 +182,7 @@ pub async fn log_in(
         }
         for warning in &credential.warnings {
             context.say(&format!(
-                "{warning}\n  next: if you need this, send this message to your platform team"
+                "{warning}\n  next: if you lack access that you need, send this message to your platform team"
             ));
         }
         warn_about_header_limit(context, &trusted, &credential).await;
@@ -199,13 +201,14 @@ pub async fn log_in(
 
 /// Detects clock skew by comparing the login time (issuer's clock) with the ID token's `iat` (identity provider's clock).
 ///
-/// The login time may be at most 30 s after `iat`, and may precede it by at most the duration of a login. Otherwise the session
-/// would expire early or never become valid, at other clusters too. The local clock determines which of the two clocks is blamed.
+/// The login time may be at most 30 s after `iat`, and may precede `iat` by at most the login timeout plus 30 s. With more skew, the
+/// session would expire early or never become valid, at every cluster that shares it. The local clock serves as the reference to decide
+/// which of the two clocks the error reports as wrong.
 fn check_clocks(trusted: &TrustedIssuer, login_time: i64, iat: i64, timeout: Duration) -> Result<(), Error> {
     let offset = trusted.clock_offset();
     let after_login = time::Duration::seconds(iat.saturating_sub(login_time));
-    let back = time::Duration::seconds(seconds_dated_back(&trusted.identity_provider.issuer));
-    let is_plausible = |after: time::Duration| after >= -LEEWAY - back && after <= LEEWAY + timeout;
+    let backdating = time::Duration::seconds(seconds_dated_back(&trusted.identity_provider.issuer));
+    let is_plausible = |after: time::Duration| after >= -LEEWAY - backdating && after <= LEEWAY + timeout;
     if is_plausible(after_login) {
         return Ok(());
     }
@@ -216,7 +219,7 @@ fn check_clocks(trusted: &TrustedIssuer, login_time: i64, iat: i64, timeout: Dur
     } else if is_plausible(after_login + offset) {
         (issuer, -after_login, "the identity provider's and this machine's")
     } else {
-        let others = "the identity provider's, and this machine's agrees with neither";
+        let others = "the identity provider's, and this machine's clock differs from both";
         (issuer, -after_login, others)
     };
     Err(Error::ClockSkew {
@@ -243,7 +246,7 @@ async fn check_and_store(
             false => error,
         }
     })?;
-    let who = tokens.id_token.display_name.clone();
+    let account = tokens.id_token.display_name.clone();
     let mut session = Session::new(commitment, tokens);
     session.idp_ca = Some(
         trusted
@@ -253,7 +256,7 @@ async fn check_and_store(
     );
     if !is_explicit && would_replace_other_account(context, trusted, &session)? {
         return Err(Error::AccountMismatch {
-            who,
+            who: account,
             issuer: context.issuer.clone(),
             profile: context.settings.profile.clone(),
         });
@@ -267,7 +270,7 @@ async fn check_and_store(
              next: to use another account, open the login page in a private window: {} --flow paste",
             Escaped(&context.settings.profile),
             Escaped(&other),
-            Escaped(&who),
+            Escaped(&account),
             login_command(context.issuer.as_str(), &context.settings.profile),
         ));
     }
@@ -296,9 +299,10 @@ async fn check_and_store(
     }
 }
 
-/// Probes the gateway if the token is large enough to exceed a common header limit. kubectl would show only the proxy's error page.
+/// Warns if a proxy in front of the gateway rejects the user's bearer token as too large, because kubectl would show only the proxy's error
+/// page. The gateway is probed only if the token may exceed a common header limit.
 async fn warn_about_header_limit(context: &AuthContext<'_>, issuer: &TrustedIssuer, credential: &Credential) {
-    /// The smallest common limit is 8 KiB, for some proxies including all other headers.
+    /// The smallest common header limit is 8 KiB. Some proxies apply it to all headers together, so leave room for the other headers.
     const SAFE_TOKEN_BYTES: usize = 7 * 1024;
     let token_bytes = credential.bearer_token.as_ref().map(|token| token.expose().len());
     let Some(gateway) = credential
@@ -384,7 +388,7 @@ mod tests {
                 (5000, 1000, 1000),
                 "the issuer https://a is 4000 s ahead of the identity provider's and this",
             ),
-            ((5000, 1000, 9000), "agrees with neither"),
+            ((5000, 1000, 9000), "differs from both"),
         ] {
             let output = check(clocks.0, clocks.1, clocks.2);
             assert!(output.contains(expected), "{output}");

@@ -1,6 +1,7 @@
 //! Renewal: obtains a new certificate for the stored session without user interaction.
 //!
-//! An old ID token is first refreshed at the identity provider ([`mod@refresh`]). The issuer then exchanges it for a certificate.
+//! If the ID token is too old, it is first refreshed at the identity provider ([`mod@refresh`]). The issuer then exchanges the token for a
+//! certificate.
 
 mod refresh;
 
@@ -92,7 +93,7 @@ pub async fn renew(
     held: Option<LockGuard>,
 ) -> Result<Renewal, Error> {
     let (entry, started) = (context.credential_entry(), context.clock.now());
-    // Also read before locking, so that if the keyring hangs, all processes wait for it in parallel rather than in turn.
+    // Read the session once before locking. If the keyring hangs, all processes then time out in parallel instead of one after another.
     if context.session(trusted)?.is_none() {
         return Ok(Renewal::LoginNeeded(NO_SESSION.into()));
     }
@@ -111,8 +112,9 @@ pub async fn renew(
     renewed.inspect_err(|error| context.attempts().record_failure(&entry, error, false))
 }
 
-/// Exchanges the session's tokens for a certificate. `started` is when this process began to wait. `get` sends the request to the
-/// issuer, and `save` stores the result unless the session was replaced meanwhile.
+/// Exchanges the session's tokens for a certificate, refreshing them first if necessary. `get` sends the request to the issuer, and `save`
+/// stores the result unless the session was replaced meanwhile. If another process has failed to refresh since `started`, its error is
+/// reused.
 pub async fn exchange<T>(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
@@ -125,18 +127,20 @@ pub async fn exchange<T>(
     };
     if session.key()?.agent_fingerprint() != context.settings.file.session_key {
         return Ok(Renewal::LoginNeeded(
-            "`sessionKey` in the configuration has changed".into(),
+            "`sessionKey` in the configuration file has changed since the last login".into(),
         ));
     }
-    // The session may come from a login for another cluster. Without these scopes, groups could be missing here.
+    // The session may come from a login for another cluster that requested fewer scopes. Its ID token could then lack groups that this
+    // cluster needs.
     if let Some(scopes) = session.missing_scopes(&trusted.identity_provider.scopes) {
         let reason =
-            format!("the last login did not request these scopes, which this cluster requires: {scopes}");
+            format!("the last login did not request OAuth scopes that this cluster requires: {scopes}");
         return Ok(Renewal::LoginNeeded(reason));
     }
     let max_age = trusted.identity_provider.max_token_age();
     let now = context.clock.now() + trusted.clock_offset();
-    // The result of the refresh. Even if it failed, the issuer may accept the old token until it expires.
+    // Holds the result of the refresh, if there was one. Even after a failed refresh, the issuer may accept the old ID token until it
+    // expires.
     let mut refreshed = None;
     if session.needs_refresh(now, max_age) {
         match refresh(context, trusted, &mut session, started).await {
@@ -149,8 +153,8 @@ pub async fn exchange<T>(
     }
     loop {
         let error = match get(&session).await {
-            Ok(got) => match save_unless_replaced(context, trusted, &session, || save(&got)).await? {
-                None => return Ok(Renewal::Credential(Box::new(got))),
+            Ok(issued) => match save_unless_replaced(context, trusted, &session, || save(&issued)).await? {
+                None => return Ok(Renewal::Credential(Box::new(issued))),
                 // Retry with the new session, so that another account's credential is not served in its place.
                 Some(other) => {
                     session = other;
@@ -162,7 +166,7 @@ pub async fn exchange<T>(
         };
         let login_after = error.login_after();
         if error.code() == Some(&Code::Revoked) {
-            // A new login may succeed, but this credential will never work again.
+            // Delete the cached credential, because it will never work again, even if a new login succeeds.
             if let Err(error) = context.store.delete(&context.credential_entry()) {
                 tracing::warn!(%error, "cannot delete a revoked credential");
             }
@@ -171,8 +175,8 @@ pub async fn exchange<T>(
                 .record_session_ended(&context.session_entry(trusted));
             // A new login can succeed if the revocation covers only earlier logins.
             let now = context.clock.now() + error.offset().unwrap_or(trusted.clock_offset());
-            let helps = |after| session.login_time() <= after && after < now.unix_timestamp();
-            if !login_after.is_some_and(helps) {
+            let allows_new_login = |after| session.login_time() <= after && after < now.unix_timestamp();
+            if !login_after.is_some_and(allows_new_login) {
                 return Err(error.into());
             }
         } else if error.needs_fresh_token() {
@@ -193,7 +197,8 @@ pub async fn exchange<T>(
     }
 }
 
-/// Requests a login, unless the issuer rejected this session's login immediately and would reject a new one too.
+/// Returns [`Renewal::LoginNeeded`], or an error if a new login is pointless because the issuer rejected this session immediately after its
+/// login.
 fn login_needed<T>(
     context: &AuthContext<'_>,
     session: &Session,
@@ -218,7 +223,7 @@ pub async fn obtain_credential(
     build_credential(context, response, &key, login, before)
 }
 
-/// Returns the key for a login's next credential, and the stored credential if its key is reused.
+/// Returns the key for a login's next credential. If the key is reused from the stored credential, also returns that credential.
 pub fn key_for(
     context: &AuthContext<'_>,
     login: &str,
@@ -231,7 +236,7 @@ pub fn key_for(
     Ok((key, before))
 }
 
-/// Asks the issuer to sign a CSR for the session's user, and records the session's use in the trusted issuers file.
+/// Requests a certificate for the session's user from the issuer, and records the session's use in the trusted issuers file.
 pub async fn issue(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
@@ -293,7 +298,7 @@ pub async fn request_certificate(
     Ok(response)
 }
 
-/// Records that a session is about to be sent to the issuer, so that a logout finds the issuer even if the response is lost.
+/// Records that a session is about to be sent to the issuer, so that a logout contacts this issuer even if the response is lost.
 pub fn record_session_use(context: &AuthContext<'_>, trusted: &TrustedIssuer, session: &Session) {
     let login = session.fingerprint();
     if !trusted.logins.contains(&login) {
@@ -301,7 +306,8 @@ pub fn record_session_use(context: &AuthContext<'_>, trusted: &TrustedIssuer, se
     }
 }
 
-/// Fails unless the issuer supports this scope. An older issuer would only report that it cannot parse the request.
+/// Fails with a clear error unless the issuer supports this scope. Without this check, an older issuer would report only that it cannot
+/// parse the request.
 pub async fn require_scope(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
@@ -336,8 +342,7 @@ pub fn build_credential(
     Ok(credential.with_login(login, before))
 }
 
-/// Calls `save` unless the session ended or was replaced during the request to the issuer. Returns the new session if it was
-/// replaced.
+/// Calls `save` unless the session was logged out or replaced during the request to the issuer. Returns the new session if it was replaced.
 async fn save_unless_replaced(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,

@@ -1,6 +1,6 @@
-//! kubectl's exec plugin protocol: `KUBERNETES_EXEC_INFO` in, `ExecCredential` out.
+//! kubectl's exec plugin protocol: reads `KUBERNETES_EXEC_INFO` and writes an `ExecCredential`.
 //!
-//! This module is the only one that writes to stdout when kubectl is listening.
+//! When kubectl runs the plugin, no other module may write to stdout.
 
 use std::io::{self, Write};
 
@@ -29,7 +29,7 @@ const VERSIONS: [&str; 2] = [
 pub struct ExecInfo {
     /// The API version of the request, which the response must repeat.
     api_version: &'static str,
-    /// Whether the request is encoded exactly as client-go encodes it. No field of the protocol identifies the client.
+    /// Whether the caller appears to be client-go. This is inferred from the exact JSON encoding, because no field identifies the client.
     pub is_client_go: bool,
     /// Whether standard input is a terminal. `interactiveMode: Never` looks the same as no terminal.
     pub interactive: bool,
@@ -55,7 +55,7 @@ pub enum ServerKind {
     Api,
     /// The issuer, which is also the gateway.
     Gateway,
-    /// Either of the two. Terraform, the Python client and others do not report the server.
+    /// The API server or the gateway. Terraform, the Python client and other clients do not pass the server's address to the plugin.
     Unknown,
 }
 
@@ -109,8 +109,8 @@ struct Input {
 struct Spec {
     #[serde(default)]
     interactive: bool,
-    // `insecure-skip-tls-verify` and the CA apply to the API server, never the issuer. The former is ignored. The CA is used only
-    // to distinguish servers, never as a trust anchor.
+    // The cluster's TLS settings never affect the plugin's connection to the issuer. `insecure-skip-tls-verify` is ignored, and the CA is
+    // used only to distinguish servers, never as a trust anchor.
     cluster: Option<Cluster>,
 }
 
@@ -170,10 +170,11 @@ impl ExecInfo {
         if same_url(server, issuer.as_str()) {
             return ServerKind::Gateway;
         }
-        // A tunnel's address does not identify the server. An API server may share the issuer's name, but then has its own CA.
-        let own = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
+        // The URL differs, but it may be a tunnel to the gateway, so compare the TLS server name and the CA. The name alone is not enough:
+        // an API server may have the same host name as the issuer, but has its own CA.
+        let without_proxy_ca = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
         let is_issuers_ca =
-            self.server_ca().as_deref().and_then(own) == settings.issuer_ca.as_deref().and_then(own);
+            self.server_ca().as_deref().and_then(without_proxy_ca) == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
         let has_issuers_name = self.tls_server_name.as_deref().is_some_and(|name| {
             let issuer = server_url(issuer.as_str());
             issuer.is_some_and(|url| url.host_str().is_some_and(|host| host.eq_ignore_ascii_case(name)))
@@ -365,8 +366,8 @@ mod tests {
             let text = json!({"apiVersion": VERSIONS[0], "spec": {"cluster": cluster}}).to_string();
             assert_eq!(info(&text).server_kind(&settings), expected, "{cluster}");
         }
-        let silent = info(r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{}}"#);
-        assert_eq!(silent.server_kind(&settings), ServerKind::Unknown);
+        let without_cluster = info(r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{}}"#);
+        assert_eq!(without_cluster.server_kind(&settings), ServerKind::Unknown);
     }
 
     #[test]

@@ -27,8 +27,8 @@ use crate::{
     text::{escape::Escaped, hints},
 };
 
-/// Delays between retries, long enough for an issuer to restart or another replica to respond. Retrying is safe because both
-/// certificates are for the same key, which never leaves this machine.
+/// Delays between retries, long enough for an issuer to restart or another replica to respond. Retrying is safe even if the issuer
+/// processed the first request, because both certificates are then for the same key, which never leaves this machine.
 pub const RETRY_DELAYS: [StdDuration; 3] = [
     StdDuration::from_millis(100),
     StdDuration::from_millis(400),
@@ -59,7 +59,7 @@ pub enum IssuerError {
 #[derive(Debug)]
 pub struct IssuerRefusal {
     pub problem: Problem,
-    /// The issuer's clock minus ours.
+    /// The issuer's clock minus the local clock.
     pub offset: Option<Duration>,
 }
 
@@ -176,7 +176,7 @@ impl IssuerError {
         self.needs_fresh_token() || self.code().is_some_and(|code| session.contains(code))
     }
 
-    /// The issuer's clock minus ours, according to its error response.
+    /// The issuer's clock minus the local clock, according to its error response.
     pub fn offset(&self) -> Option<Duration> {
         match self {
             Self::Refused(refusal) => refusal.offset,
@@ -199,7 +199,7 @@ impl IssuerError {
 pub struct IssuerClient<'a> {
     url: &'a IssuerUrl,
     /// The base URL through which this machine reaches the issuer.
-    at: String,
+    base_url: String,
     http: Client,
     clock: &'a dyn Clock,
 }
@@ -236,15 +236,15 @@ impl<'a> IssuerClient<'a> {
         route: Option<&Route>,
         clock: &'a dyn Clock,
     ) -> Result<Self, IssuerError> {
-        let made = match route {
+        let client = match route {
             Some(route) => route.client(url.as_str(), trust),
             None => http::client(trust).map(|http| (http, url.as_str().into())),
         };
-        let (http, at) = made.map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
-        Ok(Self { url, at, http, clock })
+        let (http, base_url) = client.map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
+        Ok(Self { url, base_url, http, clock })
     }
 
-    /// Fetches the cluster information. Also returns the issuer's clock minus ours.
+    /// Fetches the cluster information. Also returns the issuer's clock minus the local clock.
     pub async fn cluster(&self) -> Result<(ClusterInfo, Duration), IssuerError> {
         let (discovery, offset) = self.discovery().await?;
         Ok((discovery.cluster, offset))
@@ -252,7 +252,7 @@ impl<'a> IssuerClient<'a> {
 
     /// Like [`Self::cluster`], with the authentication methods of the gateway.
     pub async fn discovery(&self) -> Result<(Discovery, Duration), IssuerError> {
-        let url = format!("{}{}", self.at, path::CLUSTER);
+        let url = format!("{}{}", self.base_url, path::CLUSTER);
         let body = self
             .with_retries(async || self.send(self.http.get(&url), 200).await)
             .await?;
@@ -266,7 +266,7 @@ impl<'a> IssuerClient<'a> {
         Ok((discovery, offset))
     }
 
-    /// Requests a certificate. Also returns the issuer's clock minus ours.
+    /// Requests a certificate. Also returns the issuer's clock minus the local clock.
     pub async fn certificate(&self, call: &IssuerRequest<'_>) -> Result<(Issued, Duration), IssuerError> {
         let response: Issued = self.read(&self.post(path::CERTIFICATES, call, 201).await?)?;
         let offset = clock_offset(self.clock, &response.response.server_time)
@@ -313,7 +313,7 @@ impl<'a> IssuerClient<'a> {
         let body = serde_json::to_vec(call.request).expect("a request is plain JSON");
         let htu = format!("{}{path}", self.url);
         let post = async |offset: Duration| {
-            // Wait first, so that the proof does not become stale in the queue.
+            // Wait for this request's turn at the SSH agent before setting `iat`, so that the proof does not become stale in the queue.
             let turn = call.agent.wait_for_turn().await?;
             let claims = ProofClaims {
                 htm: "POST".into(),
@@ -324,7 +324,7 @@ impl<'a> IssuerClient<'a> {
                 salt: BASE64URL_NOPAD.encode(call.session.salt().as_bytes()),
                 body: sha256_base64url(&body),
             };
-            // All clients share the cached credential, so it includes a bearer token whenever the gateway allows one.
+            // Request a bearer token with every certificate. All clients share the cached credential, and some of them may need the token.
             let claims = IssuanceClaims::new(claims, path == path::CERTIFICATES);
             // Sign once for all retries, because each signature may require touching a hardware token.
             let proof = call.proof(&claims).await?;
@@ -348,7 +348,7 @@ impl<'a> IssuerClient<'a> {
 
     fn json(&self, path: &str, body: Vec<u8>) -> RequestBuilder {
         self.http
-            .post(format!("{}{path}", self.at))
+            .post(format!("{}{path}", self.base_url))
             .header(header::CONTENT_TYPE, "application/json")
             .body(body)
     }
@@ -389,7 +389,7 @@ impl<'a> IssuerClient<'a> {
                 IssuerError::Refused(Box::new(IssuerRefusal { problem, offset }))
             }
             Err(_) if status.is_server_error() => IssuerError::Outage(self.url.clone(), status.as_u16()),
-            Err(_) => self.invalid_response(format!("HTTP status {status} without a problem document")),
+            Err(_) => self.invalid_response(format!("it returned HTTP status {status} without a Gatepass error body")),
         })
     }
 
@@ -403,12 +403,12 @@ impl<'a> IssuerClient<'a> {
     }
 }
 
-/// Computes the issuer's clock minus ours. Network latency is ignored, because all leeways are at least 30 s.
+/// Computes the issuer's clock minus the local clock. Network latency is ignored, because every time check tolerates at least 30 s of skew.
 pub fn clock_offset(clock: &dyn Clock, server_time: &str) -> Result<Duration, String> {
     let server = OffsetDateTime::parse(server_time, &Rfc3339).ok();
     let offset = server.map(|server| Duration::seconds((server - clock.now()).whole_seconds()));
     let plausible = offset.filter(|offset| offset.abs() <= MAX_OFFSET);
-    plausible.ok_or_else(|| "its serverTime is missing or invalid".into())
+    plausible.ok_or_else(|| "the time in its response (`serverTime`) is missing or invalid".into())
 }
 
 #[cfg(test)]
@@ -419,8 +419,8 @@ mod tests {
     use crate::os::{clock::SystemClock, runtime::block_on};
 
     /// Counts the connections that one request makes to a listener that never responds. The listener holds each connection open
-    /// if `keeps` is set, and otherwise closes it.
-    fn connections(keeps: bool) -> usize {
+    /// if `holds_open` is set, and otherwise closes it.
+    fn connections(holds_open: bool) -> usize {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = IssuerUrl::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
         let watched = listener.try_clone().unwrap();
@@ -435,7 +435,7 @@ mod tests {
                     return connections;
                 }
                 connections += 1;
-                if keeps {
+                if holds_open {
                     stored.push(stream);
                 }
             }

@@ -192,7 +192,7 @@ pub(crate) async fn context_entries(context: Option<&str>) -> Result<Value, Kube
     Ok(serde_json::from_slice(&kubectl::run(&view).await?)?)
 }
 
-/// The content of an extension in an entry's settings, or null if there is none.
+/// Returns the named extension of a kubeconfig cluster, user or context, or null if there is none.
 pub fn extension<'a>(settings: &'a Value, name: &str) -> &'a Value {
     let mut extensions = settings["extensions"].as_array().into_iter().flatten();
     let found = extensions.find(|extension| extension["name"] == name);
@@ -253,7 +253,7 @@ impl User {
         }
     }
 
-    /// Whether the command is the running executable or one in `search_path`, such as a version manager's shim. This excludes a
+    /// Whether the exec command is the running executable or a program in `search_path`, such as a version manager's shim. This excludes a
     /// program of the same name that an attacker placed next to a kubeconfig.
     pub(crate) fn runs_this_program(&self, search_path: &str) -> bool {
         let Some(exec) = &self.exec else { return false };
@@ -263,14 +263,14 @@ impl User {
         exec.command == "kubectl-gatepass" || path.is_absolute() && !is_remote(path) && is_installed()
     }
 
-    /// Whether the exec entry itself specifies the issuer, as clients without `provideClusterInfo` require.
+    /// Whether the exec entry's arguments or environment specify the issuer. Clients that do not support `provideClusterInfo` need this.
     pub(crate) fn names_issuer(&self) -> bool {
         self.exec
             .as_ref()
             .is_some_and(|exec| exec.setting("issuer").is_some())
     }
 
-    /// Whether the command declares that the server is the gateway.
+    /// Whether the exec entry's arguments or environment declare that the server is the gateway.
     pub(crate) fn declares_gateway(&self) -> bool {
         self.exec.as_ref().is_some_and(|exec| {
             let is_set = |variable: &Variable| variable.name == GATEWAY_VARIABLE && variable.value == "true";
@@ -300,7 +300,7 @@ impl Exec {
     fn setting(&self, key: &str) -> Option<&str> {
         let flag = format!("--{key}");
         let mut pairs = self.args.windows(2);
-        let apart = pairs.find(|pair| pair[0] == flag).map(|pair| &*pair[1]);
+        let separate = pairs.find(|pair| pair[0] == flag).map(|pair| &*pair[1]);
         let joined = || {
             let mut args = self.args.iter();
             args.find_map(|arg| arg.strip_prefix(&flag)?.strip_prefix('='))
@@ -310,7 +310,7 @@ impl Exec {
             let named = self.env.iter().find(|variable| variable.name == name);
             named.map(|variable| &*variable.value)
         };
-        apart.or_else(joined).or_else(variable)
+        separate.or_else(joined).or_else(variable)
     }
 }
 

@@ -99,7 +99,7 @@ impl OidcError {
             }
             ErrorKind::Metadata => "send this message to your platform team",
             ErrorKind::Refused if ["invalid_client", "unauthorized_client"].contains(&self.code()) => {
-                "ask your platform team to make the client public at the identity provider: it must work without a secret"
+                "ask your platform team to register Gatepass as a public client at the identity provider: it must work without a secret"
             }
             ErrorKind::Refused => {
                 "try again with the right account, or send this message to your platform team"
@@ -126,8 +126,8 @@ const TOKEN_RESPONSE: &str = "token response";
 pub struct RefreshResponse {
     /// The ID token or its validation error; `None` if the provider returned no ID token.
     pub id_token: Option<Result<IdToken, OidcError>>,
-    /// The new refresh token, if there is one. Store it even if the ID token is bad: the old refresh token is spent, and using it
-    /// again may end the session.
+    /// The new refresh token, if there is one. Store it even if the ID token is invalid: the old refresh token has been used, and the
+    /// provider may revoke the session if it is sent again.
     pub refresh_token: Option<Token>,
 }
 
@@ -215,18 +215,18 @@ impl Provider {
     /// Validates the metadata and builds a provider from it.
     pub fn new(idp: &PinnedIdp, http: reqwest::Client, metadata: Metadata) -> Result<Self, OidcError> {
         let unusable = |problem: &str| OidcError::new(idp, ErrorKind::Metadata, problem);
-        // OpenID Connect Discovery section 4.3.
+        // The metadata must name exactly the OIDC issuer URL that it was fetched for (OpenID Connect Discovery section 4.3).
         if metadata.issuer != idp.issuer {
             let found = Escaped(&metadata.issuer);
             return Err(unusable(&format!(
-                "its metadata names an unexpected issuer: {found}"
+                "its discovery document has an unexpected issuer URL: {found}"
             )));
         }
         let token_endpoint = metadata.token_endpoint.clone();
         let token_endpoint = token_endpoint.ok_or_else(|| unusable("it has no token endpoint"))?;
         for endpoint in [&metadata.authorization_endpoint, &token_endpoint] {
             if endpoint.scheme() != "https" {
-                return Err(unusable("its metadata names an endpoint that is not https"));
+                return Err(unusable("its discovery document has an endpoint that is not https"));
             }
         }
         Ok(Self {
@@ -277,11 +277,11 @@ impl Provider {
             Some(iss) if *iss != self.idp.issuer => {
                 return Err(error(
                     ErrorKind::MixUp,
-                    "the iss parameter names another provider",
+                    "the response's `iss` parameter names another provider",
                 ));
             }
             None if self.metadata.authorization_response_iss_parameter_supported => {
-                let problem = "the iss parameter is missing. If this is Keycloak, the client setting \"Exclude Issuer From \
+                let problem = "the response has no `iss` parameter. If this is Keycloak, the client setting \"Exclude Issuer From \
                  Authentication Response\" must be off";
                 return Err(error(ErrorKind::MixUp, problem));
             }
@@ -309,7 +309,7 @@ impl Provider {
         )
     }
 
-    /// The error for a login that the provider rejected. Its kind is `kind`, unless the scopes were rejected.
+    /// The error for a login that the provider rejected: [`ErrorKind::Scopes`] if it rejected the scopes, and `kind` otherwise.
     fn refused(&self, reason: &str, scopes: &[String], kind: ErrorKind) -> OidcError {
         match reason.split(':').next() {
             Some("invalid_scope" | "not_allowed") => {
@@ -334,7 +334,7 @@ impl Provider {
             .id_token
             .ok_or_else(|| error(ErrorKind::Token, "the ID token is missing"))??;
         if !id_token.has_nonce {
-            let problem = "the ID token lacks the nonce, so it is not bound to this machine";
+            let problem = "the ID token lacks the nonce that the plugin sent, so the token is not bound to this machine's session key";
             return Err(error(unbound, problem));
         }
         Ok(Tokens {
@@ -365,7 +365,8 @@ fn check_token_response(idp: &PinnedIdp, response: &TokenResponse, nonce: &str) 
     }
 }
 
-/// Reads a member that a login does not depend on. Any value other than a string is treated as absent.
+/// Deserializes an optional string from the provider's metadata. A value of any other type is treated as absent, so that it cannot prevent
+/// a login.
 fn optional_string<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(Value::deserialize(deserializer)?.as_str().map(str::to_owned))
 }

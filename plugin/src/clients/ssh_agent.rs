@@ -38,7 +38,7 @@ pub enum AgentError {
     Refused(String),
     #[error("your SSH agent did not respond within {} s", SIGN_TIMEOUT.as_secs())]
     Timeout,
-    #[error("your SSH agent was not asked to sign, because it just failed to sign for another cluster")]
+    #[error("this cluster was skipped, because your SSH agent just failed to sign the request for another cluster")]
     Skipped,
     #[error(transparent)]
     Lock(#[from] LockError),
@@ -51,11 +51,11 @@ impl AgentError {
                 "start the agent, and set `sshAgent` to its socket in ~/.config/gatepass/config.yaml"
             }
             Self::NoKey(_) => {
-                "plug it in and add its key to the agent. `kubectl gatepass doctor` lists the usable keys"
+                "plug in the hardware token and add its key to the agent. `kubectl gatepass doctor` lists the usable keys"
             }
             Self::Refused(_) => {
-                "try again. After the token has been unplugged, OpenSSH's agent needs `ssh-add -e MODULE` and `ssh-add -s MODULE`. It \
-                 cannot use a key that needs the PIN for every signature, as in PIV slot 9c: use slot 9a"
+                "try again. If the hardware token was unplugged, reload its PKCS#11 module with `ssh-add -e MODULE` and `ssh-add -s \
+                 MODULE`. OpenSSH's agent cannot use a key that needs the PIN for every signature, as in PIV slot 9c: use slot 9a"
             }
             Self::Skipped => "fix that cluster's error, then try again",
             Self::Timeout | Self::Lock(_) => {
@@ -70,13 +70,13 @@ tokio::task_local! {
     static HAS_FAILED: Arc<Mutex<bool>>;
 }
 
-/// Runs `work`, whose concurrent requests take turns to sign. Each gets the full [`SIGN_TIMEOUT`], and none signs after a failure,
-/// because repeating a wrong PIN for every cluster would lock the card.
+/// Runs `work` with a queue that serializes its signing requests. Each request gets the full [`SIGN_TIMEOUT`]. After one fails, the rest
+/// are skipped, because repeating a wrong PIN for every cluster would lock the hardware token.
 pub fn with_signing_queue<F: Future>(work: F) -> impl Future<Output = F::Output> {
     HAS_FAILED.scope(Arc::default(), work)
 }
 
-/// A request's turn to sign. Dropping it without calling [`Self::succeed`] counts as a failure.
+/// A guard that holds the signing queue for one request. Dropping it without calling [`Self::succeed`] records a failure.
 pub struct Turn(OwnedMutexGuard<bool>);
 
 impl Turn {
@@ -101,7 +101,8 @@ impl SshAgent<'_> {
             .ok_or_else(|| AgentError::NoKey(fingerprint.into()))
     }
 
-    /// Waits for the earlier requests within [`with_signing_queue`]. Returns at once outside it, or if the key is not in an agent.
+    /// Waits for earlier requests in the signing queue. Returns immediately if called outside [`with_signing_queue`], or if the session key
+    /// is not in an agent.
     pub async fn wait_for_turn(&self) -> Result<Turn, AgentError> {
         let queue = HAS_FAILED.try_with(Arc::clone).ok();
         let queue = queue.filter(|_| self.settings.file.session_key.is_some());
@@ -113,11 +114,11 @@ impl SshAgent<'_> {
         Ok(Turn(has_failed))
     }
 
-    /// Signs without retrying, one plugin process at a time, because each wrong PIN uses up one of a card's few attempts.
+    /// Signs without retrying, in one plugin process at a time, because a hardware token locks after a few wrong PINs.
     pub async fn sign(&self, point: &[u8], message: &[u8]) -> Result<[u8; 64], AgentError> {
         let socket = socket(self.settings)?;
         self.with_timeout(async {
-            // One lock for all sessions.
+            // All sessions share this lock. `Entry::Probe` serves only as a fixed name for it.
             let _lock = self
                 .locks
                 .acquire(&Entry::Probe, LockKind::Sign, 2 * SIGN_TIMEOUT)

@@ -1,10 +1,10 @@
 //! Encrypts secrets with a key that is stored separately.
 //!
-//! On Linux, this covers sessions in the kernel keyring. That keyring belongs to a user ID, so all containers with that ID on a machine
-//! share it, but they do not share the key file. It also covers everything in the in-memory store, which containers may share too.
+//! On Linux, sessions in the kernel keyring are encrypted. That keyring belongs to a user ID, so all containers with that ID on a machine
+//! share it, but they do not share the key file. All secrets in the in-memory store are encrypted too, because containers may share it.
 //!
-//! On macOS and Windows, all secrets are encrypted files and the keyring holds only the key. Windows limits an entry to 2,560 bytes, and
-//! macOS prompts the user for each entry after every update of the plugin.
+//! On macOS and Windows, all secrets are encrypted files and the keyring holds only the key. This is because Windows limits an entry to
+//! 2,560 bytes, and macOS prompts the user for each entry after every update of the plugin.
 
 use std::{
     io::ErrorKind::TimedOut,
@@ -32,8 +32,8 @@ pub(super) struct Encrypted<P> {
     pub(super) name: &'static str,
     /// Stores the ciphertexts.
     pub(super) backend: P,
-    /// The key is created in the first writable backend when the first secret is saved. Logout keeps it, because other sessions may need
-    /// it.
+    /// The backends that may hold the encryption key. The key is created in the first writable one when the first secret is saved. A logout
+    /// keeps the key, because other sessions may need it.
     pub(super) keys: Vec<Box<dyn Backend>>,
     /// The lock file. It must be the same for all processes that share the key.
     pub(super) lock: PathBuf,
@@ -62,7 +62,8 @@ impl<P: Backend> Encrypted<P> {
 
     /// Returns the encryption key, creating it if necessary.
     fn key(&self) -> Result<Secret, StoreError> {
-        // If two processes each created a key, one of their sessions would be lost. Accept that risk if locking is unavailable.
+        // Lock, because if two processes each created a key, one of their sessions could not be decrypted. If locking is unavailable,
+        // accept that risk.
         let _guard = self.lock_key();
         let mut keys = self.keys.iter().map(|backend| self.key_in(&**backend));
         let first = keys.next().expect("there is at least one key backend");
@@ -112,8 +113,8 @@ impl<P: Backend> Encrypted<P> {
     }
 }
 
-/// Whether an entry is a session. Only sessions are encrypted in the kernel keyring: credentials expire within minutes, and reading them
-/// delays `kubectl`.
+/// Whether an entry is a session. Only sessions are encrypted in the kernel keyring: credentials expire within minutes, and decrypting them
+/// would slow down every kubectl command.
 pub(super) fn is_session(name: &str) -> bool {
     name.split(':').next() == Some(entry::SESSION)
 }

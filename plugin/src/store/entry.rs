@@ -22,7 +22,7 @@ pub enum Entry<'a> {
         /// Distinguishes a user's accounts.
         profile: &'a str,
     },
-    /// The key of a certificate that a quorum signed.
+    /// The private key of a break-glass certificate.
     BreakGlass {
         /// The certificate's credential ID, so that no key is ever used with another certificate.
         credential: &'a str,
@@ -87,7 +87,8 @@ impl Entry<'_> {
     }
 }
 
-/// Reads the session's parts from an entry's name. `None` for other kinds of entries, other home directories and foreign names.
+/// Parses an entry's name as a session name. Returns `None` for other kinds of entries, for sessions of other home directories, and for
+/// names that Gatepass did not create.
 pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionName> {
     let mut parts = key.split(':');
     if parts.next() != Some(SESSION) {

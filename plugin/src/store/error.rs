@@ -77,7 +77,7 @@ impl StoreError {
             }
             Self::Untrusted { path, .. } => {
                 return format!(
-                    "find out who created it, then delete {} and try again; or {}",
+                    "find out who created {}, then delete it and try again; or {}",
                     path.display(),
                     paths::permission_hint(path)
                 );
@@ -86,7 +86,7 @@ impl StoreError {
                 return paths::permission_hint(path);
             }
             Self::Io { .. } => {
-                return "make sure that its file system is mounted, has free space and is writable".into();
+                return "make sure that the file system of this path is mounted, has free space and is writable".into();
             }
             Self::Disconnected | Self::TooLong { .. } | Self::Failed { .. } => {
                 return format!("try again, or {USE_ANOTHER_STORE}");
@@ -95,7 +95,7 @@ impl StoreError {
         format!("{first}, or {USE_ANOTHER_STORE}")
     }
 
-    /// Whether no keyring works without user interaction, as in containers and on servers.
+    /// Whether there is no keyring that works without user interaction, as is usual in containers and on servers.
     pub fn is_unavailable(&self) -> bool {
         matches!(self, Self::NoBus | Self::NoService | Self::NeedsPrompt)
     }

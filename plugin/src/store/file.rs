@@ -1,5 +1,5 @@
-//! A store of files that only their owner can read. With `store: file`, it holds all secrets unencrypted. Otherwise it holds only part of
-//! the data of `encrypted.rs` and, if the user agrees, the key of an emergency session.
+//! A store of files that only their owner can read. With `store: file`, it holds all secrets unencrypted. With other settings, it holds the
+//! encryption key or the ciphertexts for `encrypted.rs` and, if the user agrees, the key of an emergency session.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -31,7 +31,7 @@ impl Files {
         Self { dir }
     }
 
-    /// The name is a digest, because URLs can be longer than file names.
+    /// The path of an entry's file. The file name is a digest, because entry names contain URLs and can exceed the file name limit.
     fn path(&self, key: &str) -> PathBuf {
         self.dir.join(sha256_hex(format!("{SERVICE}:{key}").as_bytes()))
     }
@@ -42,7 +42,7 @@ impl Backend for Files {
         "the file store"
     }
 
-    /// Deletes a file that is incomplete or belongs to another entry, and returns `None`.
+    /// Reads an entry. If its file is incomplete or belongs to another entry, deletes the file and returns `None`.
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
         let path = self.path(key);
         let Some(content) = read_private(&path)? else {
@@ -51,7 +51,7 @@ impl Backend for Files {
         match parse(&content) {
             Some((name, secret)) if name == key => Ok(Some(Zeroizing::new(secret.to_vec()))),
             _ => {
-                tracing::warn!(path = %path.display(), "deleted a corrupted entry");
+                tracing::warn!(path = %path.display(), "deleted a corrupted file from the secret store");
                 fs::remove_file(&path).map_err(|error| failed(&path, &error))?;
                 Ok(None)
             }
@@ -120,7 +120,7 @@ fn parse(content: &[u8]) -> Option<(&str, &[u8])> {
     (secret.len() == length).then_some((key, secret))
 }
 
-/// Reads a file. Fails if others could have read or written it; `None` if there is no file.
+/// Reads a file, or returns `None` if it does not exist. Fails if other users could have read or written it.
 fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
     let untrusted = |fault| {
         Err(StoreError::Untrusted {
@@ -148,7 +148,8 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
     Ok(Some(content))
 }
 
-/// Deletes unfinished files of crashed writers. Their age is measured against the file just written, not the clock.
+/// Deletes temporary files that crashed writers left behind. Their age is measured against the modification time of `just_written`, because
+/// the file system's clock may differ from the system clock.
 fn sweep(dir: &Path, just_written: &File) {
     const MAX_AGE: Duration = Duration::from_secs(60);
     let written = |metadata: io::Result<fs::Metadata>| metadata.and_then(|metadata| metadata.modified()).ok();

@@ -9,7 +9,7 @@ use super::{Attributes, Backend, SERVICE, Secret, StoreError};
 
 const NAME: &str = super::KERNEL;
 
-/// `@u`, which every process of this user shares.
+/// The user keyring (`@u`), which every process of this user shares.
 #[derive(Debug)]
 pub(super) struct UserKeyring;
 
@@ -20,7 +20,8 @@ impl Backend for UserKeyring {
 
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
         optional(find(key).and_then(|key| match read(key) {
-            // The session keyring may not include `@u`. Reading another process's key then requires possession, which linking `@u` grants.
+            // Reading another process's key can require possessing it (see keyrings(7)). If the session keyring does not include `@u`, link
+            // `@u` into the thread keyring to gain possession, and retry.
             Err(KeyError::AccessDenied) => possess_user_keyring().and_then(|()| read(key)),
             other => other,
         }))
@@ -39,7 +40,7 @@ impl Backend for UserKeyring {
             let user = user_keyring()?;
             let thread = KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?;
             let key = thread.add_key(&description(key), secret)?;
-            let linked = finish(key, attributes.expires_in).and_then(|()| user.link_key(key));
+            let linked = set_timeout_and_permissions(key, attributes.expires_in).and_then(|()| user.link_key(key));
             let unlinked = thread.unlink_key(key);
             linked.and(unlinked)
         };
@@ -51,7 +52,7 @@ impl Backend for UserKeyring {
         Ok(deleted.is_some())
     }
 
-    /// Reads procfs, because the crate's listing panics if any program's key has a long name.
+    /// Reads `/proc/keys`, because the listing function of `linux-keyutils` panics if any program's key has a long name.
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         let text = fs::read_to_string("/proc/keys").unwrap_or_default();
         let keys: BTreeSet<_> = text.lines().filter_map(parse_entry_name).collect();
@@ -91,14 +92,14 @@ fn possess_user_keyring() -> Result<(), KeyError> {
     KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?.link_keyring(user_keyring()?)
 }
 
-fn finish(key: Key, expires_in: Option<Duration>) -> Result<(), KeyError> {
+fn set_timeout_and_permissions(key: Key, expires_in: Option<Duration>) -> Result<(), KeyError> {
     if let Some(expires_in) = expires_in {
-        // Zero would mean no timeout. The kernel reads 32 bits.
+        // Clamp the timeout, because zero means no timeout and the kernel reads only 32 bits.
         let seconds = u32::try_from(expires_in.as_secs()).unwrap_or(u32::MAX).max(1);
         key.set_timeout(usize::try_from(seconds).unwrap_or(usize::MAX))?;
     }
-    // Let every process of this user read the key. This exposes nothing, because each could link `@u` and possess the key anyway. Sessions
-    // without `@u` (cron, su, containers) then need no link.
+    // Let every process of this user read the key, even if its session keyring lacks `@u`, as under cron, su or in a container. This
+    // exposes nothing, because any of these processes could link `@u` and read the key anyway.
     let user = Permission::VIEW | Permission::READ | Permission::SEARCH;
     key.set_perms(
         KeyPermissionsBuilder::builder()
@@ -131,7 +132,7 @@ fn optional<T>(result: Result<T, KeyError>) -> Result<Option<T>, StoreError> {
 
 impl From<KeyError> for StoreError {
     fn from(error: KeyError) -> Self {
-        // 38: ENOSYS, which the crate has no name for.
+        // Error 38 is ENOSYS, for which `linux-keyutils` has no variant.
         match error {
             KeyError::AccessDenied | KeyError::PermissionDenied => Self::Denied { store: NAME },
             KeyError::QuotaExceeded => Self::Full { store: NAME },

@@ -28,14 +28,14 @@ use crate::{
     store::Entry,
 };
 
-/// What a lock is for.
+/// The operation that a lock protects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockKind {
     /// Refreshing the session at its identity provider, and updating the stored session. Never held while waiting for the user or an
     /// issuer.
     Refresh,
-    /// Requesting a certificate from one issuer. This is separate from the session's lock, so that an unresponsive issuer does not block
-    /// the clusters of other issuers.
+    /// Requesting a certificate from one issuer. This is separate from `Refresh`, so that an unresponsive issuer does not block other
+    /// clusters that share the session.
     Issue,
     /// Prompting the user to log in. Other processes wait for the result.
     Login,
@@ -85,8 +85,9 @@ impl Locks {
             Err(held) => held,
         };
         let (sender, receiver) = oneshot::channel();
-        // Only a blocking call wakes up as soon as the lock is free. It needs its own thread, because a runtime waits for its blocking
-        // tasks at shutdown. After the timeout the guard has no receiver and is dropped, which releases the lock.
+        // Use a blocking call, which returns as soon as the lock is free. Run it on a dedicated thread, because Tokio waits for
+        // `spawn_blocking` tasks at shutdown. If the call returns after the timeout, the guard has no receiver and is dropped, which
+        // releases the lock.
         let wait = move || drop(sender.send(lock(file)));
         let unusable = |source| LockError::Unusable {
             path: path.clone(),
@@ -113,7 +114,7 @@ impl Locks {
             LockKind::Login => "login",
             LockKind::Sign => "sign",
         };
-        // A digest, because URLs can be longer than file names.
+        // Hash the entry name, because it contains URLs and can exceed the file name limit.
         let name = sha256_hex(entry.key(&self.dir).as_bytes());
         let lock = |dir: &Path| {
             create_private_dir(dir).map_err(io::Error::other)?;

@@ -31,7 +31,8 @@ mod platform {
 
 use platform::NAME;
 
-/// macOS may prompt the user to allow access to the entry, in particular after an update of the plugin.
+/// The minimum timeout for keyring calls. It is long because macOS may prompt the user to allow access to the entry, in particular after an
+/// update of the plugin.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Opens the system keyring. Neither system has a kernel keyring.
@@ -47,7 +48,7 @@ pub(super) fn keyrings(dir: &Path, _: Option<bool>, limit: Duration) -> Result<K
     Ok((Arc::new(encrypted), Vec::new()))
 }
 
-/// Every call has a timeout, because the system may open a dialog.
+/// The system keyring. Every call has a timeout, because the system may open a dialog.
 #[derive(Debug)]
 struct Keyring {
     store: Arc<CredentialStore>,
@@ -74,7 +75,8 @@ impl Keyring {
             let entry = store.build(SERVICE, &key, Some(&HashMap::from(platform::MODIFIERS)));
             match entry.and_then(|entry| work(&entry)) {
                 Ok(done) => Ok(Some(done)),
-                // An unreadable entry was not written by Gatepass. These errors contain the secret, so never display them.
+                // Treat an unreadable entry as missing, because Gatepass did not write it. Never display these errors: they contain the
+                // secret.
                 Err(
                     Error::NoEntry
                     | Error::BadEncoding(_)

@@ -1,7 +1,7 @@
 //! The desktop keyring: the Secret Service on the session bus (gnome-keyring, KWallet).
 //!
-//! This module never opens an unlock dialog, so a locked keyring is an error. The session with the keyring is not encrypted. Encryption
-//! would cost 10 ms and protect nothing, because a process that can monitor the bus can also request the secret.
+//! This module never opens an unlock dialog, so a locked keyring is an error. Secrets cross D-Bus unencrypted. Encryption would cost 10 ms
+//! and protect nothing, because a process that can monitor the bus can also request the secret.
 
 use std::{cmp::Reverse, collections::HashMap, thread, time::Duration};
 
@@ -59,15 +59,16 @@ impl Backend for DesktopKeyring {
         })
     }
 
-    fn set(&self, key: &str, secret: &[u8], note: &Attributes) -> Result<(), StoreError> {
-        let (secret, label) = (Zeroizing::new(secret.to_vec()), note.label.clone());
+    fn set(&self, key: &str, secret: &[u8], metadata: &Attributes) -> Result<(), StoreError> {
+        let (secret, label) = (Zeroizing::new(secret.to_vec()), metadata.label.clone());
         self.run(key, move |keyring, attributes| {
             let collection = keyring.get_default_collection()?;
             if collection.is_locked()? {
                 return Err(Fault::Locked);
             }
             let created = collection.create_item(&label, attributes.clone(), &secret, true, "text/plain")?;
-            // Delete other items with this name in any collection. `get` returns the newest item, which could later be one of them.
+            // Delete duplicates of the item in any collection. `get` returns the most recently modified item, so it could otherwise return
+            // a stale duplicate later.
             let found = keyring.search_items(attributes)?.unlocked;
             for other in found.iter().filter(|item| item.path != created.path) {
                 if let Err(error) = other.delete() {
@@ -130,7 +131,7 @@ fn call<T>(work: impl Fn(&SecretService) -> Result<T, Fault>) -> Result<T, Store
     }
     thread::park_timeout(RESTART_DELAY);
     try_once().map_err(|fault| match StoreError::from(&fault) {
-        // dbus-secret-service waits two seconds for each reply.
+        // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two attempts.
         StoreError::Disconnected => StoreError::Timeout {
             after: Duration::from_secs(4),
         },
@@ -142,7 +143,7 @@ impl From<&Fault> for StoreError {
     fn from(fault: &Fault) -> Self {
         match fault {
             Fault::Locked => Self::Locked,
-            // The caller has checked that the keyring is not locked.
+            // The keyring was checked to be unlocked, so this prompt is a request to confirm the change.
             Fault::Prompt => Self::NeedsPrompt,
             Fault::NoResult => Self::NoCollection,
             Fault::Unavailable => Self::NoService,
@@ -161,14 +162,14 @@ fn from_dbus_name(name: &str, message: impl FnOnce() -> String) -> StoreError {
     let (prefix, name) = name.rsplit_once('.').unwrap_or(("", name));
     match (prefix, name) {
         ("org.freedesktop.Secret.Error", "IsLocked") => StoreError::Locked,
-        // The item or the session has disappeared since the last call, or there was no reply because two seconds passed or the keyring
-        // exited.
+        // The keyring may have exited: the item or the Secret Service session has disappeared since the last call, or there was no reply
+        // within two seconds.
         ("org.freedesktop.Secret.Error", "NoSession" | "NoSuchObject")
         | (
             "org.freedesktop.DBus.Error",
             "UnknownObject" | "UnknownMethod" | "NoReply" | "Timeout" | "TimedOut",
         ) => StoreError::Disconnected,
-        // libdbus also reports this if no bus address is set and there is no display to autolaunch a bus for.
+        // libdbus also returns one of these errors if no bus address is set and there is no display for which to autolaunch a bus.
         (
             "org.freedesktop.DBus.Error",
             "NotSupported" | "NoServer" | "FileNotFound" | "BadAddress" | "Disconnected" | "IOError",
@@ -203,11 +204,11 @@ mod tests {
             ),
             (
                 "org.freedesktop.DBus.Error.LimitsExceeded",
-                failed("words".into()),
+                failed("message".into()),
             ),
-            ("", failed("words".into())),
+            ("", failed("message".into())),
         ] {
-            assert_eq!(from_dbus_name(name, || "words".into()), expected, "{name}");
+            assert_eq!(from_dbus_name(name, || "message".into()), expected, "{name}");
         }
         assert_eq!(StoreError::from(&Fault::Prompt), StoreError::NeedsPrompt);
     }

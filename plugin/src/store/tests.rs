@@ -9,7 +9,7 @@ const CREDENTIAL: Entry<'_> = Entry::Credential {
     issuer: "https://issuer.example.com",
     profile: "",
 };
-const WINDOW: Entry<'_> = Entry::BreakGlass { credential: "1" };
+const BREAK_GLASS_KEY: Entry<'_> = Entry::BreakGlass { credential: "1" };
 const SESSION: Entry<'_> = Entry::Session {
     idp: "https://idp.example.com",
     client_id: "gatepass",
@@ -117,7 +117,7 @@ impl Backend for Memory {
     }
 }
 
-fn over(kernel: impl Backend + 'static, desktop: &Memory) -> Store {
+fn store_with(kernel: impl Backend + 'static, desktop: &Memory) -> Store {
     let desktop: Arc<dyn Backend> = Arc::new(desktop.clone());
     Store::with_backends(Path::new("/home/alice"), Some(desktop), vec![Arc::new(kernel)])
 }
@@ -125,7 +125,7 @@ fn over(kernel: impl Backend + 'static, desktop: &Memory) -> Store {
 #[test]
 fn credentials_never_use_desktop_keyring() {
     let (kernel, desktop) = (Memory::default(), Memory::default());
-    let store = over(kernel.clone(), &desktop);
+    let store = store_with(kernel.clone(), &desktop);
     assert_eq!(load(&store, &CREDENTIAL), None);
     store.save(&CREDENTIAL, b"c", None).unwrap();
     assert_eq!(load(&store, &CREDENTIAL).unwrap(), b"c");
@@ -149,7 +149,7 @@ fn sessions_use_kernel_only_without_desktop() {
         ),
     ] {
         let (kernel, desktop) = (Memory::default(), Memory::faulty(fault.clone()));
-        let store = over(kernel.clone(), &desktop);
+        let store = store_with(kernel.clone(), &desktop);
         assert_eq!(store.save(&SESSION, b"s", None).is_ok(), is_kept, "{fault}");
         assert_eq!(
             store.sessions().map_or(0, |names| names.len()),
@@ -164,9 +164,9 @@ fn sessions_use_kernel_only_without_desktop() {
     }
     let (kernel, desktop) = (Memory::default(), Memory::default());
     let absent = Memory::faulty(StoreError::NoBus);
-    let elsewhere = over(kernel.clone(), &absent);
+    let elsewhere = store_with(kernel.clone(), &absent);
     elsewhere.save(&SESSION, b"old", None).unwrap();
-    let store = over(kernel.clone(), &desktop);
+    let store = store_with(kernel.clone(), &desktop);
     assert_eq!(load(&store, &SESSION).unwrap(), b"old");
     store.save(&SESSION, b"new", None).unwrap();
     assert_eq!(load(&store, &SESSION).unwrap(), b"new");
@@ -176,13 +176,13 @@ fn sessions_use_kernel_only_without_desktop() {
 #[test]
 fn finds_sessions_in_both_keyrings() {
     let (kernel, desktop) = (Memory::default(), Memory::default());
-    over(kernel.clone(), &desktop)
+    store_with(kernel.clone(), &desktop)
         .save(&SESSION, b"of the desktop", None)
         .unwrap();
-    over(kernel.clone(), &Memory::faulty(StoreError::NoBus))
+    store_with(kernel.clone(), &Memory::faulty(StoreError::NoBus))
         .save(&SESSION, b"over SSH", None)
         .unwrap();
-    let all = over(kernel, &desktop).all(&SESSION).unwrap();
+    let all = store_with(kernel, &desktop).all(&SESSION).unwrap();
     let all: Vec<_> = all.iter().map(|found| found.secret.as_slice()).collect();
     assert_eq!(all, [b"of the desktop".as_slice(), b"over SSH"]);
 }
@@ -199,9 +199,9 @@ fn kernel_session_requires_key_from_its_home() {
         Encrypted::new(other_home.path(), kernel.clone(), is_session),
     );
     let name = |entry: Entry<'_>| entry.key(Path::new("/home/user"));
-    let get = |place: &Encrypted<_>, name: &str| place.get(name).unwrap().map(|secret| secret.to_vec());
-    let set = |place: &Encrypted<_>, name: &str, secret: &[u8]| {
-        place.set(name, secret, &Attributes::default()).unwrap()
+    let get = |backend: &Encrypted<_>, name: &str| backend.get(name).unwrap().map(|secret| secret.to_vec());
+    let set = |backend: &Encrypted<_>, name: &str, secret: &[u8]| {
+        backend.set(name, secret, &Attributes::default()).unwrap()
     };
 
     set(&alice, &name(CREDENTIAL), b"c");
@@ -231,11 +231,11 @@ fn kernel_session_requires_key_from_its_home() {
     assert_eq!(get(&bob, &name(SESSION)).unwrap(), b"after junk as a key");
 }
 
-/// This happens when an IDE opens the clusters of several identity providers for the first time.
+/// Concurrent first saves occur when an IDE opens the clusters of several identity providers for the first time.
 #[test]
 fn concurrent_first_saves_lose_no_secret() {
     let (kernel, home) = (Memory::default(), tempfile::tempdir().unwrap());
-    lose_no_first_secret(|| Encrypted::new(&home.path().join("not yet there"), kernel.clone(), is_session));
+    assert_concurrent_saves_succeed(|| Encrypted::new(&home.path().join("not yet there"), kernel.clone(), is_session));
 }
 
 #[test]
@@ -250,26 +250,26 @@ fn first_save_creates_lock_in_state_directory() {
 #[cfg(target_os = "linux")]
 fn concurrent_first_saves_survive_read_only_home() {
     let (kernel, memory) = (Memory::default(), tempfile::tempdir().unwrap());
-    lose_no_first_secret(|| Encrypted {
-        // The real in-memory store may already have a key.
+    assert_concurrent_saves_succeed(|| Encrypted {
+        // Use a temporary directory for the key, because the real in-memory store may already have one.
         keys: vec![Box::new(file::Files::new(memory.path().join("keys")))],
         ..Encrypted::new(Path::new("/proc/home"), kernel.clone(), is_session)
     });
 }
 
-fn lose_no_first_secret(program: impl Fn() -> Encrypted<Memory> + Sync) {
+fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Encrypted<Memory> + Sync) {
     let names = ["session:a", "session:b", "session:c", "session:d"];
     let start = Barrier::new(names.len());
     thread::scope(|scope| {
         for name in names {
             scope.spawn(|| {
                 start.wait();
-                program().set(name, b"s", &Attributes::default()).unwrap();
+                new_backend().set(name, b"s", &Attributes::default()).unwrap();
             });
         }
     });
     for name in names {
-        assert!(program().get(name).unwrap().is_some(), "{name} is lost");
+        assert!(new_backend().get(name).unwrap().is_some(), "{name} is lost");
     }
 }
 
@@ -309,7 +309,7 @@ fn reads_entries_of_first_release() {
 
 #[test]
 fn session_delete_reports_unreachable_desktop() {
-    let store = over(Memory::default(), &Memory::faulty(StoreError::NoBus));
+    let store = store_with(Memory::default(), &Memory::faulty(StoreError::NoBus));
     assert_eq!(store.delete(&SESSION).unwrap_err(), StoreError::NoBus);
     assert!(!store.delete(&CREDENTIAL).unwrap());
 }
@@ -317,11 +317,11 @@ fn session_delete_reports_unreachable_desktop() {
 #[test]
 fn reports_kernel_result_without_desktop() {
     let denied = StoreError::Denied { store: KERNEL };
-    let store = over(Memory::faulty(denied.clone()), &Memory::faulty(StoreError::NoBus));
+    let store = store_with(Memory::faulty(denied.clone()), &Memory::faulty(StoreError::NoBus));
     for entry in [SESSION, CREDENTIAL] {
         assert_eq!(store.save(&entry, b"s", None).unwrap_err(), denied);
     }
-    let store = over(Memory::default(), &Memory::faulty(StoreError::NoBus));
+    let store = store_with(Memory::default(), &Memory::faulty(StoreError::NoBus));
     store.save(&CREDENTIAL, b"c", None).unwrap();
     assert!(store.delete(&CREDENTIAL).unwrap(), "a logout works");
 }
@@ -338,11 +338,11 @@ fn emergency_key_falls_back_to_desktop() {
         },
     ] {
         let (kernel, desktop) = (Memory::faulty(fault), Memory::default());
-        let store = over(kernel.clone(), &desktop);
-        store.save(&WINDOW, b"c", None).unwrap();
-        assert_eq!(load(&store, &WINDOW).unwrap(), b"c");
-        assert!(store.delete(&WINDOW).unwrap());
-        assert_eq!(load(&store, &WINDOW), None);
+        let store = store_with(kernel.clone(), &desktop);
+        store.save(&BREAK_GLASS_KEY, b"c", None).unwrap();
+        assert_eq!(load(&store, &BREAK_GLASS_KEY).unwrap(), b"c");
+        assert!(store.delete(&BREAK_GLASS_KEY).unwrap());
+        assert_eq!(load(&store, &BREAK_GLASS_KEY), None);
     }
 }
 
@@ -369,26 +369,26 @@ fn full_kernel_keyring_drops_stale_secret() {
         }
     }
     let (kernel, desktop) = (Memory::default(), Memory::default());
-    over(kernel.clone(), &desktop)
-        .save(&WINDOW, b"old", None)
+    store_with(kernel.clone(), &desktop)
+        .save(&BREAK_GLASS_KEY, b"old", None)
         .unwrap();
-    let store = over(Full(kernel.clone()), &desktop);
+    let store = store_with(Full(kernel.clone()), &desktop);
     store
-        .save(&WINDOW, b"new", Some(Duration::from_secs(600)))
+        .save(&BREAK_GLASS_KEY, b"new", Some(Duration::from_secs(600)))
         .unwrap();
     assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
-    assert_eq!(load(&store, &WINDOW).unwrap(), b"new");
+    assert_eq!(load(&store, &BREAK_GLASS_KEY).unwrap(), b"new");
 }
 
 #[test]
 fn reports_error_of_last_backend() {
     let (kernel, desktop) = (Memory::default(), Memory::faulty(StoreError::Locked));
-    let store = over(kernel.clone(), &desktop);
-    assert_eq!(store.load(&WINDOW).unwrap_err(), StoreError::Locked);
+    let store = store_with(kernel.clone(), &desktop);
+    assert_eq!(store.load(&BREAK_GLASS_KEY).unwrap_err(), StoreError::Locked);
     assert_eq!(store.save(&SESSION, b"s", None).unwrap_err(), StoreError::Locked);
-    store.save(&WINDOW, b"c", None).unwrap();
-    assert_eq!(load(&store, &WINDOW).unwrap(), b"c");
+    store.save(&BREAK_GLASS_KEY, b"c", None).unwrap();
+    assert_eq!(load(&store, &BREAK_GLASS_KEY).unwrap(), b"c");
     // The key is deleted from the kernel keyring, but the desktop keyring could not be checked.
-    assert_eq!(store.delete(&WINDOW).unwrap_err(), StoreError::Locked);
+    assert_eq!(store.delete(&BREAK_GLASS_KEY).unwrap_err(), StoreError::Locked);
     assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
 }

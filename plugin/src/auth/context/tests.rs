@@ -12,15 +12,15 @@ fn ignores_session_superseded_by_other_account() {
     let entry = context.session_entry(&trusted);
     let now = SystemClock.now().unix_timestamp();
     let session = |ago, account| test_session(account, now - ago, "t");
-    let holds = |stored: &Session| {
+    let is_usable = |stored: &Session| {
         home.save_session(&trusted, stored);
         context.session(&trusted).unwrap().is_some()
     };
     let alice = session(60, "alice");
-    assert!(holds(&alice));
+    assert!(is_usable(&alice));
     context.attempts().record_login(&entry, &session(30, "bob"));
-    assert!(!holds(&alice), "bob has logged in since");
-    assert!(holds(&session(40, "bob")) && holds(&session(0, "alice")));
+    assert!(!is_usable(&alice), "bob has logged in since");
+    assert!(is_usable(&session(40, "bob")) && is_usable(&session(0, "alice")));
     context.attempts().record_login(&entry, &session(30, "alice"));
-    assert!(holds(&alice), "the same account stays valid");
+    assert!(is_usable(&alice), "the same account stays valid");
 }

@@ -39,7 +39,8 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
     let redirect = loopback::redirect_uri(port);
     let authorization = input.provider.authorize(&redirect, input.nonce, input.idp);
     let (title, url) = (input.title(), &authorization.url);
-    // Record this before opening the browser: without the record, the next process would open another one.
+    // Record the browser launch first, so that the next process does not open another browser. Without a terminal, open a browser only if
+    // that record was written.
     let (attempts, entry) = (input.context.attempts(), input.context.credential_entry());
     let is_recorded = attempts.record_browser_opened(&entry, true);
     let opened = listener.is_some()
@@ -53,12 +54,12 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
             return Err(input.context.login_required("no browser could be opened".into()));
         }
     };
-    // Offer pasting even if a browser opened: it may be on an unattended desktop, for example one where tmux was started. Do not
-    // consume input that is meant for a script.
+    // Let the user paste the redirect URL even if a browser opened, because the browser may be on an unattended desktop, such as the one
+    // where tmux was started. In that case, read standard input only if it is a terminal, so as not to consume a script's input.
     let mut lines = (can_paste && (!opened || io::stdin().is_terminal())).then(|| input.context.ui.lines());
     let paste = match lines {
         Some(_) => format!(
-            "\n  If the last page does not say that you are logged in, copy its URL ({redirect}?…), paste it here, and press Enter."
+            "\n  If the browser's final page does not confirm the login, copy its URL ({redirect}?…), paste it here, and press Enter."
         ),
         None => String::new(),
     };
@@ -113,10 +114,10 @@ pub(super) fn open(context: &AuthContext<'_>, args: &LoginArgs, url: &Url) -> bo
 /// Responds to the browser with the logged-in user and cluster, or with the error.
 pub(super) async fn show_result(browser: PendingResponse, outcome: Result<(&str, &TrustedIssuer), &Error>) {
     let page = match outcome {
-        Ok((who, trusted)) => page::logged_in(who, &trusted.cluster_name, &trusted.identity_provider.issuer),
-        // The provider's message came from the browser's request, and the page must not reflect any part of that request.
+        Ok((user, trusted)) => page::logged_in(user, &trusted.cluster_name, &trusted.identity_provider.issuer),
+        // Omit the provider's message: it came from the browser's request, and the page must not reflect any part of that request.
         Err(Error::Oidc(error)) if matches!(error.kind, ErrorKind::Refused | ErrorKind::Scopes) => {
-            page::not_logged_in("The identity provider refused the login. kubectl shows the reason.")
+            page::not_logged_in("The identity provider refused the login. See your terminal for the reason.")
         }
         Err(error) => page::not_logged_in(&error.to_string()),
     };

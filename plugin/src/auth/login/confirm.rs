@@ -12,7 +12,7 @@ use crate::{
 
 /// The action that the user confirms.
 pub struct Confirmation<'a> {
-    /// The reason shown in the prompt, such as `to agree`.
+    /// The reason shown in the login prompt.
     pub reason: &'a str,
     /// The nonce that binds the ID token to the action.
     pub nonce: &'a str,
@@ -29,7 +29,7 @@ pub async fn confirm<T>(
 ) -> Result<T, Error> {
     let (login_lock, args) = (lock_login(context, trusted, None).await?, LoginArgs::default());
     let (trusted, mut requested, other_flow) = trust::refresh_pins(context, trusted, &args).await?;
-    // With Dex, a new refresh token would invalidate the session's.
+    // Do not request a refresh token, because Dex would invalidate the stored session's refresh token when it issues a new one.
     requested.scopes.retain(|scope| scope != "offline_access");
     requested
         .parameters
@@ -48,12 +48,13 @@ pub async fn confirm<T>(
         has_prompted: &Cell::new(false),
         pending: None,
     };
-    // The device flow takes no parameters.
+    // Prefer the browser flow, because the device flow cannot send the required authorization parameters.
     let logged_in = match requested.flows.contains(&Flow::Browser) {
         true => browser::tokens(&input).await,
         false => other_flow(&input).await,
     };
-    // This login was not for kubectl, so it must not stop clients such as k9s from opening a browser later.
+    // Clear the record of the browser launch. This login only confirmed an action, so it must not stop clients such as k9s from opening a
+    // browser when they need a login.
     context
         .attempts()
         .record_browser_opened(&context.credential_entry(), false);

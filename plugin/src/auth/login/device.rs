@@ -66,11 +66,11 @@ async fn count_down<T>(limit: Duration, work: impl Future<Output = T>) -> Result
 
 /// Renders a URL as a QR code, if it fits in `columns`.
 fn qr_code(address: &str, columns: usize) -> Option<String> {
-    /// The quiet zone, left and right combined.
+    /// The width of the blank margin around the QR code, left and right combined.
     const QUIET_ZONE: usize = 8;
     let code = QrCode::with_error_correction_level(address, EcLevel::L).ok()?;
     let mut image = code.render::<Dense1x2>();
-    // Most terminals are dark.
+    // Invert the colors, because most terminals have a dark background.
     let image = image.dark_color(Dense1x2::Light).light_color(Dense1x2::Dark);
     (code.width() + QUIET_ZONE <= columns).then(|| image.build() + "\n")
 }

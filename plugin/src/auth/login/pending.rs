@@ -1,4 +1,4 @@
-//! The lock that allows one login at a time, and the login page that its holder is waiting for.
+//! The lock that allows one login at a time, and the URL of the login in progress.
 //!
 //! An editor can start a login in the background, where its URL is not visible. Commands that wait for that login show the URL.
 
@@ -20,14 +20,14 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A login page that a process is waiting for.
+/// The URL of a login in progress, and the process that is waiting for the user to complete it.
 #[derive(Serialize, Deserialize)]
 struct Page {
     url: String,
     pid: u32,
 }
 
-/// The pending page of one session.
+/// Reads and writes the record of one session's login in progress.
 pub(super) struct PendingLogin {
     file: StateFile<BTreeMap<String, Page>>,
     key: String,
@@ -73,7 +73,8 @@ impl PendingLogin {
                 && shown.as_ref() != Some(&url)
             {
                 context.say(&format!(
-                    "to finish that login, open this page in a browser on this machine; to cancel it, stop process {pid}:\n  {url}"
+                    "process {pid} is waiting for you to log in; stop it to cancel the login, or open this page in a browser on this \
+                     machine:\n  {url}"
                 ));
                 if let Some(args) = args {
                     browser::open(context, args, &url);

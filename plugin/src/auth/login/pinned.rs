@@ -1,4 +1,4 @@
-//! Ties a long-running command to one session, so that no later login can restore the access that a logout or revocation ended.
+//! Ties a long-running command to one session. After a logout or revocation, a new login does not restore the command's access.
 
 use std::cell::OnceCell;
 
@@ -17,7 +17,7 @@ use crate::{
 pub struct PinnedSession(OnceCell<Session>);
 
 impl PinnedSession {
-    /// The session as it was when pinned. Its key can still revoke tokens after a logout or another login.
+    /// Returns the session as it was when pinned. Its key can still revoke the command's tokens after a logout or another login.
     pub fn get(&self) -> Option<&Session> {
         self.0.get()
     }

@@ -27,8 +27,8 @@ pub(super) fn would_replace_other_account(
     Ok(old.is_some_and(|old| old.subject != new.subject) && sharing.len() > 1)
 }
 
-/// Another profile whose session is for the same account. Single sign-on reuses the browser's account without asking, and no `prompt`
-/// value offers a choice at every identity provider.
+/// Finds another profile whose session is for the same account, so that the user can be warned. This happens easily: single sign-on reuses
+/// the browser's account without a prompt, and no `prompt` value makes every identity provider show an account chooser.
 pub(super) fn profile_of_same_account(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
@@ -62,7 +62,8 @@ pub(super) async fn replace(
         .trusted_issuers()
         .sharing_session(&trusted.identity_provider)?;
     session.replaced = still_valid(context, &entry, &sharing);
-    // Record the login first: the old session may belong to another account, and a locked keyring cannot delete it.
+    // Record the login before storing the session. If the keyring is locked, the old session stays in it, and this record prevents its use
+    // if it belongs to another account.
     context.attempts().record_login(&entry, session);
     let left = session.remaining(context.clock.now());
     if let Err(error) = context.store.save(&entry, &session.write(), Some(left)) {
@@ -74,11 +75,12 @@ pub(super) async fn replace(
     for other in sharing {
         let entry = other.credential_entry(&context.settings.profile);
         if let Err(error) = context.store.delete(&entry) {
-            // Harmless: there is usually no credential, and one that reappears later will have expired.
+            // This failure is harmless: there is usually no credential, and an undeleted credential soon expires.
             tracing::info!(%error, issuer = other.url, "cannot delete an old credential");
         }
         if let Some(old) = &replaced {
-            // Otherwise the next logout would look for the old session in the desktop keyring.
+            // Remove the old login from the trusted issuers file. If it stayed, a later logout could wrongly report that the old session
+            // may still be in the desktop keyring.
             let forget = |trusted: &mut TrustedIssuer| {
                 trusted.forget_logins(&context.settings.profile, slice::from_ref(old))
             };
@@ -88,7 +90,8 @@ pub(super) async fn replace(
     Ok(())
 }
 
-/// Collects the stored sessions and their predecessors that one of the issuers may still accept.
+/// Collects the stored sessions, and the sessions that they replaced, if one of the issuers may still accept them. The new session keeps
+/// this list, so that a logout can revoke them too.
 fn still_valid(
     context: &AuthContext<'_>,
     entry: &Entry<'_>,

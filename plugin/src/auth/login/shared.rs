@@ -16,7 +16,7 @@ use crate::{
     store::Entry,
 };
 
-/// Logs in under the login lock, while other processes wait for the result. `before` identifies the session that could not be
+/// Logs in under the login lock, while other processes wait for the result. `before` is the fingerprint of the session that could not be
 /// renewed.
 pub async fn log_in_once(
     context: &AuthContext<'_>,
@@ -26,7 +26,7 @@ pub async fn log_in_once(
 ) -> Result<Credential, Error> {
     let started = context.clock.now();
     let _lock = lock_login(context, trusted, None).await?;
-    // Wait for any renewal in progress: it may succeed even if the keyring was too slow for this process.
+    // Wait for any renewal in progress. Another process may renew the credential even if the keyring timed out for this process.
     let (entry, session) = (context.credential_entry(), context.session_entry(trusted));
     drop(lock_credential(context).await?);
     // Another process may have logged in meanwhile, for this cluster or one that shares the session.
@@ -54,8 +54,9 @@ pub async fn log_in_once(
     }
 }
 
-/// Whether a login now would restore access after a logout or revocation without the user's intent. With single sign-on, opening
-/// the login page is enough to do that. Only a command started at a terminal after the session ended shows intent.
+/// Whether an automatic login would restore access after a logout or revocation without the user's intent. With single sign-on, merely
+/// opening the login page restores access. The login is considered intentional only if the command was started at a terminal after the
+/// logout or revocation.
 fn would_undo_logout(context: &AuthContext<'_>, session: &Entry<'_>) -> bool {
     /// Process start times are rounded to seconds.
     const LEEWAY: Duration = Duration::from_secs(2);

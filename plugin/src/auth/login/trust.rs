@@ -1,4 +1,5 @@
-//! Establishes trust in an issuer. No token is sent to an issuer until it is trusted.
+//! Establishes trust in an issuer by pinning its URL, CA, cluster ID, identity provider and client ID. These values are the issuer's
+//! *pins*. No token is sent to an issuer until it is trusted.
 
 use std::collections::BTreeMap;
 
@@ -57,12 +58,12 @@ pub(super) async fn trust_for_workload(context: &AuthContext<'_>) -> Result<Trus
         (None, Some(configured)) => ca_of(context, configured)?,
         (None, None) => return Err(TrustError::NotTrusted(context.issuer.clone()).into()),
     };
-    let (now, _) = propose_pins(context, ca, &LoginArgs::default(), None).await?;
+    let (current, _) = propose_pins(context, ca, &LoginArgs::default(), None).await?;
     match pinned {
-        Some(pinned) if pinned.cluster_id != now.cluster_id => {
-            Err(pin_changed(context, "the cluster ID", &pinned.cluster_id, &now.cluster_id).into())
+        Some(pinned) if pinned.cluster_id != current.cluster_id => {
+            Err(pin_changed(context, "the cluster ID", &pinned.cluster_id, &current.cluster_id).into())
         }
-        _ => Ok(now),
+        _ => Ok(current),
     }
 }
 
@@ -82,8 +83,8 @@ pub async fn trust_for_login(context: &AuthContext<'_>, args: &LoginArgs) -> Res
     Ok(proposed)
 }
 
-/// Returns the pins of a trusted issuer, or fails if the command-line options conflict with them. A new identity provider CA is
-/// allowed, and is stored during the login.
+/// Returns the pins of a trusted issuer, or fails if the command-line options conflict with them. The options may set a new CA for the
+/// identity provider, which is stored during the login.
 fn unchanged(
     context: &AuthContext<'_>,
     mut pinned: TrustedIssuer,
@@ -116,9 +117,9 @@ pub(super) async fn refresh_pins(
     let chosen = choose_flow(context, args, &offered.flows);
     let (_, get_tokens) = chosen.ok_or_else(|| TrustError::NoFlow(context.issuer.clone()))?;
     context.save_clock_offset(trusted, offset);
-    let mut now = trusted.clone();
-    now.clock_offset_seconds = offset.whole_seconds();
-    let idp = &mut now.identity_provider;
+    let mut updated = trusted.clone();
+    updated.clock_offset_seconds = offset.whole_seconds();
+    let idp = &mut updated.identity_provider;
     if idp.scopes != offered.scopes {
         context.say(&format!(
             "the issuer's scopes have changed since the last login: {} (previously: {})",
@@ -133,30 +134,30 @@ pub(super) async fn refresh_pins(
         // Skip the update if the user trusted a different identity provider during the request.
         if stored
             .identity_provider
-            .shares_session_with(&now.identity_provider)
+            .shares_session_with(&updated.identity_provider)
         {
-            stored.identity_provider = now.identity_provider.clone();
+            stored.identity_provider = updated.identity_provider.clone();
         }
     });
-    // The new session also replaces that of other clusters, so keep the scopes they need. Scopes that the provider has not
-    // accepted before could make this login fail, and are left to their own cluster's login.
+    // The new session replaces the one that other clusters share, so also request the scopes that they need. Include only scopes that the
+    // old session had, because the provider might reject others and fail this login. A cluster that needs more starts its own login.
     let mut requested = offered.clone();
-    let before = context.session(&now).ok().flatten();
+    let before = context.session(&updated).ok().flatten();
     let before = before.map(|session| session.scopes).unwrap_or_default();
     let sharing = context
         .trusted_issuers()
-        .sharing_session(&now.identity_provider)?
+        .sharing_session(&updated.identity_provider)?
         .into_iter();
     for scope in sharing.flat_map(|other| other.identity_provider.scopes) {
         if before.contains(&scope) && !requested.scopes.contains(&scope) {
             requested.scopes.push(scope);
         }
     }
-    Ok((now, requested, *get_tokens))
+    Ok((updated, requested, *get_tokens))
 }
 
-/// Fetches an issuer's discovery document and builds the pins that trusting it would store, without storing anything. `ca` is the
-/// issuer's private CA, and `before` has its current pins.
+/// Fetches an issuer's discovery document and builds its pins, without storing them. `ca` is the issuer's private CA. `before` holds the
+/// existing pins if the issuer is already trusted.
 pub async fn propose_pins(
     context: &AuthContext<'_>,
     ca: Option<String>,
@@ -227,8 +228,8 @@ fn pins_from_discovery(
         .collect();
     if usable.is_empty() {
         return Err(no_idp(idp.map_or(
-            "the list is empty",
-            |_| "the identity provider that you chose is not in its list",
+            "none is configured",
+            |_| "the issuer does not accept the identity provider that you chose",
         )));
     }
     usable.retain(|offered| {
@@ -240,7 +241,7 @@ fn pins_from_discovery(
     let chosen = match usable.as_slice() {
         [] => {
             return Err(no_idp(
-                "this version requires the browser or device flow, and tokens that are bound to this machine",
+                "the plugin needs a client with the `browser` or `device` flow and `binding: required` in the issuer's configuration",
             ));
         }
         [one] => one,
@@ -262,7 +263,8 @@ fn pins(url: &IssuerUrl, info: &ClusterInfo, chosen: &IdentityProvider) -> Resul
     if !is_plain || !chosen.issuer.starts_with("https://") {
         return Err(TrustError::NoIdp {
             url: url.clone(),
-            problem: "a name or ID contains control characters, or the identity provider's URL is not https"
+            problem: "the identity provider's URL is not https, or that URL, the cluster ID, the client ID or a scope contains control \
+                      characters"
                 .into(),
         });
     }
@@ -290,15 +292,15 @@ fn pins(url: &IssuerUrl, info: &ClusterInfo, chosen: &IdentityProvider) -> Resul
     })
 }
 
-/// Checks the pins against the kubeconfig, the command line and the configuration file. These apply on every run, not only when
-/// the issuer is first trusted.
+/// Checks the pins against the kubeconfig, the command line and the configuration file. This check runs each time the pins are used, not
+/// only when the issuer is first trusted.
 pub fn check_settings(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(), TrustError> {
     check_ca(context, trusted.certificate_authority.as_deref())?;
     check_config_file(context, trusted)
 }
 
-/// The CA of an issuer that is trusted through the configuration file. The file also determines the CA; a kubeconfig must not
-/// override it.
+/// Returns the CA of an issuer that the configuration file lists. Fails if the settings specify a different CA, because a kubeconfig must
+/// not override the CA in the configuration file.
 fn ca_of(context: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Option<String>, Error> {
     let ca = configured
         .certificate_authority

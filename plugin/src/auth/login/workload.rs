@@ -1,8 +1,8 @@
 //! The workload flow: a CI job or other program presents its platform's ID token, without user interaction.
 //!
-//! If the platform issues tokens for any audience, the audience carries the key commitment in place of a nonce. Each certificate
-//! is a separate login. Nothing is stored, because the next job on the machine may belong to another project. Only a pod
-//! dedicated to one job may cache its credential (`Settings::caches_credentials`).
+//! If the platform lets the job choose the token's audience, the audience carries the nonce that binds the token to the session key. Each
+//! certificate comes from a separate login. Nothing is stored, because the next job on the machine may belong to another project. Only a
+//! pod dedicated to one job may cache its credential (`Settings::caches_credentials`).
 
 use std::{
     process::{Command, Stdio},
@@ -33,14 +33,14 @@ use crate::{
 /// Delays between retries of a GitHub token request, in milliseconds. Every kubectl command in a job makes this request, and
 /// kubectl does not retry. GitHub also rejects requests for a few seconds while it considers the job not yet started.
 const RETRY_DELAYS_MS: [u64; 4] = [300, 1000, 3000, 6000];
-/// Timeout per request, since some never get a response. It leaves time for a DNS retry, which takes 5 s.
+/// The timeout for each request, because GitHub sometimes does not respond. It leaves time for a DNS retry, which takes 5 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
     #[error("this job has no ID token")]
     NoToken,
-    #[error("no ID token: {0}")]
+    #[error("cannot get an ID token for this job: {0}")]
     Source(String),
     #[error(transparent)]
     Refused(IssuerError),
@@ -53,7 +53,7 @@ impl CommandError for WorkloadError {
              Elsewhere, set GATEPASS_ID_TOKEN to an ID token"
                 .into(),
             Self::Source(_) => "check the job's `permissions` or `id_tokens`, or idTokenCommand in the configuration file".into(),
-            Self::Refused(_) => "check the job's claims against its identity provider's entry in the issuer's configuration, or send \
+            Self::Refused(_) => "check the job's claims against the rules in the issuer's configuration (authentication.jwt), or send \
              this message to your platform team"
                 .into(),
         })
@@ -72,7 +72,7 @@ impl Unverified {
     fn read(token: &Token) -> Result<Self, WorkloadError> {
         let payload = token.expose().split('.').nth(1).unwrap_or_default();
         let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap_or_default();
-        // The parser's error message could leak part of the token.
+        // Discard the parser's error message, because it could contain part of the token.
         serde_json::from_slice(&payload)
             .map_err(|_| WorkloadError::Source("the job's token is not a JWT with `iss` and `iat`".into()))
     }
@@ -86,11 +86,12 @@ impl TokenSource {
         info: &'i ClusterInfo,
         named: Option<&String>,
     ) -> Result<&'i IdentityProvider, Error> {
-        let given = match self {
+        let static_token = match self {
             Self::Static(token) => Some(Unverified::read(token)?),
             _ => None,
         };
-        // Otherwise this issuer could replay a token to its intended audience.
+        // Unless the identity provider was chosen explicitly, send a static token only if its audience is this issuer. A malicious issuer
+        // could replay any other token to the service that it was meant for.
         let has_issuer_audience = |token: &Unverified| {
             let issuer = url.as_str();
             token.aud == issuer
@@ -99,7 +100,7 @@ impl TokenSource {
                     .as_array()
                     .is_some_and(|all| all.iter().any(|one| one == issuer))
         };
-        if named.is_none() && !given.as_ref().is_none_or(has_issuer_audience) {
+        if named.is_none() && !static_token.as_ref().is_none_or(has_issuer_audience) {
             let problem = format!("the audience (`aud`) of the job's token is not {url}");
             return Err(WorkloadError::Source(problem).into());
         }
@@ -108,13 +109,13 @@ impl TokenSource {
                 && named.is_none_or(|named| *named == offered.issuer)
                 && match self {
                     Self::GitHubActions { url, .. } => belongs_to_provider(url, &offered.issuer),
-                    _ => given.as_ref().is_none_or(|token| token.iss == offered.issuer),
+                    _ => static_token.as_ref().is_none_or(|token| token.iss == offered.issuer),
                 }
         };
         let found = info.identity_providers.iter().find(is_ours);
         Ok(found.ok_or_else(|| TrustError::NoIdp {
             url: url.clone(),
-            problem: "no provider with the `workload` flow issues this job's ID tokens".into(),
+            problem: "none of its providers with the `workload` flow issues this job's ID tokens".into(),
         })?)
     }
 
@@ -124,7 +125,7 @@ impl TokenSource {
             Self::GitHubActions { url, token } => Ok(request(url, token, audience, trust).await?),
             Self::Static(token) => Ok(token.clone()),
             Self::Command(command) => {
-                // Blocking here would make the requests to other clusters time out.
+                // Run the command on another thread, because blocking this one would make concurrent requests to other clusters time out.
                 let (command, audience) = (command.clone(), audience.to_owned());
                 let token = tokio::task::spawn_blocking(move || run_command(&command, &audience)).await;
                 Ok(token.expect("running a command does not panic")?)
@@ -133,8 +134,8 @@ impl TokenSource {
     }
 }
 
-/// Whether GitHub's request URL belongs to this identity provider's site. The request token yields ID tokens for every service
-/// that trusts the job, and a kubeconfig could set a different URL.
+/// Whether GitHub's token request URL belongs to this identity provider's domain. A malicious kubeconfig could set another URL to steal the
+/// request token, and then obtain ID tokens for every service that trusts the job.
 fn belongs_to_provider(url: &str, issuer: &str) -> bool {
     let host = |url: &str| {
         let url = Url::parse(url).ok().filter(|url| url.scheme() == "https")?;
@@ -143,7 +144,8 @@ fn belongs_to_provider(url: &str, issuer: &str) -> bool {
     let Some((host, issuer)) = host(url).zip(host(issuer)) else {
         return false;
     };
-    // Such as pipelines.actions.githubusercontent.com for token.actions.githubusercontent.com.
+    // Also accept sibling hosts. For example, the provider token.actions.githubusercontent.com serves tokens from
+    // pipelines.actions.githubusercontent.com.
     let site = issuer
         .strip_prefix("token")
         .filter(|site| site.starts_with(".actions."));
@@ -196,7 +198,8 @@ async fn request(url: &str, token: &Token, audience: &str, trust: Trust<'_>) -> 
 /// Runs the configured program without a shell. Its standard error is passed through.
 fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadError> {
     let failed = |problem: String| WorkloadError::Source(format!("idTokenCommand {problem}"));
-    // The issuer controls the client ID, so it must not be able to inject an option, a parameter or a command.
+    // The audience contains the client ID, which the issuer controls. Restrict its characters, so that a malicious issuer cannot inject an
+    // option, a parameter or a command.
     if audience.starts_with('-')
         || !audience
             .chars()
@@ -228,7 +231,8 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
     }
 }
 
-/// Placeholder for the login in a job's credential. A job's certificates have different logins but may share a key.
+/// The value that a job's credential stores in place of a login fingerprint. Each of a job's certificates comes from a different login, and
+/// a constant value lets them reuse one key.
 const JOB: &str = "job";
 
 /// Obtains a credential with the platform's ID token.
@@ -250,7 +254,7 @@ async fn issue(context: &AuthContext<'_>, source: &TokenSource) -> Result<Creden
     let idp = &trusted.identity_provider;
     let mut begin = context.clock.now() + trusted.clock_offset();
     if let TokenSource::Static(token) = source {
-        // The issuer rejects a login that began after its token was issued.
+        // Backdate the login to the token's `iat`, because the issuer rejects a login that began after its token was issued.
         let issued = OffsetDateTime::from_unix_timestamp(Unverified::read(token)?.iat);
         begin = begin.min(issued.unwrap_or(begin));
     }
@@ -275,7 +279,8 @@ async fn issue(context: &AuthContext<'_>, source: &TokenSource) -> Result<Creden
         revocation_endpoint: None,
     };
     let session = Session::new(&commitment, tokens);
-    // No logout will look for this login, so it is not recorded on disk.
+    // Mark the login as already recorded, so that it is not written to the trusted issuers file. That record is needed only for logouts,
+    // and jobs do not log out.
     trusted.logins.push(session.fingerprint());
     let (key, before) = renewal::key_for(context, JOB)?;
     let response = renewal::issue(context, &trusted, &session, key.csr()?, renewal::Scope::Standard).await;

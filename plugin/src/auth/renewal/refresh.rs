@@ -12,7 +12,8 @@ use crate::{
     text::escape::Escaped,
 };
 
-/// The reason given when an identity provider cannot refresh any session.
+/// The reason for a new login when the identity provider omits the ID token from refresh responses. Stored in the session and compared
+/// later, so the text must not change.
 pub const NO_ID_TOKEN: &str = "the identity provider returns no ID token for a refresh token";
 
 /// Refreshes the session under its lock. Returns the reason if the session cannot be refreshed, otherwise `None`.
@@ -67,7 +68,7 @@ pub(super) async fn refresh(
             return Err(error);
         }
     };
-    // Store a rotated refresh token even if the ID token is bad: losing it ends the session.
+    // Store a rotated refresh token even if the ID token is invalid, because the session cannot be refreshed again without it.
     let left = session.remaining(context.clock.now());
     if let Err(error) = context.store.save(&entry, &session.write(), Some(left)) {
         context.warn_not_saved("refreshed session", LOG_IN_AGAIN, &error);
@@ -99,7 +100,7 @@ fn apply_response(
         Some(Err(error)) => (None, Some(error.to_string())),
         None => {
             let idp = &trusted.identity_provider;
-            // This message appears once per login, because the login is not refreshed again.
+            // This message appears once per login, because `cannot_refresh` prevents further refreshes of the session.
             context.say(&format!(
                 "{} returns no ID token when refreshing, so you must log in each time the ID token becomes too old (after {} min for \
                  this cluster)\n  next: ask your platform team to enable ID tokens on refresh at the provider, or to raise the issuer's \
@@ -114,7 +115,7 @@ fn apply_response(
     tracing::debug!(
         rotated = refreshed.refresh_token.is_some(),
         id_token = id_token.is_some(),
-        "refreshed"
+        "refreshed the session"
     );
     session.apply_refresh(id_token, refreshed.refresh_token);
     reason

@@ -86,18 +86,18 @@ async fn requests_login_if_revocation_allows_one() {
 #[tokio::test]
 async fn retries_early_login_unless_cutoff_advances() {
     let now = SystemClock.now().unix_timestamp();
-    // The `loginAfter` of the earlier rejection: no earlier than the current one, earlier, or absent.
-    for (named, expects_login) in [(Some(now), true), (Some(now - 90), false), (None, false)] {
+    // The earlier rejection's `loginAfter` is, in turn: later than in the current response, earlier than in it, and absent.
+    for (login_after, expects_login) in [(Some(now), true), (Some(now - 90), false), (None, false)] {
         let machine = Revoked::new(Some(-60));
         let context = machine.home.context();
         let session = context.session(&machine.trusted).unwrap().unwrap();
         Attempts::new(context.paths.state_dir(), seconds_ago(100)).record_rejected_login(
             &context.credential_entry(),
             &session,
-            named,
+            login_after,
         );
         let outcome = machine.renew().await;
-        assert_eq!(requests_login(&outcome), expects_login, "{named:?}");
+        assert_eq!(requests_login(&outcome), expects_login, "{login_after:?}");
         assert_eq!(
             matches!(outcome, Err(Error::RejectedAfterLogin(_))),
             !expects_login
@@ -149,15 +149,15 @@ async fn huge_clock_offset_does_not_panic() {
 async fn discards_credential_if_session_changed() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let (context, trusted, alice) = (home.context(), home.trust(|_| {}), fresh_credential("alice"));
-    let begun = session(0);
+    let original = session(0);
     let keep = async || {
         let other =
-            save_unless_replaced(&context, &trusted, &begun, || context.save_credential(&alice)).await;
+            save_unless_replaced(&context, &trusted, &original, || context.save_credential(&alice)).await;
         (other.unwrap().is_some(), context.credential().is_some())
     };
     assert_eq!(keep().await, (false, false), "logged out");
     home.save_session(&trusted, &session(0));
     assert_eq!(keep().await, (true, false), "another login");
-    home.save_session(&trusted, &begun);
+    home.save_session(&trusted, &original);
     assert_eq!(keep().await, (false, true));
 }

@@ -12,7 +12,8 @@ use crate::{
     text::{escape::Escaped, hints::INSPECTION_HINT},
 };
 
-/// The server's certificate is not from the CA that the issuer itself announces, so a proxy has probably replaced it.
+/// An error for a certificate that is not from the expected CA, although the issuer still publishes that CA. A proxy has probably replaced
+/// the certificate.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "a proxy may terminate or inspect TLS: the certificate of {url} is from \"{}\", which Gatepass does not trust for this issuer",
@@ -24,15 +25,15 @@ pub struct Interception {
 }
 
 impl Interception {
-    /// Explains why a certificate was not from `expected`, the issuer's private CA, or else from the system's CAs. Returns `None` if the
-    /// issuer announces a different CA, which means that its CA has changed.
+    /// Checks whether a proxy explains a failed certificate verification. `expected` is the issuer's private CA, or `None` for the system's
+    /// CAs. Returns `None` if the issuer publishes a different CA, because the cause is then a CA change rather than a proxy.
     ///
-    /// The response is not verified. It selects an error message, and must never influence what is trusted.
+    /// The published CA is fetched without TLS verification. It only selects an error message, and must never influence what is trusted.
     pub async fn detect(url: &str, expected: Option<&str>) -> Option<Self> {
         let response = http::get_unverified(&format!("{url}{}", path::AUTHORITY)).await;
         let announced = normalize_certificates(&String::from_utf8_lossy(&response.ok()?));
         let is_unchanged = match (expected, announced) {
-            // Either one may be a bundle.
+            // Either value may be a bundle of several certificates.
             (Some(expected), Some(announced)) => {
                 announced.contains(expected) || expected.contains(&announced)
             }
@@ -49,8 +50,8 @@ impl Interception {
         })
     }
 
-    /// The suggested next step. The operator's mistake comes first, because trusting an ingress's CA as a proxy's would trust it for
-    /// every issuer.
+    /// The suggested next step. It mentions a misconfigured ingress first, so that the user does not set the ingress's CA as
+    /// `proxyCertificateAuthority`, which would trust that CA for every issuer.
     pub fn hint(&self) -> String {
         format!(
             "if that CA belongs to the cluster or its ingress, ask your platform team to pass TLS through, or to publish the CA (chart \
@@ -60,10 +61,10 @@ impl Interception {
     }
 }
 
-/// What happens to kubectl's requests on their way to a gateway.
+/// The result of probing the network path to a gateway.
 #[derive(Debug)]
 pub enum Diagnosis {
-    /// TLS ends at the gateway.
+    /// No proxy terminates TLS before the gateway.
     Passthrough,
     /// A proxy terminates TLS. `signer` names the CA of its certificate.
     Terminated { signer: String, problems: Vec<Problem> },
@@ -79,7 +80,7 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Probes the gateway. Returns `None` if the issuer is too old for that.
+    /// Probes the gateway. Returns `None` if the issuer is too old to support the probe.
     pub async fn diagnose(&self, settings: &Settings) -> Result<Option<Diagnosis>, HttpError> {
         let trust = settings.trust(self.issuer.certificate_authority.as_deref());
         let probe = http::probe(&self.issuer.url, self.route, trust)?;
@@ -114,8 +115,8 @@ impl Target<'_> {
             _ => problem.to_string(),
         };
         let then = match problem {
-            // The cached credential has no bearer token.
-            Problem::NoBearerTokens { .. } => ". After a change of that setting, run: kubectl gatepass login",
+            // A new login is needed, because the cached credential has no bearer token.
+            Problem::NoBearerTokens { .. } => ". After they have changed that setting, run: kubectl gatepass login",
             _ => "",
         };
         (
@@ -124,7 +125,8 @@ impl Target<'_> {
         )
     }
 
-    /// Returns a warning for each problem, for commands that have another purpose. A probe that fails is not worth a warning there.
+    /// Returns a warning for each problem that the probe finds. If the probe itself fails, returns no warnings, because the calling command
+    /// does not depend on the diagnosis.
     pub async fn warnings(&self, settings: &Settings) -> Vec<String> {
         let Ok(Some(Diagnosis::Terminated { problems, .. })) = self.diagnose(settings).await else {
             return Vec::new();

@@ -31,7 +31,7 @@ impl Provider {
             OidcError::new(
                 &self.idp,
                 ErrorKind::Device,
-                "its metadata has no valid device authorization endpoint",
+                "its discovery document has no valid device authorization endpoint",
             )
         })?;
         let client = self.client.clone().set_device_authorization_url(endpoint);
@@ -52,13 +52,15 @@ impl Provider {
                     _ => error,
                 }
             })?;
-        // By relaying another provider's code, this provider could log in there as the user.
-        let own = Url::parse(&self.idp.issuer).ok();
-        let is_own = |page: &Url| page.scheme() == "https" && page.host() == own.as_ref().and_then(Url::host);
-        // Require a valid URL: a phone would still open an address embedded in a QR code that is not itself a URL.
+        // Accept only verification URLs on the provider's own host. A malicious provider could otherwise relay another provider's device
+        // code, and be logged in there as the user once the user approves it.
+        let provider_url = Url::parse(&self.idp.issuer).ok();
+        let is_on_provider_host = |page: &Url| page.scheme() == "https" && page.host() == provider_url.as_ref().and_then(Url::host);
+        // Reject a `verification_uri_complete` that does not parse as a URL. It is shown as a QR code, and a phone could still open an
+        // address embedded in the text.
         let complete = code.verification_uri_complete();
-        let complete = complete.is_none_or(|page| Url::parse(page.secret()).is_ok_and(|page| is_own(&page)));
-        match complete && is_own(code.verification_uri().url()) {
+        let complete = complete.is_none_or(|page| Url::parse(page.secret()).is_ok_and(|page| is_on_provider_host(&page)));
+        match complete && is_on_provider_host(code.verification_uri().url()) {
             true => Ok(code),
             false => Err(OidcError::new(
                 &self.idp,
@@ -95,7 +97,7 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
         // Limited to `u32`, because oauth2 adds these values to times.
         members.extend(seconds.map(|seconds: f64| (name.into(), (seconds.ceil() as u32).into())));
     }
-    // oauth2 treats the name from the RFC's drafts as an alias, so both together would be a duplicate.
+    // Drafts of the RFC used `verification_url`. oauth2 treats it as an alias, and rejects a response with both names as a duplicate field.
     if members.contains_key("verification_uri") {
         members.remove("verification_url");
     }
@@ -130,24 +132,24 @@ fn or_keep_polling<E>(response: Result<HttpResponse, E>) -> HttpResponse {
     let status = response.as_ref().map_or(0, |response| response.status().as_u16());
     if let Ok(response) = response {
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let is_about_the_login = match status {
+        let is_oauth_response = match status {
             200..300 => body.is_object(),
             _ => is_refusal(status, body["error"].as_str()),
         };
-        if is_about_the_login {
+        if is_oauth_response {
             return response;
         }
     }
-    let again = match status {
+    let error_code = match status {
         0 | 429 => "slow_down",
         _ => "authorization_pending",
     };
     tracing::info!(
         status,
-        again,
+        error_code,
         "transient failure while polling the identity provider"
     );
-    let mut response = HttpResponse::new(format!(r#"{{"error": "{again}"}}"#).into_bytes());
+    let mut response = HttpResponse::new(format!(r#"{{"error": "{error_code}"}}"#).into_bytes());
     *response.status_mut() = StatusCode::BAD_REQUEST;
     response
 }

@@ -1,7 +1,7 @@
-//! The plugin's checks of an ID token, by `openidconnect`: issuer, audience and nonce.
+//! Checks an ID token's issuer, audience and nonce with the `openidconnect` crate.
 //!
-//! The signature is not checked here. The token came directly from the provider over TLS (OpenID Connect Core section 3.1.3.7, point
-//! 6), and the issuer verifies it next, together with its expiry and `azp`.
+//! The signature is not checked here, because the token came directly from the identity provider over TLS (OpenID Connect Core section
+//! 3.1.3.7, point 6). The Gatepass issuer verifies the signature, the expiry and `azp`.
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::Token;

@@ -12,13 +12,13 @@ pub struct Metadata {
     pub(super) issuer: String,
     pub(super) authorization_endpoint: Url,
     pub(super) token_endpoint: Option<Url>,
-    /// RFC 9207 section 3.
+    /// Whether the provider includes `iss` in its authorization responses (RFC 9207 section 3).
     #[serde(default, deserialize_with = "flag")]
     pub(super) authorization_response_iss_parameter_supported: bool,
     /// RFC 8414 section 2. Validated when it is used, because logins work without it.
     #[serde(default, deserialize_with = "optional_string")]
     pub(super) revocation_endpoint: Option<String>,
-    /// RFC 8628 section 4. Validated when it is used, for the same reason.
+    /// RFC 8628 section 4. Validated when it is used, because browser logins work without it.
     #[serde(default, deserialize_with = "optional_string")]
     pub(super) device_authorization_endpoint: Option<String>,
 }

@@ -17,8 +17,8 @@ use crate::{
 /// The timeout is short because the user is waiting for the logout to finish.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The endpoint for a login to store; `None` if it is missing, invalid or not https. The login works without it, but a logout
-/// then cannot revoke the token.
+/// Returns the revocation endpoint to store in the session, or `None` if it is missing, invalid or not https. The login works without an
+/// endpoint, but a logout then cannot revoke the refresh token.
 pub(super) fn valid_endpoint(endpoint: Option<&str>) -> Option<String> {
     let endpoint = RevocationUrl::new(endpoint?.to_owned()).ok()?;
     (endpoint.url().scheme() == "https").then(|| endpoint.to_string())
@@ -26,7 +26,7 @@ pub(super) fn valid_endpoint(endpoint: Option<&str>) -> Option<String> {
 
 /// Revokes a refresh token at the endpoint recorded at login, without retries.
 ///
-/// `Ok` means that the token no longer works. Providers respond the same way to unknown tokens (RFC 7009 section 2.2).
+/// `Ok` means that the token is no longer valid. Providers also report success for an unknown token (RFC 7009 section 2.2).
 pub async fn revoke(
     idp: &PinnedIdp,
     trust: Trust<'_>,

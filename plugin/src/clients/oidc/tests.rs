@@ -127,11 +127,11 @@ fn tolerates_missing_nonce_or_extra_audience() {
     assert_eq!((checked.subject.as_str(), checked.iat), ("s", 1000));
 }
 
-/// A provider with minimal metadata. `names_itself` advertises the `iss` response parameter (RFC 9207).
-pub(super) fn provider(idp: PinnedIdp, names_itself: bool) -> Provider {
+/// A provider with minimal metadata. `sends_iss` advertises the `iss` response parameter (RFC 9207).
+pub(super) fn provider(idp: PinnedIdp, sends_iss: bool) -> Provider {
     let metadata = json!({
         "issuer": "https://idp", "authorization_endpoint": "https://idp/auth", "token_endpoint": "https://idp/token",
-        "authorization_response_iss_parameter_supported": names_itself
+        "authorization_response_iss_parameter_supported": sends_iss
     });
     let metadata = serde_json::from_value(metadata).unwrap();
     Provider::new(&idp, http::client(Trust::only(None)).unwrap(), metadata).unwrap()
@@ -143,12 +143,12 @@ fn loopback() -> Url {
 
 #[tokio::test]
 async fn rejects_redirect_from_another_provider() {
-    let (naming, silent) = (provider(idp(), true), provider(idp(), false));
+    let (with_iss, without_iss) = (provider(idp(), true), provider(idp(), false));
     for (provider, iss) in [
-        (&naming, None),
-        (&naming, Some("https://evil")),
-        (&naming, Some("https://idp/")),
-        (&silent, Some("https://evil")),
+        (&with_iss, None),
+        (&with_iss, Some("https://evil")),
+        (&with_iss, Some("https://idp/")),
+        (&without_iss, Some("https://evil")),
     ] {
         let authorization = provider.authorize(&loopback(), "n", &requested("https://idp"));
         let redirect = Redirect {
@@ -157,10 +157,10 @@ async fn rejects_redirect_from_another_provider() {
         };
         let refused = provider.redeem(authorization, redirect).await.err().unwrap();
         assert_eq!(refused.kind, ErrorKind::MixUp, "{iss:?}");
-        let names_the_switch = refused
+        let mentions_setting = refused
             .problem
             .contains("Exclude Issuer From Authentication Response");
-        assert_eq!(names_the_switch, iss.is_none(), "{refused}");
+        assert_eq!(mentions_setting, iss.is_none(), "{refused}");
     }
 }
 
@@ -189,13 +189,13 @@ async fn issuer_cannot_override_protected_parameters() {
     requested.parameters = named.map(|name| (name.into(), "the issuer's".into())).collect();
     let authorization = provider(idp(), true).authorize(&loopback(), "n0nce", &requested);
     let query = authorization.url.query_pairs().into_owned();
-    let (theirs, ours): (Vec<_>, Vec<_>) = query.partition(|(_, value)| value == "the issuer's");
+    let (from_issuer, from_plugin): (Vec<_>, Vec<_>) = query.partition(|(_, value)| value == "the issuer's");
     assert_eq!(
-        theirs.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+        from_issuer.iter().map(|(name, _)| name).collect::<Vec<_>>(),
         LOGIN_PARAMETERS
     );
-    let ours: std::collections::BTreeMap<_, _> = ours.into_iter().collect();
-    let challenge = ours["code_challenge"].clone();
+    let from_plugin: std::collections::BTreeMap<_, _> = from_plugin.into_iter().collect();
+    let challenge = from_plugin["code_challenge"].clone();
     let expected = [
         ("client_id", "k"),
         ("code_challenge", &challenge),
@@ -207,7 +207,7 @@ async fn issuer_cannot_override_protected_parameters() {
         ("state", &authorization.state),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
-    assert_eq!(ours, expected.into());
+    assert_eq!(from_plugin, expected.into());
     assert!(authorization.state.len() >= 22 && challenge.len() == 43);
 
     requested.parameters = [("prompt".into(), "none".into())].into();

@@ -69,8 +69,8 @@ impl<'a> Transport<'a> {
     }
 }
 
-/// Whether the provider itself rejected the request. Only an OAuth error, which is JSON with `error` (RFC 6749 section 5.2),
-/// indicates that. Other responses come from proxies, firewalls or overloaded servers.
+/// Whether the provider itself rejected the request. That is the case only for an OAuth error response, which is JSON with an `error`
+/// member (RFC 6749 section 5.2). Other responses come from proxies, firewalls or overloaded servers.
 pub(super) fn is_refusal(status: u16, error: Option<&str>) -> bool {
     let is_busy = status >= 500 || status == 429;
     !is_busy && !matches!(error, None | Some("server_error" | "temporarily_unavailable"))
@@ -80,9 +80,9 @@ pub(super) fn unreachable(idp: &PinnedIdp, error: &HttpError) -> OidcError {
     let mut problem = format!("cannot be reached: {}", Escaped(&error.to_string()));
     if error.is_unknown_ca() {
         problem.push_str(
-            "; if your network inspects TLS, set `proxyCertificateAuthority` in ~/.config/gatepass/config.yaml; if your platform team has \
-             changed its CA, run their setup command again: kubectl gatepass setup …; otherwise ask them to add this CA to the issuer's \
-             configuration (chart value idp.ca)",
+            "; if your network inspects TLS, set `proxyCertificateAuthority` in ~/.config/gatepass/config.yaml; if the provider's CA has \
+             changed, run your platform team's setup command again: kubectl gatepass setup …; otherwise ask them to add the provider's \
+             CA to the issuer's configuration (chart value idp.ca)",
         );
     }
     OidcError::new(idp, ErrorKind::Outage, problem)

@@ -17,7 +17,7 @@ impl Scratch {
         };
         match scratch.try_set("probe", b"probe", None) {
             Ok(()) => return Some(scratch),
-            // The test harness would capture `eprintln!`.
+            // Write to stderr directly, because the test harness would capture `eprintln!`.
             Err(error) => writeln!(
                 std::io::stderr(),
                 "skipped {test}: the kernel keyring cannot be used here: {error}"
@@ -37,12 +37,12 @@ impl Scratch {
     }
 
     fn try_set(&mut self, name: &str, secret: &[u8], expires_in: Option<Duration>) -> Result<(), StoreError> {
-        let note = Attributes {
+        let attributes = Attributes {
             expires_in,
             ..Attributes::default()
         };
         self.keys.insert(self.key(name));
-        UserKeyring.set(&self.key(name), secret, &note)
+        UserKeyring.set(&self.key(name), secret, &attributes)
     }
 
     fn set(&mut self, name: &str, secret: &[u8], expires_in: Option<Duration>) {

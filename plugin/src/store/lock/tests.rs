@@ -12,7 +12,7 @@ const SESSION: Entry<'_> = Entry::Session {
     client_id: "gatepass",
     profile: "",
 };
-const SOON: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn scratch() -> (tempfile::TempDir, Locks) {
     let dir = tempfile::tempdir().unwrap();
@@ -20,15 +20,15 @@ fn scratch() -> (tempfile::TempDir, Locks) {
     (dir, locks)
 }
 
-fn taken(locks: &Locks, purpose: LockKind) -> bool {
-    locks.try_acquire(&SESSION, purpose).is_none()
+fn is_held(locks: &Locks, kind: LockKind) -> bool {
+    locks.try_acquire(&SESSION, kind).is_none()
 }
 
 #[test]
 fn locks_are_separate_per_kind_per_session() {
     let (_dir, locks) = scratch();
     let _refresh = locks.try_acquire(&SESSION, LockKind::Refresh);
-    assert!(!taken(&locks, LockKind::Login));
+    assert!(!is_held(&locks, LockKind::Login));
     let other = Entry::Session {
         idp: "https://idp",
         client_id: "gatepass",
@@ -40,14 +40,14 @@ fn locks_are_separate_per_kind_per_session() {
 #[tokio::test]
 async fn acquires_lock_once_released() {
     let (_dir, locks) = scratch();
-    let guard = locks.acquire(&SESSION, LockKind::Login, SOON).await.unwrap();
+    let guard = locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT).await.unwrap();
     let holder = async {
         tokio::task::yield_now().await;
         drop(guard);
     };
-    let (waited, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Login, SOON), holder);
+    let (waited, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT), holder);
     let _guard = waited.unwrap();
-    assert!(taken(&locks, LockKind::Login));
+    assert!(is_held(&locks, LockKind::Login));
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn timed_out_wait_does_not_keep_lock() {
     assert!(matches!(waited, Err(LockError::Busy { .. })));
     drop(guard);
     // The abandoned thread now acquires the lock and releases it.
-    let _guard = locks.acquire(&SESSION, LockKind::Login, SOON).await.unwrap();
+    let _guard = locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT).await.unwrap();
 }
 
 /// Starts a process that tries to take the lock of `SESSION` in its working directory, prints the result and keeps running.
@@ -85,7 +85,7 @@ fn another_process(locks: &Locks) -> (Child, String) {
 }
 
 #[test]
-#[ignore = "the other process of the test below"]
+#[ignore = "run as a child process by killed_process_releases_lock"]
 fn holds_a_lock_until_its_input_ends() {
     let locks = Locks::new(env::current_dir().unwrap().canonicalize().unwrap());
     let guard = locks.try_acquire(&SESSION, LockKind::Refresh);
@@ -100,16 +100,16 @@ async fn killed_process_releases_lock() {
     let (_dir, locks) = scratch();
     let (mut holder, reply) = another_process(&locks);
     assert_eq!(reply, "held");
-    assert!(taken(&locks, LockKind::Refresh));
+    assert!(is_held(&locks, LockKind::Refresh));
     let begin = Instant::now();
     let killing = async {
         tokio::task::yield_now().await;
         holder.kill().unwrap();
         holder.wait().unwrap();
     };
-    let (waited, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Refresh, SOON), killing);
+    let (waited, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Refresh, WAIT_TIMEOUT), killing);
     let _guard = waited.unwrap();
-    assert!(begin.elapsed() < SOON);
+    assert!(begin.elapsed() < WAIT_TIMEOUT);
 }
 
 #[cfg(unix)]
@@ -130,6 +130,6 @@ fn falls_back_to_memory_for_unwritable_home() {
     let home = PathBuf::from(format!("/dev/null/{}", std::process::id()));
     let locks = Locks::new(home.clone());
     let _guard = locks.try_acquire(&SESSION, LockKind::Login).unwrap();
-    assert!(taken(&locks, LockKind::Login));
+    assert!(is_held(&locks, LockKind::Login));
     std::fs::remove_dir_all(fallback_for(&home, false).unwrap()).unwrap();
 }

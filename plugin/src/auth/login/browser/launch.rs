@@ -10,8 +10,8 @@ use crate::os::platform::launch_browser;
 /// desktop's launchers.
 const LAUNCH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Opens an https URL with the configured program, else the first working command in `BROWSER`, else the default browser. The URL
-/// is never passed through a shell.
+/// Opens an https URL with the configured program. If none is configured, tries the commands in `BROWSER`, then the default browser. The
+/// URL is never passed through a shell.
 pub(super) fn open(configured: Option<&[String]>, variable: Option<&str>, url: &Url) -> io::Result<()> {
     if url.scheme() != "https" {
         return Err(io::Error::new(
@@ -28,7 +28,7 @@ pub(super) fn open(configured: Option<&[String]>, variable: Option<&str>, url: &
 
 /// Tries the commands in `BROWSER` until one works.
 fn try_commands(commands: &str, url: &str, wait: Duration) -> bool {
-    let opens = |command| match words(command, url).as_slice() {
+    let opens = |command| match split_command(command, url).as_slice() {
         [program, arguments @ .., last] => launch_browser(program, arguments, last, wait).is_ok(),
         _ => false,
     };
@@ -36,9 +36,9 @@ fn try_commands(commands: &str, url: &str, wait: Duration) -> bool {
 }
 
 /// Splits a command from `BROWSER` as xdg-open and Python do: the URL replaces `%s`, or is appended.
-fn words(command: &str, url: &str) -> Vec<String> {
+fn split_command(command: &str, url: &str) -> Vec<String> {
     let mut words: Vec<_> = match Path::new(command).is_file() {
-        // The path may contain spaces.
+        // Do not split the path of an existing file, because it may contain spaces.
         true => vec![command.to_owned()],
         false => command.split_whitespace().map(str::to_owned).collect(),
     };

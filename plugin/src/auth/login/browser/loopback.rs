@@ -57,11 +57,11 @@ pub(in crate::auth::login) struct PendingResponse {
     connections: JoinSet<Delivered>,
 }
 
-/// Whether a connection delivered the page before it ended.
+/// Whether a connection delivered the result page before it closed.
 type Delivered = bool;
 
 impl Loopback {
-    /// Binds `port`, or a free one.
+    /// Binds `port`, or a free port if `port` is `None`.
     pub(super) async fn bind(port: Option<u16>) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.unwrap_or(0))).await?;
         let address = listener.local_addr()?;
@@ -84,7 +84,7 @@ impl Loopback {
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
-                // Poll this first, so that a new connection cannot evict the one that delivered the redirect.
+                // Check for the redirect first, so that a new connection cannot evict the connection that delivered it.
                 biased;
                 found = &mut callback => {
                     let (redirect, page) = found.map_err(io::Error::other)?;
@@ -114,7 +114,7 @@ impl Loopback {
     }
 }
 
-/// The redirect URI: the literal address, because `localhost` may resolve to something else (RFC 8252 section 8.3).
+/// Builds the redirect URI. It uses the literal IP address, because `localhost` may resolve to another address (RFC 8252 section 8.3).
 pub(super) fn redirect_uri(port: u16) -> Url {
     Url::parse(&format!("http://127.0.0.1:{port}{PATH}")).expect("the loopback URL is valid")
 }
@@ -129,14 +129,14 @@ impl PendingResponse {
     }
 }
 
-/// A redirect, and the sender for its page.
+/// A parsed redirect, and the channel on which to send the result page for it.
 type Found = (Redirect, oneshot::Sender<String>);
 
 /// The request that a login waits for.
 struct Expected {
     state: String,
     host: String,
-    /// Taken by the first matching request.
+    /// Passes the redirect to the login. The first matching request takes the sender, so later requests get a 404.
     found: Mutex<Option<oneshot::Sender<Found>>>,
 }
 

@@ -19,11 +19,11 @@ pub(super) fn read(text: &str, redirect: &Url, state: &str) -> Result<Redirect, 
     }
     // Chat programs percent-encode the whole URL, so its escapes are encoded twice.
     let decoded = percent_decode_str(text).decode_utf8_lossy();
-    let mut spellings = [text, &*decoded];
+    let mut candidates = [text, &*decoded];
     if text.contains("%25") {
-        spellings.reverse();
+        candidates.reverse();
     }
-    let found: Vec<_> = spellings
+    let found: Vec<_> = candidates
         .into_iter()
         .filter_map(|text| query(text, redirect))
         .collect();
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn rejects_incomplete_or_foreign_url() {
-        for (text, words) in [
+        for (text, expected) in [
             (String::new(), "begins with http://127.0.0.1:8000/callback?"),
             (VALID_URL.replace("callback", "callback2"), "not the redirect URL"),
             (
@@ -123,7 +123,7 @@ mod tests {
             (format!("{VALID_URL:x<MAX_LINE_BYTES$}"), "truncated this URL"),
         ] {
             let problem = pasted(&text).unwrap_err();
-            assert!(problem.contains(words), "{text}: {problem}");
+            assert!(problem.contains(expected), "{text}: {problem}");
         }
     }
 }

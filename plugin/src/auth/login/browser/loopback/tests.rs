@@ -28,7 +28,7 @@ impl RunningListener {
         let mut response = String::new();
         // Rejected requests get an immediate response; only the matching request waits for its page.
         let read = tokio::time::timeout(Duration::from_secs(5), stream.read_to_string(&mut response));
-        let _broken_off = read
+        let _may_be_reset = read
             .await
             .expect("the request was mistaken for the login callback");
         response
@@ -43,7 +43,7 @@ impl RunningListener {
     }
 
     /// Sends the matching request, which must complete the login regardless of earlier requests.
-    async fn ends_with(self, target: &str) -> (Redirect, String) {
+    async fn complete(self, target: &str) -> (Redirect, String) {
         let request = format!("GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", self.address);
         let address = self.address;
         let browser = tokio::spawn(async move {
@@ -63,7 +63,7 @@ impl RunningListener {
 async fn serves_result_page_with_security_headers() {
     let login = RunningListener::start().await;
     let (redirect, response) = login
-        .ends_with("/callback?code=c0de&state=right-state&iss=https%3A%2F%2Fidp")
+        .complete("/callback?code=c0de&state=right-state&iss=https%3A%2F%2Fidp")
         .await;
     assert_eq!(redirect.outcome.as_deref(), Ok("c0de"));
     assert_eq!(redirect.iss.as_deref(), Some("https://idp"));
@@ -133,7 +133,7 @@ async fn responds_404_to_unexpected_requests() {
         ))
         .await;
     login.raw("nonsense\r\n\r\n").await;
-    let (redirect, _) = login.ends_with(good).await;
+    let (redirect, _) = login.complete(good).await;
     assert_eq!(redirect.outcome.as_deref(), Ok("c"));
 }
 
@@ -152,7 +152,7 @@ async fn ignores_second_code() {
     let mut response = String::new();
     early.read_to_string(&mut response).await.unwrap();
     assert!(response.starts_with("HTTP/1.1 404"), "{response}");
-    // A process that another test is spawning briefly holds a copy of the listening socket.
+    // Retry, because a child process that another test is spawning can briefly hold a copy of the listening socket.
     let refused = async { while TcpStream::connect(address).await.is_ok() {} };
     let refused = tokio::time::timeout(Duration::from_secs(60), refused).await;
     refused.expect("the listener is gone");
@@ -161,13 +161,13 @@ async fn ignores_second_code() {
 #[tokio::test]
 async fn idle_connections_do_not_block_browser() {
     let login = RunningListener::start().await;
-    let mut silent = Vec::new();
+    let mut idle = Vec::new();
     for _ in 0..2 * MAX_CONNECTIONS {
         let mut stream = TcpStream::connect(login.address).await.unwrap();
         stream.write_all(b"GET /callback?").await.unwrap();
-        silent.push(stream);
+        idle.push(stream);
     }
-    let (redirect, _) = login.ends_with("/callback?code=c&state=right-state").await;
+    let (redirect, _) = login.complete("/callback?code=c&state=right-state").await;
     assert_eq!(redirect.outcome.as_deref(), Ok("c"));
 }
 
@@ -175,7 +175,7 @@ async fn idle_connections_do_not_block_browser() {
 async fn returns_escaped_error_from_redirect() {
     let login = RunningListener::start().await;
     let (redirect, _) = login
-        .ends_with("/callback?error=access_denied&error_description=no%1b%5B2J&state=right-state")
+        .complete("/callback?error=access_denied&error_description=no%1b%5B2J&state=right-state")
         .await;
     assert_eq!(redirect.outcome.unwrap_err(), "access_denied: no\\u{1b}[2J");
 }
