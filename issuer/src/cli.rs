@@ -1,4 +1,4 @@
-//! The command line; clap types only.
+//! The command-line interface. This module contains only the clap types.
 
 pub mod recordings;
 
@@ -32,8 +32,8 @@ pub enum Command {
     /// Create an initial configuration with its keys and certificates, and print the next steps.
     ///
     /// Use this for an issuer that runs outside the cluster; to run it inside, install the Helm chart. `init` never overwrites a file.
-    /// With --url, the generated files need no editing: the issuer is ready to serve, and the `apiserver` directory is ready to copy to
-    /// the control plane. Only this cluster's API server should trust the generated CA, `ca.crt`.
+    /// If you pass --url, the generated files already contain the right addresses, so you can start the issuer and copy the `apiserver`
+    /// directory to the control plane nodes. Only this cluster's API server should trust the generated CA, `ca.crt`.
     Init(Box<InitArgs>),
     /// Run the issuer until SIGTERM or SIGINT.
     ///
@@ -48,16 +48,16 @@ pub enum Command {
         /// keys. It copies them to /run/gatepass, where the configuration can refer to them.
         #[arg(long, value_name = "SECRET")]
         keys: Option<String>,
-        /// Name of an existing Secret and ConfigMap, in the namespace of the issuer's pod. `serve` writes `listen.tls.authority` to their
-        /// key ca.crt, so that an ingress controller can verify the issuer.
+        /// Name of both a Secret and a ConfigMap that exist in the namespace of the issuer's pod. `serve` copies the CA certificate from
+        /// `listen.tls.authority` to the ca.crt key of each, so that an ingress controller can verify the issuer.
         #[arg(long, value_name = "NAME")]
         publish_ca: Option<String>,
         /// Log level: error, warn, info, debug or trace.
         #[arg(long, value_name = "LEVEL", default_value = "info")]
         log: tracing::Level,
     },
-    /// Print the signer's CA certificate. For a new key in an SSH agent or key service, first create the certificate and add it to the
-    /// signer's certificate file.
+    /// Print the certificate of the CA that signs user certificates. If the CA key is in an SSH agent, Vault or AWS KMS and has no
+    /// certificate yet, this command creates one and appends it to the certificate file that is configured in `signer`.
     Ca(ConfigArgs),
     /// Validate a configuration and the files that it refers to.
     Check {
@@ -65,7 +65,8 @@ pub enum Command {
         #[command(flatten)]
         from: ConfigArgs,
         /// Also probe the services that logins and kubectl depend on: the identity providers, the issuer's own URL and the API server.
-        /// Prints one line for each, with a suggested fix if it fails. Makes no changes, except for one small object in `recording.storage`.
+        /// Prints one line for each check, with a suggested fix if it fails. Makes no changes, except that it writes one small test object
+        /// to `recording.storage`.
         #[arg(long)]
         online: bool,
     },
@@ -84,22 +85,23 @@ pub enum Command {
     },
     /// Print a kubeconfig to distribute to users. They also need to install `kubectl-gatepass`.
     Kubeconfig(ConfigArgs),
-    /// Print this cluster's entry for a fleet file.
+    /// Print this cluster's entry for a fleet file, which lists the clusters that users can set up with one command.
     ///
-    /// The entry is a YAML list item with the cluster's name, the issuer's URL and, for a private CA, its hash. Append it to the file's
-    /// `clusters` list. Users pass that file to `kubectl gatepass setup --fleet`.
+    /// The entry is a YAML list item with the cluster's name, the issuer's URL and, if the issuer uses a private CA, the hash of that CA.
+    /// Append it to the file's `clusters` list. Users pass that file to `kubectl gatepass setup --fleet`.
     FleetEntry(FleetEntryArgs),
     /// List, replay and export recorded `kubectl exec` and `attach` sessions.
     ///
-    /// These commands need read access to the storage and an auditor's private key, but no configuration and no access to the cluster.
+    /// These commands need read access to the directory or bucket with the recordings and an auditor's private key, but no configuration
+    /// and no access to the cluster.
     #[command(subcommand)]
     Recordings(Box<recordings::RecordingsCommand>),
 }
 
-/// The option that names the configuration.
+/// The `--config` option, which several commands share.
 #[derive(Debug, Args)]
 pub struct ConfigArgs {
-    /// Path to the configuration file. `init` generates a commented one.
+    /// Path to the configuration file. `init` generates one, with explanatory comments.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
 }
@@ -110,7 +112,8 @@ pub struct FleetEntryArgs {
     /// The configuration.
     #[command(flatten)]
     pub from: ConfigArgs,
-    /// Name of the cluster in the fleet, which becomes the name of its context. Defaults to `cluster.name` in the configuration.
+    /// Name of the cluster in the fleet file, which is also the name of its kubeconfig context. Defaults to `cluster.name` in the
+    /// configuration.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// Label by which users can select the cluster, such as `env=prod`. Can be repeated.
@@ -151,14 +154,14 @@ pub struct InitArgs {
     /// and shells.
     #[arg(long, requires = "kubeconfig", conflicts_with = "api_server")]
     pub gateway: bool,
-    /// Whether to grant the gateway constrained impersonation permissions. Defaults to true if the API server behaves as Kubernetes
-    /// 1.36 or later.
+    /// Whether to grant the gateway Kubernetes' constrained impersonation permissions instead of the unrestricted `impersonate` verb.
+    /// Defaults to true if the API server's version, or the version that it emulates, is 1.36 or later.
     #[arg(long, value_name = "BOOL", requires = "gateway")]
     pub constrained_impersonation: Option<bool>,
     /// The API server URL to put in users' kubeconfigs. Defaults to the one in --kubeconfig.
     #[arg(long, value_name = "URL")]
     pub api_server: Option<String>,
-    /// The path that you will copy the `apiserver` directory to on the control plane nodes.
+    /// The directory on the control plane nodes to which you will copy the generated `apiserver` directory.
     #[arg(long, value_name = "DIR", default_value = "/etc/kubernetes/gatepass")]
     pub apiserver_dir: PathBuf,
     /// Fail closed: deny all Gatepass certificates while revocations cannot be read or the issuer is unreachable.

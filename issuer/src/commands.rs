@@ -1,7 +1,7 @@
 //! The subcommands of `gatepass-issuer`. [`run`] dispatches them and implements the short ones.
 //!
 //! - `serve` starts the listeners and background tasks. Before that, `missing_cas` creates the CA certificates that do not exist yet.
-//! - [`init`] writes a first configuration with its keys.
+//! - [`init`] writes an initial configuration with its keys.
 //! - [`check`] probes the services that logins depend on.
 //! - `whois` previews the mapped username and groups.
 //! - `fleet_entry` prints the cluster's entry for a fleet file.
@@ -48,7 +48,7 @@ pub enum CommandError {
     /// `serve --keys` could not load or store the keys.
     #[error(transparent)]
     Keys(#[from] SecretError),
-    /// `serve --publish-ca` cannot work.
+    /// `serve --publish-ca` could not be set up.
     #[error(transparent)]
     Publish(#[from] PublishError),
     /// A missing CA certificate could not be created.
@@ -64,7 +64,9 @@ pub enum CommandError {
     #[error("{0} of the checks failed")]
     ChecksFailed(usize),
     /// Another rustls crypto provider is already installed.
-    #[error("another TLS provider was installed before aws-lc-rs")]
+    #[error(
+        "failed to initialize TLS, because another crypto provider is already installed: this is a bug, please report it"
+    )]
     Provider,
     /// A background task stopped. The process exits so that its supervisor (such as the kubelet) restarts it.
     #[error("a background task stopped unexpectedly: this is a bug, please report it")]
@@ -131,12 +133,12 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
             }
         }
         Command::Whois { from, file, idp } => {
-            let users = Configuration::read_authenticators(&from.config)?;
+            let authenticators = Configuration::read_authenticators(&from.config)?;
             let claims = match file {
                 Some(file) => whois::read(&file)?,
-                None => runtime()?.block_on(whois::log_in(&users, idp.as_deref()))?,
+                None => runtime()?.block_on(whois::log_in(&authenticators, idp.as_deref()))?,
             };
-            let (report, outcome) = whois::whois(&users, &claims)?;
+            let (report, outcome) = whois::whois(&authenticators, &claims)?;
             write_stdout(report.as_bytes())?;
             Ok(outcome.map_err(WhoisError::from)?)
         }
@@ -150,8 +152,8 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
         }
         Command::Kubeconfig(from) => {
             let cluster = RuntimeConfig::load(&from.config, clock())?.cluster;
-            let missing =
-                "cluster.apiServer is missing: a kubeconfig needs the URL of the API server, and its CA";
+            let missing = "cluster.apiServer is missing: to generate a kubeconfig, set it to the API server's URL and CA, or enable \
+                           `gateway`";
             let text = kubeconfig(&cluster)
                 .ok_or_else(|| ConfigError::new(&from.config, InvalidSetting::without_key(missing)))?;
             write_stdout(text.as_bytes())
@@ -183,7 +185,7 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
                 publish_ca,
                 Arc::new(clock.clone()),
             ));
-            // Do not wait for threads: one that is blocked on a disk or a pipe would keep the process from exiting.
+            // Do not wait for threads: a thread that is blocked on a disk or a pipe would keep the process from exiting.
             runtime.shutdown_background();
             served
         }
@@ -218,7 +220,7 @@ fn log_to_stderr(level: tracing::Level) {
     let filter = Targets::new()
         .with_default(tracing::Level::WARN)
         .with_target("gatepass_issuer", level)
-        // The issuer logs this crate's errors itself, so they would appear twice.
+        // The issuer already logs the errors that kube_client returns, so they would otherwise appear twice.
         .with_target("kube_client", LevelFilter::OFF);
     let lines = tracing_subscriber::fmt::layer()
         .json()

@@ -10,7 +10,7 @@ use crate::recordings::storage::{Location, RecordingId};
 pub enum RecordingsCommand {
     /// List recorded sessions, oldest first.
     ///
-    /// Exits with 1 if a recording could not be read, after it has listed the others.
+    /// If a recording cannot be read, the command lists the others and then exits with status 1.
     List {
         #[command(flatten)]
         source: Source,
@@ -23,7 +23,8 @@ pub enum RecordingsCommand {
     /// Replay a session in the terminal.
     ///
     /// Only colors and cursor movements reach the terminal; all other escape sequences are removed. The session's details, its recorded
-    /// input and its gaps are shown on standard error. Exits with 1 if a segment is missing or damaged, after it has played the others.
+    /// input and any gaps in the recording are shown on standard error. If part of the recording is missing or damaged, the command plays
+    /// the rest and then exits with status 1.
     Play {
         #[command(flatten)]
         session: OneSession,
@@ -34,7 +35,7 @@ pub enum RecordingsCommand {
     },
     /// Write a session to standard output.
     ///
-    /// Exits with 1 if a segment is missing or damaged, after it has written the others.
+    /// If part of the recording is missing or damaged, the command writes the rest and then exits with status 1.
     Export {
         #[command(flatten)]
         session: OneSession,
@@ -44,22 +45,22 @@ pub enum RecordingsCommand {
     },
 }
 
-/// Where recordings are, and how to decrypt them.
+/// The location of the recordings, and the keys that decrypt them.
 #[derive(Debug, Args)]
 pub struct Source {
-    /// The directory or bucket, as in the issuer's `recording.storage`. Credentials for a bucket come from the cloud's usual environment
-    /// variables.
+    /// The directory or bucket, as in the issuer's `recording.storage`. Credentials for a bucket come from the cloud provider's standard
+    /// environment variables.
     #[arg(long, value_name = "LOCATION")]
     pub storage: Location,
-    /// File with the private key of one of `recording.recipients`: from age-keygen, or an SSH key. Can be repeated.
+    /// File with an age or SSH private key whose public key is listed in the issuer's `recording.recipients`. Can be repeated.
     #[arg(short, long, value_name = "FILE", required = true)]
     pub identity: Vec<PathBuf>,
 }
 
-/// Conditions that a session must all satisfy.
+/// Filters for sessions. A session must match all of them.
 #[derive(Debug, Default, Args)]
 pub struct Filter {
-    /// Select the sessions of this user, including those in which another user acted as them with `--as`.
+    /// Select the sessions of this user, including those in which another user impersonated them with `kubectl --as`.
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// Select the sessions in this namespace.
@@ -86,8 +87,8 @@ pub struct OneSession {
     pub source: Source,
     #[command(flatten)]
     pub filter: Filter,
-    /// Verify each segment against its hash in this file of the issuer's audit records. Without it, anyone who can write to the storage
-    /// could have forged the recording.
+    /// File with the issuer's audit log. Each segment of the recording is verified against its hash in this log. Without this option, a
+    /// recording that was forged by anyone with write access to the storage is not detected.
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 }
@@ -104,12 +105,12 @@ pub enum ListFormat {
 pub enum ExportFormat {
     /// The session's details, input and output, without escape sequences.
     Text,
-    /// A file for asciinema, which plays escape sequences unfiltered.
+    /// A file for the asciinema player. Escape sequences are not filtered.
     Asciicast,
     /// An object with the session's details and its events.
     Json,
-    /// The exact bytes of the output, such as the archive of `kubectl cp` from a pod. Not written to a terminal.
+    /// The exact bytes of the output, such as the tar archive that `kubectl cp` copied from a pod. Standard output must not be a terminal.
     RawOutput,
-    /// The exact bytes of the recorded input. Not written to a terminal.
+    /// The exact bytes of the recorded input. Standard output must not be a terminal.
     RawInput,
 }

@@ -72,9 +72,10 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
     let browsers = cluster.browser_auth.iter().map(|browsers| {
         provider::check_browsers(browsers, secret, format!("{}{}", cluster.url, path::CALLBACK))
     });
-    let users = cluster.authenticators.iter().enumerate();
-    let providers =
-        users.map(|(position, users)| provider::check(format!("authentication.jwt[{position}]"), users));
+    let authenticators = cluster.authenticators.iter().enumerate();
+    let providers = authenticators.map(|(position, authenticator)| {
+        provider::check(format!("authentication.jwt[{position}]"), authenticator)
+    });
     let (recording, signer, providers, browsers, issuer, api_server, extra, store) = tokio::join!(
         recording(config.recording.as_deref(), clock()),
         signer(&config.signer),
@@ -111,7 +112,7 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
         .collect()
 }
 
-/// Writes a small object to the storage for recordings, if there is one.
+/// Writes a small object to the storage for recordings, if recording is configured.
 async fn recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult> {
     Some(match settings?.storage.probe(now).await {
         Ok(()) => Passed("recording.storage: accepts writes".into()),
@@ -121,7 +122,7 @@ async fn recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult
     })
 }
 
-/// Requests a test signature from the key service, if there is one.
+/// Requests a test signature from the key service, unless the CA key is in a file.
 async fn signer(signer: &Signer) -> Option<CheckResult> {
     let service = signer.service_name()?;
     Some(match signer.signature(b"gatepass: a trial").await {
@@ -153,8 +154,9 @@ async fn issuer(cluster: &Cluster) -> CheckResult {
     if cause.is::<rustls::Error>() {
         return Failed(format!(
             "{name}: {cause}. listen.tls.certificate must be valid for this hostname. If its CA is private, set listen.tls.authority to \
-             that CA. If a proxy terminates TLS, its certificate must be valid instead: set listen.terminatingProxy, with \
-             publicAuthority if its CA is private, and `gateway.bearerTokens: always`; or pass TLS through"
+             that CA. If a proxy terminates TLS for this URL, either switch the proxy to TLS passthrough, or set listen.terminatingProxy \
+             and `gateway.bearerTokens: always`. If the proxy's certificate is from a private CA, also set \
+             listen.terminatingProxy.publicAuthority"
         ));
     }
     Warning(format!(
@@ -187,7 +189,7 @@ async fn api_server(configuration: &Configuration, cluster: &Cluster) -> CheckRe
 /// Whether the API server trusts this CA for client certificates, according to the CA names that it sends in the TLS handshake.
 async fn accepts(server: &ApiServer, ca_pem: &str) -> Result<bool, Box<dyn Error>> {
     let chain = Certificate::load_pem_chain(ca_pem.as_bytes())?;
-    // The API server may trust a parent of our CA instead.
+    // Include the issuer names, because the API server may trust a parent CA instead of this CA.
     let names = chain.iter().map(Certificate::tbs_certificate);
     let names = names.flat_map(|one| [one.subject().to_der(), one.issuer().to_der()]);
     let ca_probe = Arc::new(CaProbe {
@@ -202,7 +204,7 @@ async fn accepts(server: &ApiServer, ca_pem: &str) -> Result<bool, Box<dyn Error
     Ok(ca_probe.is_accepted.load(Ordering::Relaxed))
 }
 
-/// Presents no client certificate, but records whether the server lists our CA as acceptable.
+/// Presents no client certificate, but records whether the server lists the issuer's CA as acceptable.
 #[derive(Debug)]
 struct CaProbe {
     names: Vec<Vec<u8>>,
@@ -221,7 +223,8 @@ impl ResolvesClientCert for CaProbe {
     }
 }
 
-/// Sends an impersonated request, and checks that the issuer's permissions match the API server's kind of impersonation.
+/// Sends an impersonated request, and checks that the issuer has constrained impersonation permissions only if the API server supports
+/// them, and unrestricted ones only if it does not.
 async fn gateway(configuration: &Configuration) -> CheckResult {
     let clients = async {
         let mut config = store::client_config(kubeconfig(configuration)).await?;
@@ -243,28 +246,29 @@ async fn gateway(configuration: &Configuration) -> CheckResult {
     let masters = ["impersonate", "", "groups", "system:masters"];
     match api_server::minor_version(&impersonating).await {
         Err(kube::Error::Api(status)) if status.code == 403 && is_allowed(&own, constrained).await => Failed(
-            "gateway: the issuer's account has only constrained impersonation permissions, but the API server does not honor them: it \
-             is older than 1.36, emulates an older version, or has that feature turned off. Run `helm upgrade` with `--set \
-             constrainedImpersonation=false`, or without Helm repeat `init --gateway` with a new `--dir` and \
-             `--constrained-impersonation=false`"
+            "gateway: the issuer's service account has only constrained impersonation permissions, but the API server does not honor \
+             them. The API server is older than 1.36, emulates an older version, or has the ConstrainedImpersonation feature gate off. Run \
+             `helm upgrade` with `--set constrainedImpersonation=false`. If you do not use Helm, run `gatepass-issuer init --gateway` \
+             again with a new `--dir` and `--constrained-impersonation=false`"
                 .into(),
         ),
         Err(error) => Failed(format!(
-            "gateway: an impersonated request to the API server failed ({}). To grant the issuer's account the required permissions, run \
-             `helm upgrade`, or without Helm repeat `init --gateway` with a new `--dir`",
+            "gateway: an impersonated request to the API server failed ({}). To grant the issuer's service account the required \
+             permissions, run `helm upgrade`. If you do not use Helm, run `gatepass-issuer init --gateway` again with a new `--dir`",
             error_chain(&error)
         )),
         Ok(36..) if is_allowed(&own, masters).await => Warning(
-            "gateway: the issuer's account may impersonate system:masters, as after a cluster upgrade or `helm rollback`. Kubernetes \
-             1.36 does not need that, unless its feature gate ConstrainedImpersonation is off. Run `helm upgrade` without \
-             `constrainedImpersonation=false`, or without Helm repeat `init --gateway` with a new `--dir`"
+            "gateway: the issuer's service account may impersonate system:masters. On Kubernetes 1.36 and later, it needs this \
+             permission only if the feature gate ConstrainedImpersonation is off. The permission can be left over from a cluster upgrade \
+             or `helm rollback`. To remove it, run `helm upgrade` without `constrainedImpersonation=false`. If you do not use Helm, run \
+             `gatepass-issuer init --gateway` again with a new `--dir`"
                 .into(),
         ),
-        Ok(_) => Passed("gateway: the issuer's account can impersonate users".into()),
+        Ok(_) => Passed("gateway: the issuer's service account can impersonate users".into()),
     }
 }
 
-/// Whether the client's own account has a permission. A failed review is treated as a denial.
+/// Whether the client's own account has a permission. A failed SelfSubjectAccessReview is treated as a denial.
 async fn is_allowed(client: &kube::Client, [verb, group, resource, name]: [&str; 4]) -> bool {
     let mut review = SelfSubjectAccessReview::default();
     review.spec.resource_attributes = Some(ResourceAttributes {
@@ -297,13 +301,13 @@ async fn store(configuration: &Configuration, cluster: &Cluster, clock: Clock) -
     let read = store
         .check()
         .await
-        .map(|()| "the issuer's account can list Revocation objects");
+        .map(|()| "the issuer's service account can list Revocation objects");
     let mut found = vec![check_result("revocations", read.map_err(Into::into))];
     if !configuration.sudo.is_empty() {
         let read = store.requests.list(None, cluster).await;
         found.push(check_result(
             "sudo",
-            read.map(|_| "the issuer's account can list SudoRequest objects")
+            read.map(|_| "the issuer's service account can list SudoRequest objects")
                 .map_err(Into::into),
         ));
     }

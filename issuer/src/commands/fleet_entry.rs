@@ -47,7 +47,7 @@ pub(super) fn render(
         ca_hash,
         labels,
     };
-    // Otherwise long lines would become block scalars.
+    // By default, the serializer writes long strings as YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     Ok(serde_saphyr::to_string_with_options(&vec![entry], options).expect("strings can be written as YAML"))
 }

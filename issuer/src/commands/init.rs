@@ -59,7 +59,7 @@ const ISSUER_KUBECONFIG: &str = "issuer.kubeconfig";
 struct Discovered {
     cluster_id: String,
     addresses: Addresses,
-    /// The API server for users' kubeconfigs.
+    /// The API server to write into users' kubeconfigs.
     api_server: Option<ApiServer>,
     idp_ca: Option<String>,
 }
@@ -103,7 +103,7 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
         api_server,
         idp_ca,
     };
-    // Written last: if it exists, all other files do, too.
+    // Write issuer.yaml last, so that its presence shows that all other files were written.
     outputs.push(OutputFile::public(
         "issuer.yaml",
         template::render(options, &found),
@@ -114,7 +114,7 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
             let line = setup_line(&cluster.url, cluster.issuer_ca.as_deref());
             Ok(template::next_steps(options, &found, &line))
         }
-        // An option has an invalid value.
+        // The generated configuration does not load, so an option has an invalid value.
         Err(error) => {
             // Keep the directory itself: it may be a symlink or may have existed before.
             for output in &outputs {
@@ -126,7 +126,8 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
     }
 }
 
-/// Blocks on a future. The runtime is created only here, so `init` can run inside another runtime if no option needs the network.
+/// Blocks on a future. Tokio runtimes cannot be nested, so one is created only when an option needs the network. Without such options,
+/// `init` can be called from async code.
 fn run_blocking<T>(future: impl Future<Output = T>) -> Result<T, InitError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Ok(runtime.map_err(InitError::Network)?.block_on(future))

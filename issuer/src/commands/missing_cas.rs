@@ -1,4 +1,5 @@
-//! Creates the key service's CA certificate and the pod CA if they are configured but do not exist yet.
+//! Creates the CA certificates that are configured but do not exist yet: the certificate for a CA key in a key service (an SSH agent, Vault
+//! or AWS KMS), and the CA for pod certificates.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -20,14 +21,14 @@ use crate::config::signer::key_header;
 /// How long running replicas need to copy and reload the Secret, with a safety margin.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Writes the missing CAs to the Secret if there is one, and to their files otherwise. An invalid configuration is ignored here and
-/// reported when it is loaded.
+/// Writes the missing CAs to the `shared` Secret or, if there is no Secret, to their configured files. An invalid configuration is ignored
+/// here and reported when it is loaded.
 pub(super) async fn create(file: &Path, shared: Option<&KeySecret>, now: i64) -> Result<(), BoxError> {
     let Some(configuration) = Configuration::read_without_files(file) else {
         return Ok(());
     };
     let mut was_missing = false;
-    // If another replica wins the race, the next iteration finds nothing missing.
+    // If another replica creates the CAs first, the next iteration finds nothing missing.
     loop {
         let mut missing = for_pods(&configuration, now)?;
         missing.extend(for_signer(&configuration, now).await?);
@@ -65,10 +66,12 @@ async fn for_signer(configuration: &Configuration, now: i64) -> Result<Option<(P
     };
     let certificates = |text: &str| pki::extract_certificates(text.as_bytes()).unwrap_or_default();
     if let Some((_, own)) = text.replace('\r', "").rsplit_once(&format!("{heading}\n")) {
-        // A key service outage must not prevent startup. A key mismatch must, so that this replica does not replace a working one.
+        // Start even if the key service is unreachable. But fail if the key does not match its certificate, so that a rollout does not
+        // replace a working replica with one that cannot sign.
         return match matches_certificate(&*service, &certificates(own), now).await {
             Some(false) => Err(format!(
-                "`{name}` no longer matches its CA certificate: configure a new key or version, or remove its section from {}",
+                "the key `{name}` no longer matches its CA certificate: configure a new key or key version, or remove this key's header \
+                 line and certificate from {}",
                 path.display()
             ))?,
             _ => Ok(None),
@@ -91,12 +94,12 @@ fn for_pods(configuration: &Configuration, now: i64) -> Result<Vec<(PathBuf, Str
     if certificate.exists() || key.exists() {
         return Ok(Vec::new());
     }
-    let made = pki::generate_ca(
+    let ca = pki::generate_ca(
         &unique_name("gatepass-services", &SystemRandom::new())?,
         &[ServerAuth, ClientAuth],
         now,
     )?;
-    Ok(vec![(certificate, made.pem()), (key, made.key().serialize_pem())])
+    Ok(vec![(certificate, ca.pem()), (key, ca.key().serialize_pem())])
 }
 
 fn append(path: &Path, text: &str) -> io::Result<()> {

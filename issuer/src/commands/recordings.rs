@@ -1,5 +1,5 @@
-//! The command `recordings`. A recording is untrusted input: its user chose the content, and anyone who can write to the storage can forge
-//! one.
+//! The `recordings` command. A recording is untrusted input: the recorded user chose its content, and anyone who can write to the storage
+//! can forge a recording.
 //!
 //! | module | contents |
 //! |---|---|
@@ -36,7 +36,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 pub enum RecordingsError {
     #[error("cannot read {}: {}", .0.display(), .1)]
     File(PathBuf, io::Error),
-    #[error("cannot read the storage: {}", sanitize(&.0.to_string(), 2000))]
+    #[error("cannot read the recordings from --storage: {}", sanitize(&.0.to_string(), 2000))]
     Storage(#[from] StorageError),
     #[error(
         "{0} must be a date such as 2026-03-17, a time such as 2026-03-17T09:15:00Z, or a duration such as 12h"
@@ -52,7 +52,9 @@ pub enum RecordingsError {
     Unreadable(usize),
     #[error("the recording is incomplete, because segments are missing or damaged")]
     Damaged,
-    #[error("this format can contain any escape sequence; redirect standard output to a file")]
+    #[error(
+        "raw data cannot be written to a terminal, because it can contain harmful escape sequences; redirect standard output to a file"
+    )]
     RawToTerminal,
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
@@ -105,7 +107,7 @@ pub(super) async fn run(
         }
     };
     match console.out.flush().map_err(Into::into).and(result) {
-        // A pager or `head` has seen enough.
+        // A broken pipe is not an error: a pager or `head` has stopped reading.
         Err(RecordingsError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result,
     }
@@ -157,7 +159,7 @@ async fn play(mut playback: Playback, speed: u32, console: &mut Console<'_>) -> 
     while let Some(Event(time, kind, data)) = playback.next().await {
         if console.is_terminal {
             let pause = Duration::try_from_secs_f64(time - shown_at).unwrap_or_default() / speed;
-            // A timer takes a millisecond at least, so shorter pauses accumulate.
+            // Sleeping takes at least a millisecond, so add up short pauses until they are long enough to sleep for.
             if pause >= Duration::from_millis(5) {
                 console.out.flush()?;
                 tokio::time::sleep(pause.min(MAX_PAUSE)).await;
@@ -172,7 +174,7 @@ async fn play(mut playback: Playback, speed: u32, console: &mut Console<'_>) -> 
         }
     }
     console.out.flush()?;
-    // The recording may have painted over the details.
+    // Print the details again, because the replayed output may have overwritten them.
     if console.is_terminal {
         write!(console.err, "{RESET}\n{details}")?;
     }

@@ -1,4 +1,4 @@
-//! The command `serve`: starts the listeners and background tasks, and shuts them down.
+//! The `serve` command: starts the listeners and background tasks, and shuts them down.
 
 use std::fs::OpenOptions;
 use std::future::pending;
@@ -48,7 +48,7 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
 /// How long shutdown waits for queued notifications.
 const NOTIFICATION_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Checks the configuration, binds, then serves until SIGTERM or SIGINT.
+/// Checks the configuration, binds the listeners, and serves until SIGTERM or SIGINT.
 pub(super) async fn serve(
     file: PathBuf,
     secret: Option<String>,
@@ -220,7 +220,8 @@ pub(super) async fn serve(
         ));
     }
     let become_ready = async {
-        // Logins do not request the `groups` scope until the provider's supported scopes are known.
+        // Wait for the identity providers' metadata before reporting ready. Until a provider's supported scopes are known, logins would not
+        // request the `groups` scope.
         keys.wait_for_first_fetch().await;
         readiness.set(true);
         pending().await
@@ -250,8 +251,8 @@ pub(super) async fn serve(
     stop.send_replace(true);
     while others.join_next().await.is_some() {}
     background.shutdown().await;
-    // The last clone of the audit log has been dropped, so the writer exits once its queue is empty. It blocks forever if nothing reads
-    // standard output, hence the timeout.
+    // The last clone of the audit log has been dropped, so the writer exits once its queue is empty. The timeout is needed because the
+    // writer blocks forever if nothing reads standard output.
     let written = tokio::task::spawn_blocking(move || writer.join());
     if tokio::time::timeout(connections.shutdown_timeout, written)
         .await
@@ -265,7 +266,7 @@ pub(super) async fn serve(
     {
         tracing::error!("timed out sending the queued notifications; they are lost");
     }
-    tracing::info!("ended");
+    tracing::info!("shutdown complete");
     if is_broken {
         return Err(CommandError::TaskStopped);
     }
@@ -300,7 +301,8 @@ fn log_configuration_warnings(configuration: &Configuration, rules: &DetectionRu
     } else if !rules.unset_keys().is_empty() {
         tracing::warn!(
             keys = rules.unset_keys().join(", "),
-            "these keys are not set: unexpected names and groups in certificates are reported only if they are reserved"
+            "set these configuration keys to detect certificates with unexpected usernames and groups; until then, only names with a \
+             reserved prefix such as `system:` are reported as unexpected"
         );
     }
 }

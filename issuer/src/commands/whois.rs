@@ -27,7 +27,7 @@ pub enum WhoisError {
     Claims(#[from] serde_json::Error),
     #[error("invalid ID token: {0}")]
     Token(#[from] id_token::Error),
-    #[error("the claim `iss` must be the URL of an identity provider in this configuration: {0}")]
+    #[error("the claim `iss` must be the URL of an identity provider in this configuration, but it is {0}")]
     Issuer(String),
     #[error("cannot log in: {0}")]
     Login(String),
@@ -35,7 +35,7 @@ pub enum WhoisError {
     Refused(#[from] mapping::Error),
 }
 
-/// Reads claims from a JSON object or an unverified ID token.
+/// Reads claims from a file that contains a JSON object or an ID token. The token is not verified.
 pub(crate) fn read(file: &Path) -> Result<Map<String, Value>, WhoisError> {
     let text = match file == "-" {
         true => io::read_to_string(io::stdin()),
@@ -52,34 +52,35 @@ pub(crate) fn read(file: &Path) -> Result<Map<String, Value>, WhoisError> {
 
 /// Finds the authenticator for `issuer`. Without `issuer`, returns the authenticator if there is exactly one.
 fn authenticator_for<'a>(
-    users: &'a [JwtAuthenticator],
+    authenticators: &'a [JwtAuthenticator],
     issuer: Option<&str>,
 ) -> Option<&'a JwtAuthenticator> {
-    match (issuer, users) {
+    match (issuer, authenticators) {
         (None, [only]) => Some(only),
-        _ => users
+        _ => authenticators
             .iter()
-            .find(|users| Some(users.idp.issuer.as_str()) == issuer),
+            .find(|authenticator| Some(authenticator.idp.issuer.as_str()) == issuer),
     }
 }
 
 /// Returns a human-readable report of each rule's result and the mapped identity, and whether the login would be accepted.
 pub(crate) fn whois(
-    users: &[JwtAuthenticator],
+    authenticators: &[JwtAuthenticator],
     claims: &Map<String, Value>,
 ) -> Result<(String, Result<(), mapping::Error>), WhoisError> {
     let issuer = claims.get("iss").and_then(Value::as_str);
-    let users = authenticator_for(users, issuer).ok_or_else(|| WhoisError::Issuer(format!("{issuer:?}")))?;
+    let authenticator = authenticator_for(authenticators, issuer)
+        .ok_or_else(|| WhoisError::Issuer(issuer.map_or("missing".to_owned(), |url| format!("{url:?}"))))?;
     let mut report = String::new();
     let mut line = |name: &str, value: &str| {
         writeln!(report, "{name:<26}{}", sanitize(value, MAX_VALUE_LEN))
             .expect("writing to a String cannot fail");
     };
-    for verdict in users.rule_results(claims) {
+    for verdict in authenticator.rule_results(claims) {
         let outcome = if verdict.result.is_ok() { "yes" } else { "NO" };
         line(&verdict.location, &format!("{outcome:<5}{}", verdict.rule));
     }
-    let identity = match users.identity(claims) {
+    let identity = match authenticator.identity(claims) {
         Ok(identity) => identity,
         Err(refusal) => return Ok((report, Err(refusal))),
     };

@@ -29,25 +29,26 @@ impl Configuration {
     /// Loads only the authenticators, without reading any referenced file. This lets rule changes be reviewed where the keys are not
     /// available.
     pub fn read_authenticators(file: &Path) -> Result<Vec<JwtAuthenticator>, ConfigError> {
-        let users = || {
+        let load = || {
             let text = fs::read_to_string(file).map_err(InvalidSetting::without_key)?;
             build_authenticators(&Self::parse_without_files(&text)?.authentication.jwt)
         };
-        users().map_err(|problem| ConfigError::new(file, redact_pem(problem)))
+        load().map_err(|problem| ConfigError::new(file, redact_pem(problem)))
     }
 
-    /// Reports providers whose groups are indistinguishable. `check` and reloads reject such a configuration. Startup only logs the
-    /// problem, because older versions accepted it and no user can log in while the issuer is down.
+    /// Reports two providers that use the same group prefix without `sharedGroups`. `check` and reloads reject such a configuration. At
+    /// startup the problem is only logged, because older versions accepted such a configuration and refusing to start would block all
+    /// logins.
     pub fn group_prefix_conflict(&self) -> Option<InvalidSetting> {
         let providers = &self.authentication.jwt;
         let prefix =
             |one: &file::IdentityProvider| Some(one.claim_mappings.groups.as_ref()?.prefix()?.to_owned());
         providers.iter().enumerate().find_map(|(position, one)| {
             let own = prefix(one)?;
-            let is_mixed = |other: &file::IdentityProvider| {
+            let conflicts = |other: &file::IdentityProvider| {
                 prefix(other).as_ref() == Some(&own) && !(one.shared_groups && other.shared_groups)
             };
-            let other = providers[..position].iter().position(is_mixed)?;
+            let other = providers[..position].iter().position(conflicts)?;
             Some(InvalidSetting::new(format!("authentication.jwt[{position}].claimMappings.groups.prefix"), format!("{own:?} is already \
              used by jwt[{other}], so groups with the same name at both providers get the same permissions. Give each provider its own \
              prefix (in an expression: `'okta:' + …`), or set `sharedGroups: true` on both if this is intended")))
@@ -67,7 +68,7 @@ pub(super) fn build_authenticators(
                     format!("duplicate of jwt[{before}]: list each provider only once"),
                 ));
             }
-            // Otherwise users of two providers could get the same username.
+            // Require distinct prefixes, so that users of two providers cannot get the same username.
             let prefix = one.claim_mappings.username.prefix();
             if prefix == other.claim_mappings.username.prefix() {
                 let prefix = prefix.unwrap_or_default();
@@ -87,19 +88,19 @@ pub(super) fn build_authenticators(
     let groups = providers
         .iter()
         .filter_map(|one| one.claim_mappings.groups.as_ref()?.prefix());
-    let users = |(position, one): (usize, &file::IdentityProvider)| {
+    let build = |(position, one): (usize, &file::IdentityProvider)| {
         let key = format!("authentication.jwt[{position}]");
-        let mut users = build_authenticator(one, &key)?;
-        let mapping = &mut users.mapping;
+        let mut authenticator = build_authenticator(one, &key)?;
+        let mapping = &mut authenticator.mapping;
         mapping.other_username_prefixes = longer(mapping.username.prefix(), usernames.clone());
         mapping.other_group_prefixes = longer(
             mapping.groups.as_ref().and_then(NameSource::prefix),
             groups.clone(),
         );
-        examples(one, &users, &key)?;
-        Ok::<_, InvalidSetting>(users)
+        examples(one, &authenticator, &key)?;
+        Ok::<_, InvalidSetting>(authenticator)
     };
-    providers.iter().enumerate().map(users).collect()
+    providers.iter().enumerate().map(build).collect()
 }
 
 /// The prefixes that begin with `own` and are longer.
@@ -111,11 +112,11 @@ fn longer<'a>(own: Option<&str>, prefixes: impl Iterator<Item = &'a str>) -> Vec
 /// Checks that each configured example maps to its expected username and groups.
 fn examples(
     from: &file::IdentityProvider,
-    users: &JwtAuthenticator,
+    authenticator: &JwtAuthenticator,
     key: &str,
 ) -> Result<(), InvalidSetting> {
     for (position, example) in from.examples.iter().enumerate() {
-        let found = users.identity(&example.claims);
+        let found = authenticator.identity(&example.claims);
         let (username, groups) = match &found {
             Ok(identity) => (Some(identity.username()), identity.groups().iter().collect()),
             Err(_) => (None, BTreeSet::new()),
@@ -123,11 +124,11 @@ fn examples(
         if username != example.username.as_deref() || groups != example.groups.iter().collect() {
             let found = match &found {
                 Ok(one) => format!("username {:?} with groups {:?}", one.username(), one.groups()),
-                Err(refusal) => format!("no user, because {refusal}"),
+                Err(refusal) => format!("no user (the login is rejected: {refusal})"),
             };
             return Err(InvalidSetting::new(
                 format!("{key}.examples[{position}]"),
-                format!("these claims map to {found}"),
+                format!("the example does not match the mapping: these claims map to {found}"),
             ));
         }
     }
@@ -143,7 +144,7 @@ fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAu
     if clients.is_empty() {
         return Err(InvalidSetting::new(
             format!("{key}.clients"),
-            "must have at least one client, or be absent",
+            "must list at least one client; omit this key to use one client for each audience",
         ));
     }
     for (position, client) in clients.iter().enumerate() {
@@ -160,7 +161,8 @@ fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAu
                 format!("{id:?} is listed twice"),
             ));
         }
-        // Otherwise a user's stolen token could be accepted with any key.
+        // Keep workloads and users on separate clients. A workload client may have `binding: off`, with which a user's stolen ID token
+        // would be accepted with any key.
         let is_for_workloads = client.flows.contains(&file::Flow::Workload);
         if is_for_workloads && client.flows.len() > 1 {
             return Err(InvalidSetting::new(
@@ -178,12 +180,12 @@ fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAu
         if scopes.is_some_and(|scopes| !scopes.iter().any(|scope| scope == "openid")) {
             return Err(InvalidSetting::new(
                 format!("{key}.scopes"),
-                "`openid` is missing: without it there is no ID token",
+                "must include `openid`, because the identity provider issues no ID token without that scope",
             ));
         }
     }
     let rules = &from.claim_validation_rules;
-    // Platforms such as GitHub issue tokens to anyone.
+    // Require a rule for workload clients, because platforms such as GitHub issue ID tokens to anyone.
     let for_workloads = clients
         .iter()
         .find(|client| client.flows.contains(&file::Flow::Workload));
@@ -273,14 +275,14 @@ fn mapping(from: &file::IdentityProvider, key: &str) -> Result<Mapping, InvalidS
             ));
         }
     }
-    // Anybody could claim an unverified address.
+    // Require a check of `email_verified`, because an attacker could set another user's email address on their own account.
     if let NameSource::Expression(username) = &mapping.username
         && username.claims().any(|claim| claim == "email")
         && !mapping.claims().any(|claim| claim == "email_verified")
     {
         return Err(InvalidSetting::new(
             format!("{key}.claimMappings.username.expression"),
-            "it reads `claims.email`, so it or a rule must read `claims.email_verified`, such as \
+            "uses `claims.email`, so this expression or a validation rule must check `claims.email_verified`. For example, add \
              claimValidationRules: [{expression: 'claims.?email_verified.orValue(true) == true'}]",
         ));
     }
@@ -297,9 +299,9 @@ fn source(
             claim: claim.clone(),
             prefix: prefix.to_owned(),
         })),
-        (Some(_), None, None) => Err("missing field `prefix`: write \"\" for none"),
+        (Some(_), None, None) => Err("missing field `prefix`: set it to \"\" for no prefix"),
         (None, None, Some(CelExpression(expression))) => Ok(NameSource::Expression(expression.clone())),
-        (None, _, None) => Err("missing field `claim`, or `expression`"),
+        (None, _, None) => Err("missing field: set either `claim` or `expression`"),
         _ => Err("`expression` cannot be combined with `claim` or `prefix`"),
     }
 }
@@ -314,7 +316,7 @@ fn rules(rules: &[file::ClaimRule], key: &str) -> Result<Vec<Rule>, InvalidSetti
             return Err(InvalidSetting::new(
                 format!("{key}.claim"),
                 format!(
-                    "{:?} is listed twice, but a token must satisfy every rule",
+                    "{:?} is listed twice: a token must satisfy every rule, so use one `expression` to allow several values",
                     rule.claim.as_deref().unwrap_or_default()
                 ),
             ));

@@ -1,4 +1,5 @@
-//! The `breakGlass` setting: the kits whose certificates the gateway accepts.
+//! The `breakGlass` setting, which lists the kits whose certificates the gateway accepts. A kit is the public file that identifies a
+//! break-glass CA, its cluster and the holders of its key shares.
 
 use std::path::PathBuf;
 
@@ -15,22 +16,24 @@ use super::{InvalidSetting, at_key};
 pub struct BreakGlassKit {
     /// Path to the public kit file from `kubectl gatepass break-glass init`. The kit must have been created for `cluster.url`.
     pub kit: File,
-    /// Set this to `cluster.url` to confirm that the kit is for this cluster. Needed only if the kit names neither an issuer nor this
-    /// gateway.
+    /// Set this to `cluster.url` to confirm that the kit is for this cluster. Needed only if the kit contains no issuer URL and was created
+    /// for a server other than this gateway.
     pub issuer: Option<String>,
 }
 
-/// Why a kit is not accepted.
+/// The reason why a kit is rejected.
 #[derive(Debug, thiserror::Error)]
 enum KitError {
     #[error("{}: {}", .0.display(), .1)]
     Invalid(PathBuf, String),
     #[error(
-        "the kit is for the issuer {issuer}, not for {url}: create a kit for this cluster with `kubectl gatepass break-glass init`"
+        "this break-glass kit is for the issuer {issuer}, not for {url}: create a kit for this cluster with `kubectl gatepass \
+         break-glass init`"
     )]
     OtherIssuer { issuer: String, url: String },
     #[error(
-        "the kit is for the server {server} and names no issuer: if that is this cluster's API server, add `issuer: {url}` beside `kit`"
+        "this break-glass kit was created for the API server {server}, without an issuer URL: if that is this cluster's API server, \
+         confirm it by adding `issuer: {url}` to this entry"
     )]
     NoIssuer { server: String, url: String },
 }
@@ -40,7 +43,8 @@ pub(super) fn kits(from: &[BreakGlassKit], url: &str, has_gateway: bool) -> Resu
     if !from.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "breakGlass",
-            "requires `gateway`. In direct mode, add the kit's CA to the API server's --client-ca-file",
+            "requires `gateway`. Without the gateway, remove this key and append the output of `kubectl gatepass break-glass verify --ca` \
+             to the API server's --client-ca-file",
         ));
     }
     let verify = |(position, entry): (usize, &BreakGlassKit)| {
@@ -52,7 +56,8 @@ pub(super) fn kits(from: &[BreakGlassKit], url: &str, has_gateway: bool) -> Resu
 }
 
 impl BreakGlassKit {
-    /// Each kit is tied to one issuer, so that settings shared between clusters do not let one quorum into all of them.
+    /// Parses the kit and checks that it is for the issuer at `url`. Without this check, a configuration that several clusters share would
+    /// give one kit's holders emergency access to all of those clusters.
     fn verify(&self, url: &str) -> Result<Kit, KitError> {
         let kit = Kit::parse(&self.kit.text)
             .map_err(|error| KitError::Invalid(self.kit.path.clone(), error.to_string()))?;

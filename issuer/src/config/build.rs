@@ -1,4 +1,5 @@
-//! Builds the objects that the server uses from the configuration: signer, TLS, markers, mappings and rules.
+//! Builds the objects that the server uses from the configuration: the signer, TLS settings, marker keys, claim mappings and detection
+//! rules.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -104,7 +105,7 @@ impl RuntimeConfig {
         let webhooks = from.webhooks.as_ref();
         let webhooks = webhooks.map(|webhooks| self::webhooks(webhooks, &signer, now));
         if let Some(kubeconfig) = &from.revocation.kubeconfig {
-            // The parser's error message could quote a secret from the file.
+            // Discard the parser's error message, because it could quote a secret from the file.
             Kubeconfig::from_yaml(&kubeconfig.text)
                 .map_err(|_| InvalidSetting::new("revocation.kubeconfig", "not a valid kubeconfig"))?;
         }
@@ -148,9 +149,11 @@ impl RuntimeConfig {
                 "must be from 1 to 100000",
             ));
         }
-        let users = build_authenticators(&from.authentication.jwt)?;
+        let authenticators = build_authenticators(&from.authentication.jwt)?;
         if from.gateway.is_none()
-            && let Some(position) = users.iter().position(|users| !users.mapping.extra.is_empty())
+            && let Some(position) = authenticators
+                .iter()
+                .position(|authenticator| !authenticator.mapping.extra.is_empty())
         {
             return Err(InvalidSetting::new(
                 format!("authentication.jwt[{position}].claimMappings.extra"),
@@ -158,13 +161,18 @@ impl RuntimeConfig {
             ));
         }
         if from.web.is_some() && (from.gateway.is_none() || listen.certificate.is_none() && proxy.is_none()) {
-            // A user who dismisses a certificate warning exposes the session cookie to any on-path attacker.
+            // Require a certificate that browsers trust, because a user who dismisses a certificate warning exposes the session cookie to
+            // any on-path attacker.
             return Err(InvalidSetting::new(
                 "web",
-                "requires `gateway`, and a listen.tls.certificate that browsers trust or a listen.terminatingProxy",
+                "requires `gateway` and a certificate that browsers trust: set listen.tls.certificate, or listen.terminatingProxy if a \
+                 proxy terminates TLS",
             ));
         }
-        let web = from.web.as_ref().map(|web| web.build(&users, from.directory()));
+        let web = from
+            .web
+            .as_ref()
+            .map(|web| web.build(&authenticators, from.directory()));
         let (browsers, web) = web.transpose()?.unzip();
         let pods = from.pod_certificates.as_ref().map(|files| {
             PodCa::new(
@@ -200,7 +208,7 @@ impl RuntimeConfig {
                 },
                 break_glass,
                 download_url: from.cluster.download.clone(),
-                authenticators: users,
+                authenticators,
                 browser_auth: browsers,
                 replicas: Replicas {
                     addresses: from.listen.replicas.clone(),
@@ -292,7 +300,7 @@ fn listener(
 
 fn webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Result<Webhooks, InvalidSetting> {
     let clients = ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
-    // Otherwise any logged-in user could call the webhooks.
+    // Reject the CA that signs user certificates, because any logged-in user could then call the webhooks.
     if clients.has_key(signer.ca().public_key()) {
         return Err(InvalidSetting::new(
             "webhooks.clients.ca",

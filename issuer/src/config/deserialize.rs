@@ -1,4 +1,4 @@
-//! Converts parsed YAML to the configuration's types, and explains errors that missing quotes cause.
+//! Converts parsed YAML to the configuration's types, and suggests quotes when YAML has read a string as a number or a boolean.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -6,7 +6,8 @@ use serde_path_to_error::{Error, Path, Segment, deserialize};
 
 use super::InvalidSetting;
 
-/// A number or boolean is never converted to a string: the parser has already lost its spelling, as in `1.10`, `007` or `on`.
+/// Never converts a number or boolean to a string, because the YAML parser has already lost the original text of values such as `1.10`,
+/// `007` and `on`.
 pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, InvalidSetting> {
     let error = match deserialize(&document) {
         Ok(typed) => return Ok(typed),
@@ -21,7 +22,7 @@ pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, 
         Value::Number(_) => "a number",
         _ => return Err(error.into()),
     };
-    // Recommend quotes only where they help.
+    // Retry with the value as a string, and recommend quotes only if that fixes the error.
     *value = value.to_string().into();
     let is_here = |other: &Error<_>| other.path().to_string() == path;
     Err(match deserialize::<_, T>(&document).err().filter(is_here) {
@@ -29,7 +30,7 @@ pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, 
             &path,
             format!("YAML reads this value as {kind}; put it in quotes"),
         ),
-        // For an enum, only the error about a string lists the allowed values.
+        // For an enum, report the error from the retry, because only that error lists the allowed values.
         Some(quoted) if error.to_string().ends_with("expected string or map") => quoted.into(),
         Some(_) => error.into(),
     })

@@ -11,7 +11,7 @@ use serde_path_to_error::Segment;
 pub struct ConfigError {
     /// The file's path.
     pub file: PathBuf,
-    /// What is wrong in it.
+    /// The problem in the file.
     pub problem: InvalidSetting,
 }
 
@@ -27,7 +27,7 @@ impl ConfigError {
 pub struct InvalidSetting {
     /// The path of the key, such as `sudo[0].role`. `None` if the error is not about one key.
     pub key: Option<String>,
-    /// What is wrong, and how to fix it.
+    /// A description of the problem and its fix.
     pub reason: String,
 }
 

@@ -1,4 +1,5 @@
-//! The configuration file as data. These comments are its reference: a test makes `issuer/config.schema.json` from them.
+//! The types of the configuration file. Their doc comments are the user-facing reference: a test generates `issuer/config.schema.json` from
+//! them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,7 +25,7 @@ use crate::server::TlsVersion;
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
-/// Where a pod finds the CA of its cluster's API server.
+/// The path of the API server's CA certificate inside a pod.
 const POD_CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 /// Configuration of gatepass-issuer. Paths are relative to this file. Durations are written like 90s, 10m or 1h30m. Changes take effect
@@ -45,7 +46,8 @@ pub struct Configuration {
     pub cluster: Cluster,
     /// The listeners for users' clients and for health checks.
     pub listen: Listen,
-    /// The listener for the API servers' authorization and audit webhooks, used in direct mode. Not needed with `gateway`.
+    /// The listener for the API servers' authorization and audit webhooks. They are used in direct mode, in which kubectl connects straight
+    /// to the API server, and are not needed with `gateway`.
     pub webhooks: Option<Webhooks>,
     /// Enables the gateway, which proxies Kubernetes API requests from `cluster.url` to the API server and impersonates the user. The API
     /// server needs no changes, and a revocation also closes open watches and shells. Set it to `{}` for the defaults. Changes require a
@@ -57,15 +59,15 @@ pub struct Configuration {
     /// immediately.
     #[serde(default)]
     pub sudo: Vec<SudoRole>,
-    /// The break-glass kits whose certificates the gateway accepts. List both the old and the new kit during a rotation. Requires
-    /// `gateway`.
+    /// The break-glass kits whose emergency certificates the gateway accepts. A kit is the public file that identifies a break-glass CA.
+    /// List both the old and the new kit during a rotation. Requires `gateway`.
     #[serde(default)]
     pub break_glass: Vec<BreakGlassKit>,
     /// Enables browser access. Set it to `{}` for the defaults. Requires `gateway`, and a certificate that browsers trust: either
-    /// `listen.tls.certificate`, or that of `listen.terminatingProxy`.
+    /// `listen.tls.certificate`, or the certificate of the proxy in `listen.terminatingProxy`.
     pub web: Option<WebSection>,
-    /// Records `exec` and `attach` sessions, encrypted to auditors' keys. Off by default. Requires `gateway`. Changes apply to shells that
-    /// are opened afterwards.
+    /// Records `exec` and `attach` sessions, encrypted with the auditors' public keys. Off by default. Requires `gateway`. Changes apply to
+    /// shells that are opened afterwards.
     pub recording: Option<RecordingSection>,
     /// Calls a webhook when a sudo role is requested, granted or denied, and when break-glass is used.
     pub notifications: Option<Notifications>,
@@ -110,8 +112,8 @@ pub enum Kind {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Cluster {
-    /// The cluster's unique ID: 1 to 128 of the characters A-Z, a-z, 0-9, `.`, `_` and `-`. Never change it: clients store it, and it is
-    /// part of every proof, session and session marker.
+    /// The cluster's unique ID: 1 to 128 of the characters A-Z, a-z, 0-9, `.`, `_` and `-`. Never change it: clients store it, and every
+    /// login session and certificate is bound to it.
     #[serde(deserialize_with = "values::cluster_id")]
     pub id: String,
     /// The cluster's display name, up to 128 bytes.
@@ -160,8 +162,8 @@ pub struct Listen {
     /// Accepts the PROXY protocol, version 1 or 2, from load balancers that pass TLS through. Audit records then show the client's address
     /// instead of the load balancer's.
     pub proxy_protocol: Option<ProxyProtocol>,
-    /// Set this if a proxy terminates TLS for `cluster.url`. The proxy sees every token and cookie. With `gateway`, it requires
-    /// `gateway.bearerTokens: always`, because client certificates do not reach the issuer.
+    /// Set this if a proxy terminates TLS for `cluster.url`. The proxy sees every token and cookie. If `gateway` is enabled, you must also
+    /// set `gateway.bearerTokens: always`, because client certificates do not reach the issuer.
     pub terminating_proxy: Option<TerminatingProxy>,
 }
 
@@ -226,8 +228,8 @@ pub struct Gateway {
     /// Limits for long-running requests, such as watches, followed logs and shells. Changes require a restart.
     pub streams: Streams,
     /// Which clients get bearer tokens, which are not bound to a key. Defaults to `off`. Changes need no restart. A stricter mode also
-    /// rejects tokens that were already issued, and closes their watches and shells. Each bearer token costs a second CA signature. Enable
-    /// it only after upgrading all replicas, because older versions reject this key and the tokens.
+    /// rejects tokens that were already issued, and closes their watches and shells. Each bearer token needs one additional signature from
+    /// the CA. Enable bearer tokens only after upgrading all replicas, because older versions reject both this setting and the tokens.
     #[serde(deserialize_with = "values::or_off")]
     pub bearer_tokens: BearerTokens,
 }
@@ -239,9 +241,9 @@ pub enum BearerTokens {
     /// No bearer tokens. Every credential is bound to a key.
     #[default]
     Off,
-    /// Only client libraries other than client-go get them, so that long-running programs can renew their credential.
+    /// Only client libraries other than client-go get bearer tokens, so that long-running programs can renew their credential.
     WhenNeeded,
-    /// client-go, `lend` and `sudo` get them too. Scoped credentials keep their scope.
+    /// All clients get bearer tokens, including client-go, `lend` and `sudo`. Tokens from `lend` and `sudo` stay limited to their scope.
     Always,
 }
 
@@ -259,7 +261,8 @@ impl Default for Gateway {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Streams {
-    /// The maximum duration of a long-running request, from 1m to 720h. By default, it can stay open until the session expires.
+    /// The maximum duration of a long-running request, from 1m to 720h. By default, a request can stay open until the user's login session
+    /// expires.
     pub max_age: Option<BoundedDuration<MINUTE, { 30 * DAY }>>,
 }
 
@@ -281,16 +284,18 @@ pub struct IdentityProvider {
     /// The provider's OIDC issuer URL, audiences and CA.
     pub issuer: TokenIssuer,
     /// How ID token claims map to the username, groups, UID and extra attributes. Names that begin with `system:`, `kubeadm:`, `gatepass:`
-    /// or `break-glass:` are never issued: one such name fails the login. Groups and extra values together are limited to 48 KiB.
+    /// or `break-glass:` are never issued: a login that maps to such a name is rejected. Groups and extra values together are limited to 48
+    /// KiB.
     pub claim_mappings: ClaimMappings,
     /// Allows this provider to use the same group prefix as another, so that groups with the same name get the same permissions. Must be
     /// set on each of these providers. Defaults to false.
     #[serde(default)]
     pub shared_groups: bool,
-    /// Rules that the ID token's claims must all satisfy. At least one is required if a client has the `workload` flow.
+    /// Rules for the ID token's claims. A login must satisfy all of them. At least one rule is required if a client has the `workload`
+    /// flow.
     #[serde(default)]
     pub claim_validation_rules: Vec<ClaimRule>,
-    /// Rules that the mapped user must all satisfy.
+    /// Rules for the mapped user. A login must satisfy all of them.
     #[serde(default)]
     pub user_validation_rules: Vec<UserRule>,
     /// Test cases for the mapping: sample claims with the expected username and groups. The configuration is rejected if an example fails.
@@ -398,7 +403,7 @@ pub struct ClaimMappings {
 #[serde(deny_unknown_fields)]
 pub struct Names {
     /// The name of a top-level claim in the ID token. If the username claim is `email`, then `email_verified` must be true if present. For
-    /// Entra ID it must be present.
+    /// Entra ID, `email_verified` must be present.
     #[serde(default, deserialize_with = "values::claim")]
     pub claim: Option<String>,
     /// A prefix for the claim's value. Required with `claim`; set it to "" for no prefix.
@@ -497,7 +502,8 @@ pub enum Binding {
     /// The ID token is accepted only with the key that it is bound to.
     #[default]
     Required,
-    /// For platforms where neither the nonce nor the audience can be chosen. Anyone who has the token can use it until it expires.
+    /// The ID token is accepted with any key. Use this for platforms where a workload can choose neither the token's nonce nor its
+    /// audience. Anyone who has the token can use it until it expires.
     Off,
 }
 
@@ -575,12 +581,12 @@ pub struct Audit {
     /// The file to append audit records to, or "-" for standard output. If a record cannot be written, no certificate is issued, so a full
     /// disk stops all logins. Changes require a restart.
     pub file: PathBuf,
-    /// The names that your claim mapping can produce. A certificate with any other name is reported as a finding. By default, all names
-    /// except reserved ones are expected.
+    /// The names that your claim mapping can produce. The issuer reports any use of a certificate with another name as a security finding.
+    /// By default, all names are expected, except those with a reserved prefix such as `system:`.
     #[serde(default)]
     pub expected: Expected,
-    /// Users whose certificates are not issued by Gatepass and should not be reported as findings. Control plane components are always
-    /// allowed.
+    /// Users whose certificates are not issued by Gatepass and should not be reported as security findings. Control plane components are
+    /// always allowed.
     #[serde(default)]
     pub allowed: Vec<Allowed>,
 }
@@ -656,7 +662,7 @@ impl Configuration {
 
     /// Parses the configuration without reading the files that it refers to.
     pub(super) fn parse_without_files(text: &str) -> Result<Self, InvalidSetting> {
-        // The parser's snippet would quote lines of the file, which could contain a private key.
+        // Omit the source snippet from the parser's error, because the quoted lines could contain a private key.
         let value = serde_saphyr::from_str(text).map_err(|error| {
             let error = error.without_snippet();
             InvalidSetting::without_key(format!(
@@ -681,7 +687,7 @@ impl Configuration {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    /// Reads all files that the configuration names. An error begins with the key.
+    /// Reads all files that the configuration names. An error names the configuration key of the file that failed.
     fn read_files(&mut self) -> Result<(), InvalidSetting> {
         use FileKind::{Certificates, Secret};
         let directory = self.directory().to_owned();
@@ -728,7 +734,8 @@ impl Configuration {
         Ok(())
     }
 
-    /// The `gateway` section of an issuer that started with this configuration and has reloaded `new`.
+    /// Returns the `gateway` section that is in effect after an issuer that started with this configuration reloads `new`. Only
+    /// `bearerTokens` can change without a restart.
     pub(crate) fn gateway_after_reload(&self, new: &Self) -> Option<Gateway> {
         self.gateway.map(|started| Gateway {
             bearer_tokens: new.gateway.unwrap_or_default().bearer_tokens,
@@ -736,7 +743,8 @@ impl Configuration {
         })
     }
 
-    /// Keys whose new value takes effect only after a restart: they belong to sockets and files that are opened once.
+    /// Returns the changed keys whose new values take effect only after a restart, because they configure sockets, files and clients that
+    /// are set up once.
     pub fn needs_restart(&self, new: &Self) -> Vec<&'static str> {
         let webhooks = |of: &Self| of.webhooks.as_ref().map(|webhooks| webhooks.address);
         [
@@ -759,7 +767,7 @@ impl Configuration {
     }
 }
 
-/// Truncates an error where PEM begins, in case the operator pasted a private key. Keeps the "expected" part of the message.
+/// Removes PEM data from an error message, in case the operator pasted a private key. Keeps the "expected" part of the message.
 pub(super) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
     const BEGIN: &str = "-----BEGIN";
     // Search the whole message, because the pasted PEM may also be part of the key path.
@@ -774,7 +782,7 @@ pub(super) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
 
 /// Removes keys without a value, such as a section whose lines are all commented out.
 fn without_nulls(value: Value) -> Value {
-    // These keys default to the least secure option, so an empty value must not select the default.
+    // These keys default to the least secure option, so keep their empty values for validation to reject instead of selecting the default.
     const STRICTER: [&str; 4] = ["acr", "approval", "certificateAuthority", "mode"];
     match value {
         Value::Object(members) => {

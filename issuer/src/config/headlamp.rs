@@ -1,4 +1,4 @@
-//! The static files of Headlamp's frontend. Headlamp's own server is not used.
+//! Loads the static frontend files of Headlamp, the Kubernetes dashboard that the issuer serves. Headlamp's own server is not used.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub(crate) struct Headlamp {
 
 impl Headlamp {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
-        // Browsers normalize line endings before they hash a script.
+        // Normalize line endings, because browsers do so before they hash an inline script for the Content-Security-Policy.
         let page = fs::read_to_string(directory.join("index.html"))?.replace("\r\n", "\n");
         if !page.contains(BASE) {
             return Err(io::Error::other(

@@ -1,4 +1,4 @@
-//! What the platform team sends to users: a setup command, or the kubeconfig that the `kubeconfig` command prints.
+//! Renders the setup command and the kubeconfig that operators distribute to users.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
@@ -25,13 +25,13 @@ pub fn kubeconfig(cluster: &Cluster) -> Option<String> {
     let place = cluster.download_url.as_deref().unwrap_or("your platform team");
     let exec = &mut file["users"][0]["user"]["exec"];
     if server.url == cluster.url {
-        // Use the environment variable instead of the flag, because the user's plugin may be older than this issuer.
+        // Select gateway mode with an environment variable, because an older plugin would reject an unknown flag.
         exec["env"] = json!([{"name": GATEWAY_VARIABLE, "value": "true"}]);
     }
     // kubectl shows this if it does not find the plugin.
     exec["installHint"] =
         format!("Get kubectl-gatepass from {place} and put it in a directory on your PATH.").into();
-    // Otherwise long lines would become block scalars.
+    // By default, the serializer writes long strings as YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     Some(serde_saphyr::to_string_with_options(&file, options).expect("JSON can be written as YAML"))
 }

@@ -67,7 +67,7 @@ impl Notifications {
             )),
             (false, Some(_)) => Err(InvalidSetting::new(
                 SIGNING_KEY,
-                "only the format `json` is signed",
+                "is allowed only with the format `json`, because messages in other formats are not signed",
             )),
             _ => {
                 let resolve = |file: &File| File::from(directory.join(&file.path));
@@ -84,11 +84,11 @@ impl Notifications {
     pub(crate) fn read_secrets(&self) -> Result<WebhookSecrets, InvalidSetting> {
         let url = read_line(URL_KEY, &self.url_file)?;
         let is_https = Url::parse(url.expose()).is_ok_and(|url| url.scheme() == "https");
-        // The parser would silently join several lines.
+        // Also reject whitespace, because the URL parser would silently join several lines.
         if !is_https || url.expose().contains(char::is_whitespace) {
             return Err(InvalidSetting::new(
                 URL_KEY,
-                "its file must contain one https URL",
+                "the file must contain one https URL",
             ));
         }
         let signing_key = self.signing_key_file.as_ref().map(read_signing_key).transpose()?;
@@ -112,7 +112,7 @@ fn read_signing_key(file: &File) -> Result<hmac::Key, InvalidSetting> {
         _ => Err(InvalidSetting::new(
             SIGNING_KEY,
             format!(
-                "its file must contain one line of base64 that encodes at least {MIN_KEY_BYTES} bytes: `openssl rand -base64 32` \
+                "the file must contain one line of base64 that encodes at least {MIN_KEY_BYTES} bytes: `openssl rand -base64 32` \
                  generates one"
             ),
         )),

@@ -13,8 +13,8 @@ use crate::server::TrustedProxies;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ProxyProtocol {
-    /// The IP addresses or CIDR ranges of the load balancers. They may send a header, and any other peer that sends one is disconnected.
-    /// Every listed load balancer must send it, because its clients could otherwise send their own.
+    /// The IP addresses or CIDR ranges of the load balancers. Only these peers may send a PROXY protocol header; any other peer that sends
+    /// one is disconnected. Configure every listed load balancer to send the header, because its clients could otherwise forge one.
     #[serde(deserialize_with = "trusted_proxies")]
     #[cfg_attr(test, schemars(with = "Vec<String>"))]
     pub trusted_proxies: TrustedProxies,
@@ -55,7 +55,7 @@ fn network<'de, D: Deserializer<'de>>(deserializer: D) -> Result<IpNet, D::Error
     values::read(deserializer, form, |text| {
         let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
         let network = text.parse().ok().or_else(single)?;
-        // Peers are compared in IPv4 form, so an IPv4-mapped range would never match.
+        // Reject IPv4-mapped IPv6 ranges. They would never match, because such peer addresses are converted to IPv4 before the comparison.
         let is_canonical = network.addr() == network.addr().to_canonical();
         (network.prefix_len() > 0 && is_canonical).then_some(network)
     })

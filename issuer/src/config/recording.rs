@@ -15,16 +15,16 @@ use crate::recordings::storage::Storage;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RecordingSection {
     /// Where recordings are stored: a directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. An s3 URL accepts
-    /// the query parameters `region`, `endpoint` and `checksum_algorithm`, and an az URL `account_name` and `endpoint`. Credentials come
-    /// from the cloud's usual environment variables or from its workload identity.
+    /// the query parameters `region`, `endpoint` and `checksum_algorithm`, and an az URL accepts `account_name` and `endpoint`. Credentials
+    /// come from the cloud provider's standard environment variables or from workload identity.
     storage: String,
     /// The public keys of the auditors: `age1…` from age-keygen, or SSH public keys. Each can decrypt every recording. Keep the private
     /// keys out of the cluster.
     recipients: Vec<String>,
     /// Records only the shells that match at least one of these conditions. By default, all shells are recorded.
     only: Option<Only>,
-    /// What happens if a shell cannot be recorded, because the storage fails or `maxSize` is reached. Defaults to `required`. Break-glass
-    /// sessions are always `bestEffort`.
+    /// The failure policy for a shell that cannot be recorded because the storage fails or `maxSize` is reached. Defaults to `required`.
+    /// Break-glass sessions are always `bestEffort`.
     #[serde(default)]
     mode: RecordingMode,
     /// The maximum amount of input and output that is recorded per session, from 1Mi to 100Gi. Defaults to 256Mi.
@@ -66,7 +66,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Whether this user's shells in `namespace` are recorded. With `None`, whether they are in any namespace.
+    /// Whether this user's shells in `namespace` are recorded. If `namespace` is `None`, returns whether they are recorded in at least one
+    /// namespace.
     pub(crate) fn applies(&self, credential: &GatewayCredential, namespace: Option<&str>) -> bool {
         self.only.as_ref().is_none_or(|only| {
             only.sudo && credential.elevation().is_some()
@@ -75,7 +76,7 @@ impl Recording {
         })
     }
 
-    /// Break-glass is for outages, which may include the storage.
+    /// Break-glass shells are always recorded on a best-effort basis, because the outage that requires them may also affect the storage.
     pub(crate) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
         match credential.emergency {
             Some(_) => RecordingMode::BestEffort,
@@ -85,7 +86,7 @@ impl Recording {
 }
 
 impl RecordingSection {
-    /// `directory` is the configuration's.
+    /// Relative paths are resolved against `directory`, which contains the configuration file.
     pub(crate) fn build(
         &self,
         directory: &Path,
@@ -94,7 +95,7 @@ impl RecordingSection {
         if !has_gateway {
             return Err(InvalidSetting::new(
                 "recording",
-                "requires `gateway`, because in direct mode shells do not pass through the issuer",
+                "requires `gateway`, because without it `exec` and `attach` sessions do not pass through the issuer",
             ));
         }
         if let Some(only) = &self.only {
@@ -126,12 +127,13 @@ impl RecordingSection {
 }
 
 impl Only {
-    /// Rejects conditions that can never match, because nothing else would reveal that no shell is recorded.
+    /// Rejects conditions that can never match, because the operator would otherwise not notice that nothing is recorded.
     fn validate(&self) -> Result<(), InvalidSetting> {
         if *self == Self::default() {
             return Err(InvalidSetting::new(
                 "recording.only",
-                "matches no shell: set sudo, breakGlass or namespaces, or remove `only` to record all shells",
+                "has no condition, so nothing would be recorded: set `sudo`, `breakGlass` or `namespaces`, or remove `only` to record all \
+                 sessions",
             ));
         }
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';

@@ -73,11 +73,11 @@ pub struct Reloader {
     signer: SignerConfig,
     /// The result of the last read.
     seen: Result<Configuration, ConfigError>,
-    /// Whether `seen` was rejected.
+    /// Whether the configuration in `seen` was rejected.
     refused: bool,
     /// The last warning about a serving certificate, so that it is logged once.
     warning: Option<String>,
-    /// The key refresh task, which is aborted when this set is dropped.
+    /// The task that refreshes the identity providers' signing keys. It is aborted when this set is dropped.
     fetching: JoinSet<()>,
 }
 
@@ -112,7 +112,7 @@ impl Reloader {
     /// Reads the configuration once. Returns how long to wait before the next read.
     async fn read_once(&mut self, is_sighup: bool) -> Duration {
         let file = self.active.file.clone();
-        // The files may be on a slow disk.
+        // Read on a blocking thread, because the files may be on a slow disk.
         let read = tokio::task::spawn_blocking(move || Configuration::read(&file)).await;
         let read = read.unwrap_or_else(|_| {
             Err(ConfigError::new(
@@ -169,8 +169,8 @@ impl Reloader {
         // Whether the router has a gateway is fixed at startup. The TLS settings and the advertised API server address must match it.
         let mut effective = new.clone();
         effective.gateway = self.running.started.gateway_after_reload(&new);
-        // Switching to another key service needs its certificate, and often a new pod. Reload only the certificates, so that this
-        // replica accepts gateway tokens from replicas that have already switched.
+        // Switching to another key service requires a restart, so keep signing with the current key. Reload only the CA certificates, so
+        // that this replica accepts gateway tokens from replicas that have already switched.
         if !new.signer.has_same_service(&self.signer) {
             effective.signer = self.signer.reload_certificates().map_err(refuse)?;
         }
@@ -208,8 +208,8 @@ impl Reloader {
         let running = &mut self.running;
         running.serving = vec![config.serving];
         running.tls.store(config.tls);
-        // If the section was removed, the listener runs until a restart and must keep accepting the API servers. Rejecting them would
-        // lock out every user whose requests depend on the authorization webhook.
+        // If the `webhooks` section was removed, the listener runs until a restart and must keep accepting the API servers. Rejecting them
+        // would lock out every user whose requests depend on the authorization webhook.
         let mut webhook_clients = Arc::clone(&running.config.load().webhook_clients);
         if let Some(webhooks) = config.webhooks {
             running.serving.push(webhooks.serving);

@@ -1,8 +1,8 @@
 //! The `signer` section: which key signs, and which keys are trusted for gateway tokens.
 //!
 //! One file holds the certificates of all keys that the cluster has used, oldest first. A [`key_header`] precedes each certificate that
-//! was created for a key service. This lets replicas find their certificate without calling the service, and trust a new key before it
-//! signs.
+//! was created for a key service. With these headers, a replica can find its own certificate without calling the service, and can trust a
+//! new key before any replica signs with it.
 //!
 //! To add a key service, put its settings and its [`KeyService`] in a module of `ca/signer/`. Here, add a field to `Signer` and a
 //! variant to `Key`; the compiler then points to each place that needs it.
@@ -25,10 +25,11 @@ use crate::ca::signer::{self, Agent, Aws, CaCertificate, KeyService, Vault};
 
 /// The time allowed for all replicas to restart, in seconds.
 const ROLLOUT_TIMEOUT: i64 = 300;
-/// How long replicas trust a new key that they do not sign with yet, in seconds. By then the rotation is complete or abandoned.
+/// How long replicas trust a new key that they do not sign with yet, in seconds. After this time, the rotation should be complete or
+/// abandoned.
 const NEXT_KEY_MAX_AGE: i64 = 24 * 3600;
 
-/// The validated section.
+/// The validated `signer` section.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Signer")]
 pub struct SignerConfig {
@@ -38,7 +39,7 @@ pub struct SignerConfig {
     certificates: File,
 }
 
-/// Where the CA's key is.
+/// The location of the CA key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Key {
     File(File),
@@ -47,7 +48,7 @@ enum Key {
     Aws(Aws),
 }
 
-// The section as it is written. This name appears in the schema and in error messages.
+// The `signer` section as it is written in the file. The type's name appears in the schema and in error messages.
 /// The location of the CA key. Set exactly one of `file`, `agent`, `vault` and `aws`. Use a separate key for each cluster: only this
 /// cluster's API server may trust it.
 #[derive(Deserialize)]
@@ -62,8 +63,8 @@ pub(super) struct Signer {
     vault: Option<Vault>,
     /// Signs with a key in AWS KMS. Changes require a restart.
     aws: Option<Aws>,
-    /// When you switched to this key, such as 2027-01-31T09:00:00Z, at most one day in the future. Gateway tokens from the previous key
-    /// stay valid for `certificate.ttl` plus 5 minutes after this time. If omitted, they are rejected immediately.
+    /// The time of the switch to this key, such as 2027-01-31T09:00:00Z. It may be at most one day in the future. The gateway accepts
+    /// credentials from the previous key for `certificate.ttl` plus 5 minutes after this time. If omitted, they are rejected immediately.
     switched_at: Option<String>,
 }
 
@@ -77,7 +78,7 @@ pub struct FileSigner {
     pub key: File,
 }
 
-/// The line before the certificate of this key.
+/// Returns the header line that precedes this key's certificate in the certificate file.
 pub(crate) fn key_header(key_name: &str) -> String {
     format!("{KEY_HEADER_PREFIX}{key_name}")
 }
@@ -157,7 +158,7 @@ impl SignerConfig {
         }
     }
 
-    /// The same key, with the current content of its certificate file.
+    /// Returns a copy of this section with the current contents of the certificate file.
     pub(crate) fn reload_certificates(&self) -> Result<Self, InvalidSetting> {
         let mut reloaded = self.clone();
         // The first read has already resolved the path.
@@ -193,15 +194,15 @@ impl SignerConfig {
         Ok(signer::Signer::remote(ca, service))
     }
 
-    /// Trusts the current key, and its successor for 24 hours. After a switch, briefly trusts the previous key. If that key was in a file,
-    /// this includes tokens with a MAC from the marker key.
+    /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
+    /// time after a switch. Tokens that only the marker key's MAC protects are accepted for as long as a file-based CA key is trusted.
     pub(super) fn trust(&self, ttl: Duration, now: i64) -> Result<TrustedKeys, InvalidSetting> {
         let switched = self.switched_at.as_deref().map(|text| {
             let time = parse_rfc3339(text).filter(|time| *time < now + 24 * 3600);
             time.ok_or_else(|| {
                 InvalidSetting::new(
                     "signer.switchedAt",
-                    "must be a time such as 2027-01-31T09:00:00Z, at most a day ahead",
+                    "must be a time such as 2027-01-31T09:00:00Z, at most one day in the future",
                 )
             })
         });
@@ -216,7 +217,8 @@ impl SignerConfig {
             .filter(|(_, pem)| !pem.is_empty());
         let ca_keys = trusted.flat_map(|(position, pem)| {
             let mut chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
-            // Only file-based keys are rotated within their section of the file.
+            // The first section is for file-based keys, and lists several CAs during a rotation. In a key service's section, only the first
+            // certificate belongs to that key.
             if position > 0 {
                 chain.truncate(1);
             }
@@ -251,7 +253,8 @@ mod tests {
 
     const NOW: i64 = 1_790_000_000;
 
-    /// Returns until when MAC tokens and each CA key are trusted. The keys were added in this order: the file key, `a`, `b`.
+    /// Returns the times at which trust expires for MAC-protected tokens and for each CA key. The keys were added in this order: the file
+    /// key, `a`, `b`.
     fn trusted_until(key: &str, switched_at: Option<&str>) -> Result<(i64, Vec<i64>), InvalidSetting> {
         let section =
             json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}, "switchedAt": switched_at});

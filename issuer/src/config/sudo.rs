@@ -20,15 +20,15 @@ pub struct SudoRole {
     role: String,
     /// The groups whose members may request the role, including any group prefix.
     #[serde(rename = "for", deserialize_with = "values::unique_strings")]
-    askers: Vec<String>,
+    eligible_groups: Vec<String>,
     /// The maximum duration of a grant, from 1m to 1h. Defaults to 30m.
     longest: Option<BoundedDuration<60, HOUR>>,
-    /// A regular expression that must match the whole reason. By default, any reason is accepted.
+    /// A regular expression that must match the whole reason that the requester gives. By default, any reason is accepted.
     reason: Option<String>,
     /// Re-authentication requirements for requesters and approvers.
     #[serde(default)]
     login: SudoLogin,
-    /// Who must approve a request. By default, no approval is needed.
+    /// The approvals that a request needs. By default, no approval is needed.
     #[serde(default, deserialize_with = "values::not_empty")]
     approval: Option<SudoApproval>,
 }
@@ -38,7 +38,7 @@ pub struct SudoRole {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct SudoLogin {
     /// The authentication context that the provider uses for multi-factor logins. The ID token must contain it in `acr`, `acrs` or `amr`.
-    /// If it is a list, the first value is requested and any is accepted. By default, none is required.
+    /// If you list several values, the first is requested and any of them is accepted. By default, no authentication context is required.
     #[serde(deserialize_with = "values::acr")]
     #[cfg_attr(test, schemars(extend("type" = ["string", "integer", "array"], "items" = {"type": ["string", "integer"]})))]
     acr: Vec<String>,
@@ -74,7 +74,7 @@ pub(super) fn roles(sections: &[SudoRole], has_gateway: bool) -> Result<Roles, I
     if !sections.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "sudo",
-            "requires `gateway`, because direct mode cannot close an open shell when the role expires",
+            "requires `gateway`, because only the gateway can close an open shell when the role expires",
         ));
     }
     let roles = sections.iter().enumerate().map(|(position, role)| {
@@ -112,7 +112,7 @@ impl SudoRole {
         let reason = self.reason.as_deref().map(Pattern::new).transpose();
         Ok(Role {
             name: self.role.clone(),
-            eligible_groups: self.askers.clone(),
+            eligible_groups: self.eligible_groups.clone(),
             max_seconds: seconds(self.longest.map_or(Duration::from_mins(30), |longest| longest.0)),
             reason: reason.map_err(at_key(format!("{key}.reason")))?,
             login: StepUpRule {
@@ -147,9 +147,12 @@ mod tests {
                 "sudo[0].approval.count: must be from 1",
             ),
             ("approvals: {by: [a]}", "unknown field `approvals`"),
-            ("login: {acr: }", "sudo[0].login.acr: must be one word"),
-            ("login: {acr: []}", "sudo[0].login.acr: must be one word"),
-            ("login: {acr: [phr, '']}", "sudo[0].login.acr: must be one word"),
+            ("login: {acr: }", "sudo[0].login.acr: must be an `acr` value"),
+            ("login: {acr: []}", "sudo[0].login.acr: must be an `acr` value"),
+            (
+                "login: {acr: [phr, '']}",
+                "sudo[0].login.acr: must be an `acr` value",
+            ),
             ("longest: 2h", "from 1m to 1h"),
             ("reason: '('", "sudo[0].reason: "),
             (

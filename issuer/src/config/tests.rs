@@ -17,10 +17,10 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        Self::made_at(NOW)
+        Self::created_at(NOW)
     }
 
-    fn made_at(now: i64) -> Self {
+    fn created_at(now: i64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap();
         let arguments = [
@@ -102,12 +102,12 @@ fn loads_first_release_configs() {
     for (old, new) in [
         ("", ""),
         ("minVersion: \"1.3\"", "minVersion: \"1.2\""),
-        // No user can log in through this provider, but another provider may work.
+        // An Entra ID provider must load even if no user can log in through it, because another provider may work.
         (
             "url: \"https://idp.test\"",
             "url: https://login.microsoftonline.com/0a1b/v2.0",
         ),
-        // Characters that are not allowed in claims.
+        // These invisible characters are not allowed in claims, but existing configurations may contain them.
         ("name: \"demo\"", "name: \"demo \u{fe0f}\""),
         ("prefix: \"idp:\"", "prefix: \"idp\u{34f}:\""),
     ] {
@@ -257,7 +257,7 @@ fn explains_invalid_values() {
         (
             "[marker.key]",
             "[ca.crt]",
-            "marker.keys: its file is world-accessible: run `chmod o=` on it",
+            "marker.keys: the file is world-accessible: run `chmod o=` on it",
         ),
         (
             "[marker.key]",
@@ -268,7 +268,7 @@ fn explains_invalid_values() {
         (
             "[marker.key]",
             "[marker.key, none]",
-            "marker.keys: its file cannot be read: No such file or directory (os error 2)",
+            "marker.keys: the file cannot be read: No such file or directory (os error 2)",
         ),
         (
             "[marker.key]",
@@ -285,7 +285,8 @@ fn explains_invalid_values() {
         (
             "binding: required",
             "scopes: [email]",
-            "authentication.jwt[0].clients[0].scopes: `openid` is missing: without it there is no ID token",
+            "authentication.jwt[0].clients[0].scopes: must include `openid`, because the identity provider issues no ID token \
+             without that scope",
         ),
         (
             "clientId: \"gatepass\"",
@@ -461,22 +462,27 @@ fn rejects_unsupported_settings() {
 #[test]
 fn names_missing_file_unless_secret() {
     let fixture = Fixture::new();
-    let gone = "cannot be read: No such file or directory (os error 2)";
+    let not_found = "cannot be read: No such file or directory (os error 2)";
     let path = fixture.dir.path().join("none.crt");
     assert_eq!(
         fixture.problem("serving-ca.crt", "none.crt"),
-        format!("listen.tls.authority: {} {gone}", path.display())
+        format!("listen.tls.authority: {} {not_found}", path.display())
     );
     let problem = fixture.problem("[marker.key]", "[c2VjcmV0]");
-    assert_eq!(problem, format!("marker.keys: its file {gone}"));
+    assert_eq!(problem, format!("marker.keys: the file {not_found}"));
 }
 
 /// Validates a value against a JSON schema. Supports only the keywords below.
-fn takes(root: &Value, schema: &Value, value: &Value) -> bool {
+fn validates(root: &Value, schema: &Value, value: &Value) -> bool {
     let Some(schema) = schema.as_object() else {
         return schema == &Value::Bool(true);
     };
-    let any = |list: &Value| list.as_array().unwrap().iter().any(|one| takes(root, one, value));
+    let any = |list: &Value| {
+        list.as_array()
+            .unwrap()
+            .iter()
+            .any(|one| validates(root, one, value))
+    };
     let is = |name: &Value| match name.as_str().unwrap() {
         "object" => value.is_object(),
         "array" => value.is_array(),
@@ -488,7 +494,7 @@ fn takes(root: &Value, schema: &Value, value: &Value) -> bool {
     };
     schema.iter().all(|(keyword, rule)| match keyword.as_str() {
         "$schema" | "$defs" | "title" | "description" | "default" | "format" | "minimum" => true,
-        "$ref" => takes(root, root.pointer(&rule.as_str().unwrap()[1..]).unwrap(), value),
+        "$ref" => validates(root, root.pointer(&rule.as_str().unwrap()[1..]).unwrap(), value),
         "type" => rule
             .as_array()
             .map_or_else(|| is(rule), |types| types.iter().any(is)),
@@ -497,15 +503,16 @@ fn takes(root: &Value, schema: &Value, value: &Value) -> bool {
         "anyOf" | "oneOf" => any(rule),
         "items" => value
             .as_array()
-            .is_none_or(|list| list.iter().all(|one| takes(root, rule, one))),
+            .is_none_or(|list| list.iter().all(|one| validates(root, rule, one))),
         "required" => rule
             .as_array()
             .unwrap()
             .iter()
             .all(|key| !value[key.as_str().unwrap()].is_null()),
         "properties" => value.as_object().is_none_or(|members| {
-            let is_allowed =
-                |(key, value): (&String, &Value)| rule.get(key).is_none_or(|rule| takes(root, rule, value));
+            let is_allowed = |(key, value): (&String, &Value)| {
+                rule.get(key).is_none_or(|rule| validates(root, rule, value))
+            };
             members.iter().all(is_allowed)
         }),
         "additionalProperties" => {
@@ -559,7 +566,7 @@ fn shipped_schema_matches_types() {
         ("flows: [browser]", "flows: browser", false),
     ] {
         let value = serde_saphyr::from_str(&fixture.yaml.replacen(old, new, 1)).unwrap();
-        assert_eq!(takes(&schema, &schema, &value), is_valid, "{new}");
+        assert_eq!(validates(&schema, &schema, &value), is_valid, "{new}");
     }
     let schema = format!("{schema:#}\n");
     let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/config.schema.json");
@@ -717,7 +724,7 @@ fn rejects_malformed_documents() {
 fn rejects_expired_certificates() {
     let fixture = Fixture::new();
     let years = |n: i64| NOW + n * 365 * 24 * 3600;
-    let older = Fixture::made_at(years(-5));
+    let older = Fixture::created_at(years(-5));
     for name in ["serving-ca.crt", "serving-ca.key"] {
         std::fs::copy(older.dir.path().join(name), fixture.dir.path().join(name)).unwrap();
     }
@@ -814,7 +821,7 @@ fn validates_revocation_kubeconfig() {
     for (new, expected) in [
         (
             "  kubeconfig: none #",
-            "revocation.kubeconfig: its file cannot be read: No such file or directory (os error 2)",
+            "revocation.kubeconfig: the file cannot be read: No such file or directory (os error 2)",
         ),
         (
             "  kubeconfig: secret.txt #",
@@ -822,7 +829,7 @@ fn validates_revocation_kubeconfig() {
         ),
         (
             "  kubeconfig: open.kubeconfig #",
-            "revocation.kubeconfig: its file is world-accessible: run `chmod o=` on it",
+            "revocation.kubeconfig: the file is world-accessible: run `chmod o=` on it",
         ),
         (
             "  directory: revocations #",

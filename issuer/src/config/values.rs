@@ -101,9 +101,9 @@ fn https(text: &str) -> Option<Url> {
     Url::parse(text).ok().filter(|url| url.scheme() == "https")
 }
 
-/// Normalizes the URL, because clients compare it byte for byte.
+/// Parses and normalizes `cluster.url`, because clients compare it byte for byte.
 pub(super) fn origin<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "an https URL of host and port, without a path";
+    let form = "an https URL with only a host and an optional port, such as https://gatepass.example.com";
     read(deserializer, form, |text| {
         let url = https(text)?;
         let origin = url.origin().ascii_serialization();
@@ -121,11 +121,11 @@ pub(super) fn download<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
 }
 
 pub(super) fn issuer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "the provider's https URL, exactly as in its tokens' `iss`, without query, fragment or user";
+    let form = "the provider's https URL, exactly as in the `iss` claim of its tokens, without a query, fragment or username";
     text(deserializer, form, |text| {
         https(text).is_some_and(|url| {
-            let beside = [url.query(), url.fragment(), url.password()];
-            url.username().is_empty() && beside == [None; 3]
+            let extra_parts = [url.query(), url.fragment(), url.password()];
+            url.username().is_empty() && extra_parts == [None; 3]
         })
     })
 }
@@ -245,7 +245,7 @@ pub(super) fn port<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     }
 }
 
-/// An enum with an `off` value, which YAML and Helm convert to `false`.
+/// Deserializes an enum that has an `off` value. Accepts `false` too, because YAML and Helm convert an unquoted `off` to `false`.
 pub(super) fn or_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D) -> Result<T, D::Error> {
     let word = match Value::deserialize(deserializer)? {
         Value::Bool(false) => "off".into(),
@@ -254,7 +254,7 @@ pub(super) fn or_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserialize
     T::deserialize(word).map_err(D::Error::custom)
 }
 
-/// A value, or `None` for `off`.
+/// Deserializes `off` as `None`, and any other value as `Some`.
 pub(super) fn unless_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
@@ -278,7 +278,7 @@ pub(super) fn role<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String,
     })
 }
 
-/// One name or a non-empty list of names. Keycloak's levels are numbers.
+/// Deserializes one `acr` value or a non-empty list of them. Numbers are accepted, because Keycloak's authentication levels are numeric.
 pub(super) fn acr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let name = |value| match value {
         Value::Number(level) => Some(level.to_string()),
@@ -289,7 +289,11 @@ pub(super) fn acr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Stri
         Value::Array(list) if !list.is_empty() => list.into_iter().map(name).collect(),
         one => name(one).map(|name| vec![name]),
     };
-    names.ok_or_else(|| D::Error::custom("must be one word, such as phr, or a list of words"))
+    names.ok_or_else(|| {
+        D::Error::custom(
+            "must be an `acr` value without spaces, such as `phr`, or a non-empty list of such values",
+        )
+    })
 }
 
 /// A file that the configuration refers to. Two files are equal if their paths and contents are equal.
@@ -325,7 +329,7 @@ pub(super) enum FileKind {
 /// An error from reading a file.
 #[derive(Debug)]
 pub(super) struct FileError {
-    /// How the message refers to the file.
+    /// The file's name in the message: its path, or a generic phrase for a secret file.
     pub(super) name: String,
     kind: FileErrorKind,
 }
@@ -354,7 +358,7 @@ impl File {
         self.path = directory.join(&self.path);
         // Never print the path of a secret file: the operator may have pasted the key itself in place of the path.
         let name = match expected {
-            FileKind::Secret => "its file".to_owned(),
+            FileKind::Secret => "the file".to_owned(),
             _ => self.path.display().to_string(),
         };
         let error = |kind| FileError {

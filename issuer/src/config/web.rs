@@ -25,7 +25,7 @@ pub struct WebSection {
     pub(super) client_secret_file: Option<File>,
 }
 
-/// What the issuer needs for browsers, beside the rules in [`BrowserAuth`].
+/// The dashboard's files and the OAuth client secret for browser access. The login rules are in [`BrowserAuth`].
 #[derive(Debug, Default)]
 pub struct Web {
     pub(crate) headlamp: Option<Headlamp>,
@@ -33,33 +33,33 @@ pub struct Web {
 }
 
 impl WebSection {
-    /// `directory` is the configuration's.
+    /// Relative paths are resolved against `directory`, which contains the configuration file.
     pub(super) fn build(
         &self,
-        all: &[JwtAuthenticator],
+        authenticators: &[JwtAuthenticator],
         directory: &Path,
     ) -> Result<(BrowserAuth, Web), InvalidSetting> {
-        let is_named = |users: &JwtAuthenticator| {
+        let is_named = |authenticator: &JwtAuthenticator| {
             self.identity_provider
                 .as_ref()
-                .is_none_or(|url| *url == users.idp.issuer)
+                .is_none_or(|url| *url == authenticator.idp.issuer)
         };
-        let found = all
+        let found = authenticators
             .iter()
             .enumerate()
-            .filter(|(_, users)| is_named(users))
-            .find_map(|(position, users)| {
-                let client = users
+            .filter(|(_, authenticator)| is_named(authenticator))
+            .find_map(|(position, authenticator)| {
+                let client = authenticator
                     .idp
                     .clients
                     .iter()
                     .find(|client| client.flows.contains(&Flow::Browser))?;
-                Some((position, users.clone(), client.clone()))
+                Some((position, authenticator.clone(), client.clone()))
             });
-        let (provider, mut users, mut client) = found.ok_or_else(|| {
+        let (provider, mut authenticator, mut client) = found.ok_or_else(|| {
             InvalidSetting::new(
                 "web.identityProvider",
-                "authentication.jwt has no such provider with the flow `browser`",
+                "no matching identity provider in authentication.jwt has a client with the `browser` flow",
             )
         })?;
         if let Some(id) = self.client_id.clone().filter(|id| *id != client.id) {
@@ -73,7 +73,7 @@ impl WebSection {
             .as_ref()
             .map(|file| file.text.trim_start_matches('\u{feff}').trim().to_owned());
         let client_secret = secret.or(client.public_secret.take()).map(Token::new);
-        users.idp.clients = vec![client];
+        authenticator.idp.clients = vec![client];
         let headlamp = self.headlamp.as_ref().map(|path| {
             let path = directory.join(path);
             Headlamp::open(&path)
@@ -82,7 +82,7 @@ impl WebSection {
         Ok((
             BrowserAuth {
                 provider,
-                authenticator: users,
+                authenticator,
             },
             Web {
                 headlamp: headlamp.transpose()?,

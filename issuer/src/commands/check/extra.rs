@@ -1,4 +1,4 @@
-//! Checks the keys of `claimMappings.extra`. If the API server refuses one, logins succeed and every request fails.
+//! Checks the keys of `claimMappings.extra`. If the API server rejects a key, logins succeed but every API request fails.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,13 @@ use super::{CheckResult, kubeconfig};
 use crate::config::Configuration;
 use crate::kubernetes::{api_server, store};
 
-/// Returns one result per key. Returns none if impersonation also fails without extras, which the gateway check reports.
+/// Returns one result per key. Returns no results if impersonation fails even without extra attributes, because the gateway check reports
+/// that failure.
 pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> Vec<CheckResult> {
     let extra = cluster
         .authenticators
         .iter()
-        .flat_map(|users| &users.mapping.extra);
+        .flat_map(|authenticator| &authenticator.mapping.extra);
     let keys: BTreeSet<&str> = extra.map(|(key, _)| key.as_str()).collect();
     if keys.is_empty() {
         return Vec::new();
@@ -29,7 +30,7 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
         Ok(()) => CheckResult::Passed(format!("extra {key}: the API server accepts it")),
         Err(error) => CheckResult::Failed(format!(
             "extra {key}: the API server refuses requests with this key ({error}). The key must begin with a valid DNS name, and the \
-             issuer's ClusterRole must allow userextras/{key} like its other userextras"
+             issuer's ClusterRole must allow it to impersonate userextras/{key}: add that resource to the role's rule for userextras"
         )),
     };
     join_all(keys.into_iter().map(finding)).await

@@ -18,14 +18,14 @@ use crate::oidc::jwks::{Fetcher, supported_scopes};
 
 /// The configuration key for browser logins.
 const WEB: &str = "web";
-/// The redirect port to use if the client has no fixed one. The check does not listen on it.
+/// The port in the redirect URI if the client has no `redirectPort`. The check does not listen on this port.
 const ANY_PORT: u16 = 49152;
 /// Replaces the random values in a probe login, which is never completed. It has the length of a PKCE challenge.
 const PLACEHOLDER: &str = "gatepass-issuer-check--online-0000000000000";
 
 /// Checks the provider that is configured at `key`.
-pub(super) async fn check(key: String, users: &JwtAuthenticator) -> Vec<CheckResult> {
-    let idp = &users.idp;
+pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<CheckResult> {
+    let idp = &authenticator.idp;
     let name = format!("identity provider {}", idp.issuer);
     let fetched = async {
         let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
@@ -47,7 +47,7 @@ pub(super) async fn check(key: String, users: &JwtAuthenticator) -> Vec<CheckRes
         false => Ok("its metadata and signing keys can be read"),
     };
     let mut findings = vec![check_result(name, usable)];
-    if users.mapping.uses_unverified_email() {
+    if authenticator.mapping.uses_unverified_email() {
         findings.push(Failed(format!(
             "claim email: Entra ID does not verify email addresses, so all logins will be rejected. Set \
              {key}.claimMappings.username.claim to another claim, such as `preferred_username`"
@@ -59,7 +59,7 @@ pub(super) async fn check(key: String, users: &JwtAuthenticator) -> Vec<CheckRes
             continue;
         }
         let key = format!("{key}.clients[{position}]");
-        let scopes = users.scopes(client, supported_scopes(&metadata).as_deref());
+        let scopes = authenticator.scopes(client, supported_scopes(&metadata).as_deref());
         let login = LoginProbe {
             redirect: format!(
                 "http://127.0.0.1:{}/callback",
@@ -79,11 +79,12 @@ pub(super) async fn check(key: String, users: &JwtAuthenticator) -> Vec<CheckRes
     }
     let listed = metadata.get("claims_supported").and_then(Value::as_array);
     let listed: Option<Vec<&str>> = listed.map(|listed| listed.iter().filter_map(Value::as_str).collect());
-    findings.extend(
-        listed
-            .iter()
-            .flat_map(|listed| users.mapping.claims().filter_map(|claim| unlisted(claim, listed))),
-    );
+    findings.extend(listed.iter().flat_map(|listed| {
+        authenticator
+            .mapping
+            .claims()
+            .filter_map(|claim| unlisted(claim, listed))
+    }));
     findings
 }
 
@@ -124,16 +125,16 @@ fn unlisted(claim: &str, listed: &[&str]) -> Option<CheckResult> {
     let is_similar = |other: &&&str| claim.len() > 4 && (1..=2).contains(&osa_distance(claim, other));
     Some(match listed.iter().chain(&["groups"]).find(is_similar) {
         Some(similar) => Warning(format!(
-            "claim {claim}: the provider does not list it. Did you mean `{similar}`?"
+            "claim {claim}: the provider does not list it in `claims_supported`. Did you mean `{similar}`?"
         )),
         None => Passed(format!(
-            "claim {claim}: the provider does not list it, which is normal for a custom claim. After the first login, verify it with \
-             `kubectl auth whoami`"
+            "claim {claim}: the provider does not list it in `claims_supported`, which is normal for a custom claim. After the first \
+             login, verify it with `kubectl auth whoami`"
         )),
     })
 }
 
-/// Starts a login in the same way as the plugin.
+/// Sends the same login requests as the plugin, but never completes the login.
 struct LoginProbe<'a> {
     key: &'a str,
     client: &'a Client,
@@ -157,7 +158,7 @@ impl LoginProbe<'_> {
         let mut response = self.http.get(page.clone()).send().await?;
         let is_refused = |status: reqwest::StatusCode| status.is_client_error() || status.is_server_error();
         if is_refused(response.status()) {
-            // Some providers fail on `prompt=none`.
+            // Retry without `prompt=none`, because some providers fail on it.
             page = self.page(None)?;
             response = self.http.get(page.clone()).send().await?;
         }
@@ -188,7 +189,8 @@ impl LoginProbe<'_> {
                 return Ok(match location.as_str().starts_with(redirect) {
                     true => "the provider accepts the client ID, redirect URI and scopes",
                     false => {
-                        "the provider shows a page. Log in to verify the client ID, redirect URI and scopes"
+                        "the provider shows a page instead of redirecting, so the client ID, redirect URI and scopes could not be \
+                         checked. Log in once to verify them"
                     }
                 });
             }
@@ -242,7 +244,7 @@ impl LoginProbe<'_> {
             .post(self.endpoint("token_endpoint")?)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Serializer::new(String::new()).extend_pairs(form).finish());
-        // RFC 6749 section 2.3.1.
+        // RFC 6749, section 2.3.1, requires form encoding of the client ID and secret.
         let encoded = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
         let request = match self.secret {
             Some(secret) => request.basic_auth(encoded(&self.client.id), Some(encoded(secret))),
@@ -251,7 +253,7 @@ impl LoginProbe<'_> {
         let reply = request.send().await?.text().await?;
         let error: Value = serde_json::from_str(&reply).unwrap_or_default();
         let wants_secret = error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
-        // Google's error message mentions `client_secret`.
+        // Google uses neither error code, but its error message mentions `client_secret`.
         if wants_secret || reply.contains("client_secret") {
             if self.secret.is_some() {
                 Err("the provider rejected the client secret")?;

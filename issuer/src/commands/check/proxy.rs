@@ -1,5 +1,5 @@
-//! Checks what the proxies in front of the gateway do to requests. A network that inspects TLS on a user's side is visible only to
-//! `kubectl gatepass doctor`.
+//! Checks how the proxies in front of the gateway affect requests. This check cannot detect TLS inspection on a user's own network;
+//! `kubectl gatepass doctor` does that.
 
 use gatepass_api::gateway::BearerTokens;
 use gatepass_core::cluster::Cluster;
@@ -11,7 +11,7 @@ use crate::https::{self, root_cause};
 
 /// The size of the largest bearer token, for a user whose groups reach [`gatepass_api::limit::NAMES`].
 const MAX_TOKEN_BYTES: usize = 66 * 1024;
-/// A limit below this size is likely to lock some users out. Entra ID puts up to 200 groups into a token.
+/// A proxy whose header limit is below this size is likely to lock some users out. Entra ID puts up to 200 groups into a token.
 const COMMON_TOKEN_BYTES: usize = estimate_token_bytes(200);
 
 /// Probes the gateway at its public URL, which must be reachable.
@@ -34,15 +34,17 @@ async fn diagnose(probe: &Probe, bearer_tokens: BearerTokens) -> Result<Vec<Chec
     let signer = proxy.signer.clone();
     let mut results = vec![match bearer_tokens {
         BearerTokens::Always if proxy.is_trusted => Passed(
-            "proxy: TLS is terminated in front of the gateway, and clients use bearer tokens. Break-glass needs passthrough".into(),
+            "proxy: TLS is terminated in front of the gateway, and clients use bearer tokens. Break-glass access does not work \
+             through this proxy, because it requires TLS passthrough".into(),
         ),
         BearerTokens::Always => Warning(
-            "proxy: TLS is terminated by a proxy that is not listed in listen.terminatingProxy.trustedProxies (in the chart, \
-             without `listen.`). Add its address there. Until then, audit records show the proxy's address, and revoking one user can disconnect others"
+            "proxy: TLS is terminated by a proxy that is not listed in listen.terminatingProxy.trustedProxies (chart value: \
+             terminatingProxy.trustedProxies). Add the proxy's address to that list. Until then, audit records show the proxy's address \
+             instead of the user's, and revoking one user can disconnect others"
                 .into(),
         ),
         _ => Failed(format!(
-            "{}. If the proxy stays, also list it in listen.terminatingProxy.trustedProxies",
+            "{}. If the proxy continues to terminate TLS, also add its address to listen.terminatingProxy.trustedProxies",
             describe(&Problem::NoBearerTokens { signer })
         )),
     }];

@@ -6,14 +6,16 @@ use crate::cli::InitArgs;
 
 const AUTHORIZATION: &str = include_str!("../../../../deploy/chart/apiserver/authorization.yaml");
 const AUDIT_POLICY: &str = include_str!("../../../../deploy/chart/apiserver/audit-policy.yaml");
-/// The default directory, as it appears in the files above.
+/// The default of `--apiserver-dir`, as it appears in the embedded files.
 const DEFAULT_DIRECTORY: &str = "/etc/kubernetes/gatepass";
 
+/// Returns the authorization configuration and the audit policy.
+///
 /// API servers older than 1.34 fail to start with the keys `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`. If the cluster's
 /// version is unknown, `authorization.yaml` is written with these keys and `authorization-1.32.yaml` without them.
 ///
-/// The `client-ca.crt` bundle is assembled on the control plane nodes instead. If it were built here, anyone with write access to the
-/// ConfigMap in which Kubernetes publishes client CAs could add a CA to it.
+/// The `client-ca.crt` bundle is not among these files: the operator assembles it on the control plane nodes. If it were built here, anyone
+/// with write access to the ConfigMap in which Kubernetes publishes client CAs could add a CA to it.
 pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Vec<OutputFile> {
     let authorization = |is_before_1_34: bool| {
         let lines = AUTHORIZATION.split_inclusive('\n');
@@ -21,7 +23,8 @@ pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Ve
         let text = known.collect::<String>();
         let text = text.replace(DEFAULT_DIRECTORY, &options.apiserver_dir.display().to_string());
         if options.strict {
-            // Only the first authorizer, which handles users with Gatepass certificates, fails closed. The other always fails open.
+            // Only the first authorizer, which handles users with Gatepass certificates, fails closed. The authorizer for all other users
+            // always fails open.
             text.replacen("failurePolicy: NoOpinion", "failurePolicy: Deny", 1)
         } else {
             text

@@ -32,7 +32,7 @@ const NAMESPACE: &str = "gatepass";
 /// The name of the service account, and the field manager for the objects that `init` applies.
 const ISSUER: &str = "gatepass-issuer";
 const DAY: i64 = 24 * 3600;
-/// The token lifetime that `init` requests. It matches the lifetime of the user CA.
+/// The token lifetime that `init` requests. It matches the lifetime of the CA that signs user certificates.
 const TOKEN_LIFETIME: i64 = 3650 * DAY;
 const MIN_TOKEN_LIFETIME: i64 = 365 * DAY;
 /// How long to wait for the API server to serve a new CRD.
@@ -44,8 +44,10 @@ pub enum ClusterError {
     /// The administrator's kubeconfig cannot be loaded.
     #[error("--kubeconfig: {0}")]
     Kubeconfig(#[from] KubeconfigError),
-    /// The kubeconfig names no cluster.
-    #[error("--kubeconfig: its current context names no cluster")]
+    /// The kubeconfig has no current context, or that context has no cluster.
+    #[error(
+        "--kubeconfig: the file has no current context with a cluster: select one with `kubectl config use-context`"
+    )]
     NoCluster,
     /// TLS verification is disabled, so the service account token could be sent to an impostor.
     #[error(
@@ -74,8 +76,8 @@ pub enum ClusterError {
     NoToken,
     /// The API server's maximum token lifetime is too short.
     #[error(
-        "the API server limits tokens to {} hours, after which an issuer outside the cluster would stop working: run the issuer in the \
-         cluster, where its token is renewed (see docs/quick-start.md)",
+        "the API server limits service account tokens to {} hours, after which an issuer outside the cluster would stop working: run the \
+         issuer in the cluster, where its token is renewed automatically (see docs/quick-start.md)",
         .0 / 3600
     )]
     ShortToken(i64),
@@ -114,7 +116,7 @@ pub(super) async fn prepare(
         }
     })?;
     let minor = api_server::minor_version(&client).await?;
-    // Another issuer that shares this service account may be the cluster's gateway.
+    // Keep existing impersonation permissions, because another issuer that shares this service account may be the cluster's gateway.
     let is_gateway = options.gateway || can_impersonate(&client).await?;
     let is_constrained = options.constrained_impersonation.unwrap_or(minor >= 36);
     let gateway = is_gateway.then_some(if is_constrained {
@@ -210,8 +212,8 @@ fn objects(gateway: Option<&str>) -> Vec<Value> {
     objects
 }
 
-/// Binds the break-glass group, so that listing a kit in issuer.yaml is enough. An existing binding may be narrower on purpose, and is
-/// not widened.
+/// Creates the ClusterRoleBinding for the break-glass group, so that the operator can enable emergency access by editing only issuer.yaml.
+/// Does nothing if the group is already bound, because that binding may grant fewer permissions on purpose.
 async fn bind_break_glass(client: &Client) -> Result<(), ClusterError> {
     let bindings: Api<ClusterRoleBinding> = Api::all(client.clone());
     let bindings = bindings.list(&ListParams::default()).await?;
@@ -238,7 +240,7 @@ async fn apply(client: &Client, object: Value) -> Result<(), ClusterError> {
         None => Api::all_with(client.clone(), &resource),
     };
     let name = object.metadata.name.clone().expect("the manifest has a name");
-    // Takes over fields that `kubectl apply` owns.
+    // Force the server-side apply, to take ownership of fields that an earlier `kubectl apply` set.
     let ours = PatchParams::apply(ISSUER).force();
     api.patch(&name, &ours, &Patch::Apply(object)).await?;
     Ok(())

@@ -38,7 +38,7 @@ apiVersion: gatepass.dev/v1alpha1
 kind: IssuerConfiguration
 
 cluster:
-  # Never change the id: it is part of every session and proof.
+  # Never change the id: clients store it, and every login session is bound to it.
   id: {id}
   name: {name}
   # The issuer's URL, which users pass to `kubectl gatepass setup`. Clients treat a new URL as a different issuer.
@@ -53,7 +53,7 @@ listen:
   # /livez, /readyz and /metrics, in plain HTTP.
   healthAddress: {health}
   tls:
-    # The issuer generates its serving certificate from this CA, which `kubectl gatepass setup --ca-hash` pins. To use a
+    # The issuer signs its own serving certificate with this CA. Users pin the CA with `kubectl gatepass setup --ca-hash`. To use a
     # certificate that users' machines already trust, replace `authority` with `certificate: FILE` and set `key` to its key.
     authority: serving-ca.crt
     key: serving-ca.key
@@ -67,14 +67,15 @@ authentication:
 signer:
   file: {{certificate: ca.crt, key: ca.key}}
 
-# Keys for session markers, which tie certificates to sessions. The first key creates markers, and all keys verify them.
+# HMAC keys for session markers. A session marker is a group in each certificate that ties it to a login session.
+# The first key creates markers, and all keys verify them.
 # To rotate, append the new key on every replica, then move it to the front.
 marker:
   keys: [marker.key]
 
 certificate:
   ttl: 10m                  # from 1m to 1h
-  capAtTokenExpiry: true    # expire with the ID token, but last at least one minute
+  capAtTokenExpiry: true    # expire no later than the ID token, but stay valid for at least one minute
 
 # The time after which users must log in again.
 session:
@@ -82,11 +83,11 @@ session:
 
 # Revocations deny access before a certificate expires. `kubectl gatepass revoke` creates them as objects in the cluster.
 revocation:
-  # `best-effort` or `strict`: see the failure policy in docs/direct-mode.md.
+  # The failure policy for when revocations cannot be read: `best-effort` or `strict`. See docs/direct-mode.md.
   mode: {mode}
   {kubeconfig}
 
-# One line of JSON for each certificate. If it cannot be written, no certificate is issued.
+# The audit log has one line of JSON for each certificate. If that line cannot be written, the certificate is not issued.
 audit:
   file: "-"                 # standard output, or a file to append to
   # Regular expressions for all usernames and groups that your mapping produces. The issuer reports certificates with any
@@ -94,7 +95,7 @@ audit:
   # expected:
   #   usernames: [{usernames}]
   #   groups: [{groups}]
-  # Certificates from other sources that are still in use, such as your administrators'. These are not reported.
+  # Users whose certificates are not issued by Gatepass, such as your administrators. The issuer does not report these users.
   # allowed:
   # - {{username: kubernetes-admin, groups: ["kubeadm:cluster-admins"]}}
 "#,
@@ -187,10 +188,10 @@ gateway: {{}}
 
 fn webhooks(address: &str) -> String {
     format!(
-        r#"# The authorization and audit webhooks for API servers. The directory apiserver/ has the files for their flags.
+        r#"# The authorization and audit webhooks for API servers. The apiserver/ directory contains the files for kube-apiserver.
 webhooks:
   address: {}
-  # Keep this separate from the certificate above: anyone with this key can authorize any request.
+  # Do not reuse the certificate and key from listen.tls here: anyone with this key can authorize any request.
   tls: {{certificate: webhooks.crt, key: webhooks.key}}
   # The CA of the API servers' client certificates, and their common names. Never use the CA that signs user certificates.
   clients:
@@ -224,9 +225,12 @@ pub(super) fn next_steps(options: &InitArgs, found: &Discovered, setup_line: &st
     let complete = if missing.is_empty() {
         String::new()
     } else {
-        format!("Complete {dir}/issuer.yaml first: {}.\n\n", missing.join(", "))
+        format!(
+            "First, fill in these settings in {dir}/issuer.yaml: {}.\n\n",
+            missing.join(", ")
+        )
     };
-    // Without a kubeconfig, `init` does not know the cluster's version and writes both files.
+    // Without a kubeconfig, `init` does not know the cluster's version and writes both variants of the authorization configuration.
     let older = match options.kubeconfig {
         Some(_) => "",
         None => "   (before Kubernetes 1.34: authorization-1.32.yaml)",
@@ -252,7 +256,7 @@ pub(super) fn next_steps(options: &InitArgs, found: &Discovered, setup_line: &st
               gatepass-issuer serve --config {configuration}\n\
          {then} that all services are reachable:\n     \
               gatepass-issuer check --online --config {configuration}\n\
-         3. Bind your groups to roles, and send your users this command:\n     \
+         3. Bind your groups to RBAC roles, and send your users this command:\n     \
               {setup_line}\n",
         secret = if options.gateway {
             "marker.key or issuer.kubeconfig"

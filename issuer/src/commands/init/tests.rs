@@ -122,23 +122,31 @@ fn writes_nothing_if_cluster_setup_fails() {
     let dir = tempfile::tempdir().unwrap();
     let new = dir.path().join("new");
     let kubeconfig = dir.path().join("admin");
-    for (text, expected) in [
-        (
-            "apiVersion: v1\nkind: Config\n",
-            "its current context names no cluster",
-        ),
-        (": [", "--kubeconfig: "),
-        (
-            "{current-context: x, contexts: [{name: x, context: {cluster: c, user: u}}], clusters: [{name: c, cluster: {server: \
-             \"https://c.test\", insecure-skip-tls-verify: true}}]}",
-            "insecure-skip-tls-verify",
-        ),
-    ] {
+    let error_for = |text: &str| {
         fs::write(&kubeconfig, text).unwrap();
         let error = run(&new, &["--kubeconfig", kubeconfig.to_str().unwrap()]).unwrap_err();
-        assert!(error.to_string().contains(expected), "{error}");
+        assert!(error.to_string().starts_with("--kubeconfig: "), "{error}");
         assert!(!new.exists());
-    }
+        error
+    };
+    let error = error_for("apiVersion: v1\nkind: Config\n");
+    assert!(
+        matches!(error, InitError::Cluster(ClusterError::NoCluster)),
+        "{error}"
+    );
+    let error = error_for(": [");
+    assert!(
+        matches!(error, InitError::Cluster(ClusterError::Kubeconfig(_))),
+        "{error}"
+    );
+    let error = error_for(
+        "{current-context: x, contexts: [{name: x, context: {cluster: c, user: u}}], clusters: [{name: c, cluster: {server: \
+         \"https://c.test\", insecure-skip-tls-verify: true}}]}",
+    );
+    assert!(
+        matches!(error, InitError::Cluster(ClusterError::Unverified)),
+        "{error}"
+    );
 }
 
 #[test]

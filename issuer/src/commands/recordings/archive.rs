@@ -20,7 +20,7 @@ use crate::recordings::storage::{Location, RecordingId, Segments, Storage, Stora
 /// How many recordings a search reads at once.
 const CONCURRENCY: usize = 16;
 
-/// What is wrong with a segment.
+/// The reason why a segment is unusable. Each message completes a sentence that begins with the segment's name.
 #[derive(Debug, thiserror::Error)]
 pub enum Damage {
     #[error("is missing")]
@@ -31,7 +31,7 @@ pub enum Damage {
     NotAudited,
     #[error("differs from its hash in the audit log, so it was changed after it was written")]
     Altered,
-    #[error("is not encrypted to any of the given identities")]
+    #[error("cannot be decrypted with any of the --identity keys")]
     OtherKey,
     #[error("is damaged, or is not part of this recording")]
     Invalid,
@@ -51,7 +51,7 @@ impl Archive {
         for path in &source.identity {
             identities.add_file(path).map_err(file_error(path))?;
         }
-        // A mistyped directory must not look like one without recordings.
+        // Fail if the directory does not exist, so that a mistyped path is not reported as having no recordings.
         if let Location::Directory(path) = &source.storage {
             path.read_dir().map_err(file_error(path))?;
         }
@@ -59,7 +59,8 @@ impl Archive {
         Ok(Self { storage, identities })
     }
 
-    /// Returns the matching sessions, and the number of recordings that could not be read. Each of those is reported on `warnings`.
+    /// Returns the matching sessions, and the number of recordings that could not be read. Each unreadable recording is reported on
+    /// `warnings`.
     pub(super) async fn search(
         &self,
         conditions: &Conditions,
@@ -93,7 +94,7 @@ impl Archive {
         if !conditions.match_start(&header) {
             return Ok(None);
         }
-        // A damaged last segment must not hide the session.
+        // Use the last readable segment, so that a session is listed even if its last segment is damaged.
         let mut last_event = None;
         for number in segments.numbers.range(1..).rev() {
             last_event = self.events(&id, *number, None).await.unwrap_or_default().pop();
@@ -177,7 +178,7 @@ impl Archive {
     }
 }
 
-/// The events of one recording. It holds one segment at a time, and puts a marker in place of each that cannot be read.
+/// The events of one recording. Only one segment is in memory at a time. A marker event replaces each segment that cannot be read.
 pub(super) struct Playback {
     pub(super) header: Header,
     archive: Archive,
@@ -200,7 +201,7 @@ impl Playback {
         Some(event)
     }
 
-    /// The size that the client reported at the start, as columns and rows.
+    /// The terminal size that the client reported at the start, as columns and rows.
     pub(super) async fn first_size(&mut self) -> Option<(u16, u16)> {
         self.fill().await;
         let resize = self.events.iter().find(|event| event.1 == Kind::Resize)?;
@@ -232,7 +233,7 @@ impl Playback {
         self.problems.push(problem);
     }
 
-    /// Reports whether the recording was complete.
+    /// Prints a warning for each problem. Fails if a segment was missing or damaged.
     pub(super) fn finish(self, warnings: &mut dyn Write) -> Result<(), RecordingsError> {
         for problem in &self.problems {
             writeln!(warnings, "warning: {problem}")?;
@@ -250,7 +251,8 @@ impl Playback {
     }
 }
 
-/// Reads `recording.segment` records. Other lines are ignored, and so is a prefix such as that of `kubectl logs --prefix`.
+/// Reads the recording's segment hashes from the `recording.segment` records in an audit log. Ignores other lines, and any text before a
+/// record, such as the prefix that `kubectl logs --prefix` adds.
 fn audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
     let mut hashes = Hashes::new();
     for line in BufReader::new(File::open(path)?).split(b'\n') {

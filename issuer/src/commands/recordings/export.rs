@@ -14,7 +14,7 @@ pub(super) struct Exporter<'a> {
     format: ExportFormat,
     out: &'a mut dyn Write,
     text: Sanitizer,
-    /// The content of a [`Kind::Bytes`] event, which belongs to the next event.
+    /// The content of the preceding [`Kind::Bytes`] event, which holds the exact bytes of the event that follows it.
     exact_bytes: Option<Vec<u8>>,
     has_events: bool,
 }

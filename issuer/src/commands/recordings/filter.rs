@@ -8,7 +8,7 @@ use crate::cli::recordings::Filter;
 use crate::recordings::cast::Header;
 
 const DAY: i64 = 24 * 60 * 60;
-/// No shell outlives the upper limit of `session.maxAge`.
+/// The longest time that a shell can stay open, which is the largest allowed value of `session.maxAge`.
 const MAX_SESSION_AGE: i64 = 30 * DAY;
 
 /// A [`Filter`] with its times in Unix seconds.
@@ -31,12 +31,13 @@ impl Conditions {
         })
     }
 
-    /// Whether a session that began on the day that starts at `day` could match.
+    /// Whether a session that began on this day could match. `day` is the start of the day, in Unix seconds.
     pub(super) fn may_match_day(&self, day: i64) -> bool {
         day <= self.until && self.match_end(day + DAY + MAX_SESSION_AGE)
     }
 
-    /// Whether a session whose last segment was stored at `modified` could match. The storage has its own clock.
+    /// Whether a session whose last segment was stored at `modified` could match. Allows one day of clock skew, because `modified` comes
+    /// from the storage's clock.
     pub(super) fn may_match_modified(&self, modified: i64) -> bool {
         self.match_end(modified.saturating_add(DAY))
     }

@@ -1,4 +1,4 @@
-//! Describes sessions. Every string from a recording is escaped.
+//! Formats the details of recorded sessions for display. Every string from a recording is escaped.
 
 use std::fmt::Write as _;
 
@@ -99,7 +99,7 @@ pub(super) fn table(sessions: &[Summary]) -> String {
     rows.iter().map(line).collect()
 }
 
-/// The lines that introduce a replay.
+/// Formats the session details that are printed before a replay or a text export.
 pub(super) fn details(header: &Header) -> String {
     let (session, sudo) = (&header.metadata, header.metadata.sudo.as_ref());
     let approvers = sudo.map(|sudo| sudo.approved_by.join(", "));
@@ -128,7 +128,8 @@ pub(super) fn details(header: &Header) -> String {
     text
 }
 
-/// Lines for an event that is not output. Input is escaped rather than filtered, so that no part of a script can hide.
+/// Formats an input, marker or end event for display. Input is escaped rather than filtered, so that a user cannot hide part of a script
+/// inside an escape sequence.
 pub(super) fn note(kind: Kind, data: &str) -> Option<String> {
     match kind {
         Kind::Input => Some(

@@ -1,7 +1,8 @@
 //! Makes recorded output safe for an auditor's terminal.
 //!
-//! Escape sequences can write to the clipboard, set the title, or make the terminal type a response into the auditor's shell. No recorded
-//! sequence is therefore copied: the few that only draw are parsed and written anew, and the rest are dropped.
+//! Escape sequences can write to the clipboard, set the title, or make the terminal type a response into the auditor's shell. Recorded
+//! sequences are therefore never copied verbatim. Sequences that only draw on the screen are parsed and re-encoded, and all others are
+//! dropped.
 
 use std::mem::take;
 
@@ -16,7 +17,8 @@ pub(super) const RESET: &str = "\x1b[0m\x1b(B\x1b[?25h\x1b[?7h\x1b[?1047l\x1b7\x
 const DRAWING: &[u8] = b"@ABCDEFGHKLMPSXbdfmr";
 /// The private modes for wrapping, the cursor's visibility and the alternate screen.
 const MODES: [u16; 5] = [7, 25, 47, 1047, 1049];
-/// No screen has more rows or columns. A larger count could flood the terminal.
+/// The largest numeric parameter of a control sequence. No screen has more rows or columns than this, and a larger repeat count could flood
+/// the terminal.
 const MAX_PARAMETER: u16 = 1000;
 /// Aborts an escape sequence.
 const CANCEL: u8 = 0x18;
@@ -30,7 +32,7 @@ pub(super) struct Sanitizer {
 
 #[derive(Default)]
 struct Screen {
-    /// Whether to keep the sequences that draw. Otherwise, nothing that was printed is ever erased or overwritten.
+    /// Whether to keep the escape sequences that draw on the screen. If false, printed text is never erased or overwritten.
     draws: bool,
     is_in_line: bool,
     /// Whether the next character would overwrite the current line.
@@ -56,11 +58,11 @@ impl Sanitizer {
     /// Filters the next piece of output. A sequence may continue in a later piece.
     pub(super) fn filter(&mut self, text: &str) -> String {
         for byte in text.bytes() {
-            // An unterminated sequence would otherwise hide the rest of the session.
+            // Cancel any open sequence at a newline, so that an unterminated sequence cannot hide the rest of the session.
             if byte == b'\n' {
                 self.parser.advance(&mut self.screen, CANCEL);
             }
-            // Text shows the body of a string sequence, which could otherwise swallow a command line.
+            // In a text export, print the body of a string sequence (such as OSC or DCS), because a user could hide a command in it.
             if self.is_after_escape && !self.screen.draws && b"]PX^_".contains(&byte) {
                 self.parser.advance(&mut self.screen, CANCEL);
                 self.screen.print('␛');
@@ -121,7 +123,7 @@ impl Perform for Screen {
         let params: Vec<&[u16]> = params.iter().collect();
         let prefix = match (intermediates, action, &params[..]) {
             ([], _, _) if DRAWING.contains(&action) => "",
-            // `3 J` erases the scrollback, and `T` with more parameters starts mouse tracking.
+            // Exclude `CSI 3 J`, which erases the scrollback, and `CSI T` with several parameters, which starts mouse tracking.
             ([], b'J', [[0..=2]]) | ([], b'T', [[_]]) => "",
             (b"?", b'h' | b'l', [[mode]]) if MODES.contains(mode) => "?",
             _ => return,
@@ -143,7 +145,7 @@ impl Perform for Screen {
     }
 
     fn esc_dispatch(&mut self, intermediates: &[u8], _is_truncated: bool, byte: u8) {
-        // Saves and restores the cursor, scrolls, or selects line drawing characters.
+        // Keep only the sequences that save or restore the cursor, scroll, or select line-drawing characters.
         if self.draws
             && matches!(
                 (intermediates, byte),

@@ -12,7 +12,8 @@ use crate::recordings::keys::{Recipient, encrypt, hash};
 const NOON: i64 = 1_742_299_200;
 const DAY: i64 = 86_400;
 
-/// Runs `recordings` on the storage `store` and the identity `key` in `dir`. Returns the result, standard output and standard error.
+/// Runs `recordings` with `--storage DIR/store --identity DIR/key`, where DIR is `dir`. Returns the result, standard output and standard
+/// error.
 async fn recordings(dir: &Path, arguments: &str) -> (Result<(), RecordingsError>, Vec<u8>, String) {
     let line = format!("gatepass-issuer recordings {arguments} --storage DIR/store --identity DIR/key");
     let words = line
@@ -225,8 +226,8 @@ async fn lists_others_if_one_recording_is_unreadable() {
     assert!(err.contains(replaced.as_str()) && String::from_utf8(out).unwrap().contains(kept.as_str()));
 }
 
-/// The sample is a `kubectl exec -it` under `sudo`, as the first version of the format stored it. Never regenerate it: auditors keep
-/// recordings for years.
+/// The sample is a `kubectl exec -it` under `sudo`, stored in the first version of the format. Never regenerate it: auditors keep
+/// recordings for years, so that version must stay readable.
 #[tokio::test]
 async fn reads_stored_sample() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample");

@@ -28,20 +28,21 @@ struct CallbackQuery {
 
 /// Logs in at `issuer`, or at the only configured provider, and returns the ID token's claims.
 pub(crate) async fn log_in(
-    users: &[JwtAuthenticator],
+    authenticators: &[JwtAuthenticator],
     issuer: Option<&str>,
 ) -> Result<Map<String, Value>, WhoisError> {
     let failed = |problem: &dyn ToString| WhoisError::Login(problem.to_string());
-    let users = authenticator_for(users, issuer)
-        .ok_or_else(|| failed(&"select a configured identity provider with --idp URL"))?;
-    let token = id_token(users)
+    let authenticator = authenticator_for(authenticators, issuer).ok_or_else(|| {
+        failed(&"pass --idp with the URL of one of the identity providers in authentication.jwt")
+    })?;
+    let token = id_token(authenticator)
         .await
         .map_err(|error| failed(&https::error_chain(&*error)))?;
     Ok(unverified_claims(token.expose())?)
 }
 
-async fn id_token(users: &JwtAuthenticator) -> Result<Token, Box<dyn Error>> {
-    let idp = &users.idp;
+async fn id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<dyn Error>> {
+    let idp = &authenticator.idp;
     let client = idp
         .clients
         .iter()
@@ -56,7 +57,7 @@ async fn id_token(users: &JwtAuthenticator) -> Result<Token, Box<dyn Error>> {
         secret: client.public_secret.as_deref(),
         redirect: format!("http://127.0.0.1:{}/callback", listener.local_addr()?.port()),
     };
-    let scopes = users.scopes(client, supported_scopes(&flow.metadata).as_deref());
+    let scopes = authenticator.scopes(client, supported_scopes(&flow.metadata).as_deref());
     let (page, flow_state) = flow.begin(scopes, &client.parameters, None)?;
     eprintln!("Open this URL in your browser:\n\n  {page}\n");
 
@@ -79,6 +80,9 @@ async fn id_token(users: &JwtAuthenticator) -> Result<Token, Box<dyn Error>> {
         query = query => query,
         ended = server => return Err(ended.map_or_else(Into::into, |()| "the callback listener stopped".into())),
     };
-    let code = query.code.ok_or_else(|| query.error.unwrap_or_default())?;
+    let code = query.code.ok_or_else(|| {
+        let error = query.error.unwrap_or_default();
+        format!("the identity provider returned the error {error:?} instead of an authorization code")
+    })?;
     Ok(flow.redeem(code, flow_state).await?)
 }

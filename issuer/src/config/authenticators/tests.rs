@@ -31,7 +31,7 @@ fn rejects_sections_invalid_for_api_server() {
     for (section, problem) in [
         (
             mapping(json!({"username": {}})),
-            "[0].claimMappings.username: missing field `claim`, or `expression`",
+            "[0].claimMappings.username: missing field: set either `claim` or `expression`",
         ),
         (
             mapping(json!({"username": {"claim": "sub"}})),
@@ -47,7 +47,8 @@ fn rejects_sections_invalid_for_api_server() {
         ),
         (
             mapping(json!({"username": {"expression": "claims.email"}})),
-            "[0].claimMappings.username.expression: it reads `claims.email`, so it or a rule must read `claims.email_verified`",
+            "[0].claimMappings.username.expression: uses `claims.email`, so this expression or a validation rule must check \
+             `claims.email_verified`",
         ),
         (
             mapping(json!({"username": {"expression": "claims.sub.foo()"}})),
@@ -91,7 +92,7 @@ fn rejects_colliding_username_expressions() {
         "{problem}"
     );
     let both = read(&[username("claims.sub"), username("'okta:' + claims.upn")]).unwrap();
-    // A user of the first provider cannot obtain a username of the second.
+    // A user of the first provider cannot obtain a username with the second provider's prefix.
     let alice = both[0].identity(json!({"sub": "okta:alice"}).as_object().unwrap());
     assert!(
         alice
@@ -120,17 +121,17 @@ fn rejects_mismatched_example() {
         (
             "username",
             json!("bob"),
-            "examples[0]: these claims map to username \"alice\" with groups [\"staff\"]",
+            "examples[0]: the example does not match the mapping: these claims map to username \"alice\" with groups [\"staff\"]",
         ),
         (
             "groups",
             json!([]),
-            "examples[0]: these claims map to username \"alice\"",
+            "examples[0]: the example does not match the mapping: these claims map to username \"alice\"",
         ),
         (
             "claims",
             json!({"email": "a@b", "email_verified": false}),
-            "map to no user, because verify your address",
+            "map to no user (the login is rejected: verify your address)",
         ),
     ] {
         let mut example = good.clone();

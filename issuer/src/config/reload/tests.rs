@@ -163,7 +163,7 @@ async fn rejects_invalid_config_until_fixed() {
     assert_eq!((fixture.ttl(), fixture.status().refused), (300, false));
 }
 
-/// Older versions accepted such a configuration, so it may already be active.
+/// Older versions accepted conflicting group prefixes, so a conflict that is already active must not block reloads.
 #[tokio::test]
 async fn rejects_only_new_group_prefix_conflicts() {
     let second = "  - issuer: {url: https://other.test, audiences: [gatepass]}\n    claimMappings:\n      \
@@ -215,7 +215,7 @@ async fn reports_rejection_once_per_change_or_sighup() {
     assert!(was_reported(&mut fixture));
 }
 
-/// The system that renews a certificate may have a clock that is ahead of ours.
+/// The system that renews a certificate may have a clock that is ahead of the issuer's.
 #[tokio::test]
 async fn applies_config_once_certificate_is_valid() {
     let mut fixture = Fixture::new();

@@ -30,7 +30,7 @@ async fn report(provider: &FakeProvider, more: Value) -> String {
         flows: vec![Flow::Browser],
         binding: Binding::Required,
     };
-    let users = JwtAuthenticator {
+    let authenticator = JwtAuthenticator {
         idp: IdentityProvider {
             issuer: issuer.to_owned(),
             clients: vec![client],
@@ -42,7 +42,7 @@ async fn report(provider: &FakeProvider, more: Value) -> String {
             ..Mapping::new(claim("preferred_username"))
         },
     };
-    let findings = check("jwt[0]".into(), &users).await;
+    let findings = check("jwt[0]".into(), &authenticator).await;
     let lines: Vec<_> = findings.iter().map(CheckResult::to_string).collect();
     lines.join("\n")
 }
@@ -84,7 +84,7 @@ async fn predicts_login_outcome() {
             invalid_grant,
             "FAILED   login with client ID gatepass: the provider rejected the login request (invalid_scope",
         ),
-        // Keycloak with *Client authentication* on, and Google.
+        // The next two cases are the responses of Keycloak with *Client authentication* on, and of Google.
         (
             (302, back("login_required")),
             (200, None),
