@@ -9,12 +9,12 @@ macro_rules! codes {
         #[non_exhaustive]
         pub enum Code {
             $($(#[$doc])* $variant,)*
-            /// A code this version does not know, from a newer issuer.
+            /// An unrecognized code, such as one from a newer issuer.
             Other(String),
         }
 
         impl Code {
-            /// All codes that this version knows.
+            /// All codes that this version defines.
             pub const ALL: &[Code] = &[$(Code::$variant,)*];
 
             /// The code as it appears in the problem document.
@@ -35,7 +35,7 @@ macro_rules! codes {
 
         impl From<String> for Code {
             fn from(text: String) -> Self {
-                match text.as_str() { $($text => Self::$variant,)* _ => Self::Other(plain(text)) }
+                match text.as_str() { $($text => Self::$variant,)* _ => Self::Other(sanitize_code(text)) }
             }
         }
     };
@@ -47,7 +47,7 @@ codes! {
     /// The ID token is not a compact JWS of the expected form.
     MalformedToken = 400 "malformed_token" "The ID token is malformed",
     /// The proof is not a compact JWS of the expected form.
-    MalformedProof = 400 "malformed_proof" "The proof is malformed",
+    MalformedProof = 400 "malformed_proof" "The DPoP proof is malformed",
     /// The CSR is not a PEM certification request.
     MalformedCsr = 400 "malformed_csr" "The certificate request is malformed",
     /// The CSR was not signed by its own key.
@@ -68,7 +68,7 @@ codes! {
     /// `aud` does not name a client of this issuer.
     WrongAudience = 401 "wrong_audience" "The ID token is meant for another audience",
     /// `azp` is not the client ID, or is missing although the token has several audiences.
-    WrongParty = 401 "wrong_party" "The ID token was issued to another party",
+    WrongParty = 401 "wrong_party" "The ID token was issued to another OIDC client",
     /// `exp` has passed, or is less than a minute away.
     TokenExpired = 401 "token_expired" "The ID token has expired",
     /// `nbf` or `iat` is in the future.
@@ -76,27 +76,27 @@ codes! {
     /// The token is older than `maxTokenAge`.
     TokenNotFresh = 401 "token_not_fresh" "The ID token is too old",
 
-    /// No proof was sent.
-    MissingProof = 401 "missing_proof" "The request carries no proof",
+    /// The request has no DPoP proof, the JWT that the session key signs for each request.
+    MissingProof = 401 "missing_proof" "The request has no DPoP proof",
     /// The proof's signature does not verify with the key in its header.
-    BadProofSignature = 401 "bad_proof_signature" "The proof's signature is invalid",
-    /// `htu` or `htm` does not match this request.
-    ProofWrongUrl = 401 "proof_wrong_url" "The proof was made for another URL or method",
-    /// `cluster` is not this cluster's ID.
-    ProofWrongCluster = 401 "proof_wrong_cluster" "The proof was made for another cluster",
-    /// `body` is not the digest of this body.
-    ProofWrongBody = 401 "proof_wrong_body" "The proof was made for another request body",
-    /// `iat` is not within 60 s of the issuer's clock.
-    ProofNotFresh = 401 "proof_not_fresh" "The proof is too old or is dated in the future",
+    BadProofSignature = 401 "bad_proof_signature" "The DPoP proof's signature is invalid",
+    /// The proof's `htu` or `htm` does not match this request.
+    ProofWrongUrl = 401 "proof_wrong_url" "The DPoP proof was made for another URL or method",
+    /// The proof's `cluster` claim is not this cluster's ID.
+    ProofWrongCluster = 401 "proof_wrong_cluster" "The DPoP proof was made for another cluster",
+    /// The proof's `body` claim is not the digest of the request body.
+    ProofWrongBody = 401 "proof_wrong_body" "The DPoP proof was made for another request body",
+    /// The proof's `iat` is not within 60 s of the issuer's clock.
+    ProofNotFresh = 401 "proof_not_fresh" "The DPoP proof is too old or is dated in the future",
 
-    /// Neither token carries a nonce.
+    /// The ID token lacks the nonce that binds it to the session key.
     BindingMissing = 401 "binding_missing" "The ID token is not bound to a session key",
-    /// A nonce does not commit to the proof's key and salt.
+    /// The ID token's nonce was not derived from the proof's key and [`crate::Salt`].
     BindingMismatch = 401 "binding_mismatch" "The ID token is bound to another session key",
-    /// The login token fails a check.
-    LoginTokenInvalid = 401 "login_token_invalid" "The login token is not valid for this request",
-    /// The login time in the salt is later than the token that commits to it.
-    LoginTimeInvalid = 401 "login_time_invalid" "The login time is later than the token's issue time",
+    /// `loginToken`, the session's first ID token, is invalid or does not match the current ID token.
+    LoginTokenInvalid = 401 "login_token_invalid" "The session's first ID token is not valid for this request",
+    /// The login time that the client reported is later than the ID token's issue time.
+    LoginTimeInvalid = 401 "login_time_invalid" "The ID token is dated before the login began",
     /// The session has expired.
     SessionEnded = 401 "session_ended" "The session has expired",
 
@@ -105,7 +105,7 @@ codes! {
     /// The claims map to a forbidden name.
     ForbiddenName = 403 "forbidden_name" "The claims map to a forbidden name",
     /// No rule matches the user.
-    NoRule = 403 "no_rule" "No rule matches this user",
+    NoRule = 403 "no_rule" "No access rule matches this user",
     /// The user is not permitted to do what was requested.
     NotPermitted = 403 "not_permitted" "The request is not permitted",
     /// A rule requires a stronger or more recent login.
@@ -128,7 +128,7 @@ codes! {
     Internal = 500 "internal" "The issuer had an internal error",
     /// The audit record could not be written, so no certificate is issued.
     AuditUnavailable = 503 "audit_unavailable" "The audit record could not be written",
-    /// The identity provider's keys are not known and cannot be fetched.
+    /// The identity provider's keys are not cached and cannot be fetched.
     IdpUnavailable = 503 "idp_unavailable" "The identity provider's keys cannot be fetched",
     /// The agent or key service that holds the CA key failed to sign.
     SignerUnavailable = 503 "signer_unavailable" "The issuer's signer is unavailable",
@@ -136,8 +136,8 @@ codes! {
     RevocationViewStale = 503 "revocation_view_stale" "The issuer's revocation cache is stale",
 }
 
-/// Replaces anything but a short identifier, because codes from other issuers are shown on terminals and in logs.
-fn plain(text: String) -> String {
+/// Replaces a code that is not a short identifier with `unknown`. Codes arrive over the network and are shown on terminals and in logs.
+fn sanitize_code(text: String) -> String {
     let is_plain = !text.is_empty()
         && text.len() <= 64
         && text

@@ -1,5 +1,5 @@
-//! The syntax of names and labels in a fleet file. `gatepass-issuer fleet-entry` writes them, and `kubectl gatepass setup --fleet` reads
-//! them.
+//! The syntax of names and labels in a fleet file, which lists clusters. `gatepass-issuer fleet-entry` writes them, and
+//! `kubectl gatepass setup --fleet` reads them.
 
 /// The maximum length of a cluster name, a label value, and a label key without its prefix.
 const MAX_NAME_LENGTH: usize = 63;
@@ -9,10 +9,10 @@ const MAX_PREFIX_LENGTH: usize = 253;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SyntaxError {
-    /// An invalid cluster name, label value, or label key after its prefix.
+    /// A cluster name, a label value or the name part of a label key is invalid.
     #[error("must be 1 to 63 letters, digits, '-', '_' or '.', and start and end with a letter or digit")]
     Name,
-    /// An invalid prefix of a label key.
+    /// The prefix of a label key is invalid.
     #[error("must have a lowercase DNS name before the '/'")]
     Prefix,
 }

@@ -1,6 +1,6 @@
 //! How clients authenticate at the gateway, and how they learn which methods it accepts.
 //!
-//! The types here extend messages of the crate root with members that older issuers neither send nor read.
+//! The types here add members to the requests and responses of the crate root. Older issuers neither send nor read these members.
 
 pub mod probe;
 
@@ -11,12 +11,14 @@ use crate::{CertificateResponse, ClusterInfo, ProofClaims, Token};
 /// The prefix of every bearer token. Key-bound tokens never have it.
 pub const BEARER_TOKEN_PREFIX: &str = "gatepass-bearer.";
 
-/// What a gateway accepts besides a key-bound token together with its certificate. The default is nothing.
+/// The optional authentication methods that a gateway accepts. It always accepts a key-bound token together with its certificate. By
+/// default, no optional method is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Authentication {
-    /// Whether a certificate authenticates without a token until it expires. In an [`Issued`], this describes that one certificate.
+    /// Whether a certificate authenticates without a token until it expires. In an [`Issued`] response, this applies only to the
+    /// certificate in that response.
     pub certificate_alone: bool,
     /// Who may use a bearer token.
     pub bearer_tokens: BearerTokens,
@@ -37,18 +39,18 @@ impl Authentication {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum BearerTokens {
-    /// Clients that cannot send both a token and a certificate, for their everyday credential.
+    /// Only clients that cannot send both a token and a certificate, and not for `lend` or `sudo`.
     WhenNeeded,
     /// Every client, and also `lend` and `sudo`.
     Always,
-    /// Nobody. A mode that this version does not know is read as `Off`.
+    /// No client. An unrecognized mode is read as `Off`.
     #[default]
     #[serde(other)]
     Off,
 }
 
 impl BearerTokens {
-    /// Whether a credential may be a bearer token. The credentials of `lend` and `sudo` are scoped.
+    /// Whether a credential may be a bearer token. `is_scoped` is true for the credentials of `lend` and `sudo`.
     pub fn allows(self, is_scoped: bool) -> bool {
         match self {
             Self::Off => false,
@@ -65,7 +67,7 @@ pub struct Discovery {
     /// The cluster and its identity providers.
     #[serde(flatten)]
     pub cluster: ClusterInfo,
-    /// Absent in direct mode and from older issuers.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from older issuers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
 }
@@ -85,10 +87,10 @@ pub struct Issued {
     /// The certificate and its key-bound token.
     #[serde(flatten)]
     pub response: CertificateResponse,
-    /// Absent in direct mode and from older issuers.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from older issuers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
-    /// Present if the proof requested it and the gateway allows it. It expires with the certificate.
+    /// A bearer token, if the client requested one and the gateway allows it. It expires with the certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<Token>,
 }
@@ -110,13 +112,13 @@ impl Issued {
 
 /// The claims of a proof for `POST /v1/certificates` that may request a bearer token.
 ///
-/// The request is a claim because older issuers refuse unknown members of the body but ignore unknown claims, and because the session
-/// key must sign it: replaying a request that did not ask for a bearer token does not yield one.
+/// A bearer token is requested with a claim because older issuers ignore unknown claims but refuse unknown members of the body. The session
+/// key also signs the claim, so an attacker who replays an ordinary request cannot add it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct IssuanceClaims {
-    /// The claims of every proof.
+    /// The claims that all proofs have.
     #[serde(flatten)]
     pub claims: ProofClaims,
     /// Requests a bearer token. An issuer that does not allow it omits the token and issues the certificate as usual.

@@ -3,27 +3,27 @@
 
 use serde_json::{Value, json};
 
-/// The name of a cluster entry's extension that kubectl hands to a credential plugin.
+/// The name of the cluster extension in a kubeconfig whose contents kubectl passes to the credential plugin.
 pub const EXTENSION: &str = "client.authentication.k8s.io/exec";
 
-/// The name of the user in [`entries`], and the prefix of its name in [`entries_with_issuer`].
+/// The name of the user entry in [`entries`]. [`entries_with_issuer`] uses it as a prefix.
 pub const USER: &str = "gatepass";
 
 /// The argument of `get-credential` which declares that the server is the issuer's gateway.
 pub const GATEWAY_FLAG: &str = "--gateway";
 
-/// Set to `true`, this environment variable has the effect of [`GATEWAY_FLAG`]. It is for kubeconfigs that older plugins may run,
-/// which refuse unknown arguments and unknown `GATEPASS_` variables.
+/// Setting this environment variable to `true` has the same effect as [`GATEWAY_FLAG`]. Use it in kubeconfigs that must also work with
+/// older plugins, which refuse unknown arguments and unknown `GATEPASS_` variables.
 pub const GATEWAY_VARIABLE: &str = "KUBECTL_GATEPASS_GATEWAY";
 
-/// A kubeconfig with one context, in which kubectl runs `program` to log in to `cluster`. Its user does not name an issuer, so it
-/// works only in clients that support `provideClusterInfo`.
+/// A kubeconfig with one context, in which kubectl runs `program` to log in to `cluster`. The user entry has no `--issuer` argument, so the
+/// kubeconfig works only in clients that support `provideClusterInfo`.
 pub fn entries(name: &str, cluster: &Value, program: &str) -> Value {
     kubeconfig(name, cluster, USER, program, &["get-credential"])
 }
 
-/// Like [`entries`], with a user that belongs to this cluster alone and names its issuer. Most client libraries ignore
-/// `provideClusterInfo`, and the Node client caches credentials by the user's name.
+/// Like [`entries`], but with a separate user entry for this cluster that passes `--issuer`. This is needed because most client libraries
+/// ignore `provideClusterInfo`, and the Node.js client caches credentials by the name of the user entry.
 pub fn entries_with_issuer(name: &str, cluster: &Value, program: &str, issuer: &str) -> Value {
     let args = ["get-credential", "--issuer", issuer];
     kubeconfig(name, cluster, &user_name(name), program, &args)

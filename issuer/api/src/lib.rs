@@ -38,13 +38,13 @@ pub mod path {
     pub const LOGOUT: &str = "/v1/logout";
     /// `POST`: takes a [`super::sudo::SudoCall`] to request, approve or deny a role.
     pub const SUDO: &str = "/v1/sudo";
-    /// `POST`: takes the `ticket` of a [`super::sudo::SudoRequest`]. Responds when the request changes, or after some seconds.
+    /// `POST`: takes the `ticket` of a [`super::sudo::SudoRequest`]. Responds when the role request changes, or after a timeout.
     pub const SUDO_WAIT: &str = "/v1/sudo/wait";
     /// `GET`, with a gateway token: lists the gateway's users ([`super::people::People`]). Browsers get an HTML page.
     pub const PEOPLE: &str = "/v1/people";
     /// The prefix of the page where an approver reviews a role request. The request ID follows.
     pub const APPROVE: &str = "/v1/approve/";
-    /// Where the identity provider sends browsers after a login.
+    /// The redirect URI to which the identity provider sends browsers after a login.
     pub const CALLBACK: &str = "/v1/callback";
     /// `POST`: a logout token (OpenID Connect Back-Channel Logout 1.0) from an identity provider.
     pub const BACKCHANNEL_LOGOUT: &str = "/v1/backchannel-logout";
@@ -56,21 +56,22 @@ pub mod path {
 
 /// Limits above which the issuer responds with `too_large` (sizes in bytes) or `malformed_…` (counts).
 pub mod limit {
-    /// A request body.
+    /// The maximum size of a request body.
     pub const BODY: usize = 256 * 1024;
-    /// The total size of a user's group names, plus 12 bytes for each. kubectl presents them in a certificate, which TLS limits to 64 KiB.
+    /// The maximum total size of a user's group names, counting 12 extra bytes for each. kubectl presents the names in a certificate, which
+    /// TLS limits to 64 KiB.
     pub const NAMES: usize = 48 * 1024;
-    /// The value of the `DPoP` header.
+    /// The maximum size of the `DPoP` header's value.
     pub const PROOF: usize = 8 * 1024;
-    /// The proof's `jti`.
+    /// The maximum size of the proof's `jti`.
     pub const JTI: usize = 256;
-    /// Elements of any list in a body, token or proof.
+    /// The maximum number of elements of any array in a body, token or proof.
     pub const LIST: usize = 10_000;
-    /// Nesting of JSON in a body, token or proof.
+    /// The maximum nesting depth of JSON in a body, token or proof.
     pub const DEPTH: usize = 32;
 }
 
-/// The request header that carries the proof (RFC 9449 section 4.1).
+/// The request header that carries the proof, a JWT that the session key signs for each request (RFC 9449 section 4.1).
 pub const PROOF_HEADER: &str = "DPoP";
 /// The proof's `typ` (RFC 9449 section 4.2).
 pub const PROOF_TYPE: &str = "dpop+jwt";
@@ -94,8 +95,8 @@ pub const LOGIN_PARAMETERS: [&str; 7] = [
 /// Whether an issuer may add this parameter to a login request.
 pub fn is_login_parameter(name: &str, value: &str) -> bool {
     // With `prompt=none`, the user would not see which account logs in.
-    let hides_the_page = name == "prompt" && value.split_whitespace().any(|word| word == "none");
-    LOGIN_PARAMETERS.contains(&name) && !hides_the_page
+    let is_silent_login = name == "prompt" && value.split_whitespace().any(|word| word == "none");
+    LOGIN_PARAMETERS.contains(&name) && !is_silent_login
 }
 
 /// Whether a login parameter serves only to obtain a refresh token.
@@ -125,9 +126,10 @@ pub fn is_entra(issuer: &str) -> bool {
 /// The length of a salt in bytes: 8 for the login time and 24 random bytes.
 pub const SALT_LEN: usize = 32;
 
-/// The salt of one login: the login's Unix time by the issuer's clock (8 bytes, big-endian), then 24 random bytes.
+/// The per-login value that is hashed with the session key to form the ID token's nonce. It consists of the login's Unix time by the
+/// issuer's clock (8 bytes, big-endian), then 24 random bytes.
 ///
-/// The login time inside cannot be changed later, because the ID token's nonce commits to the whole salt.
+/// A client cannot change the login time afterwards, because the salt would no longer match the ID token's nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Salt([u8; SALT_LEN]);
 
@@ -152,7 +154,7 @@ impl Salt {
         &self.0
     }
 
-    /// The bytes whose SHA-256, in base64url without padding, is the nonce that binds an ID token to a session key:
+    /// The hash input for the nonce that binds an ID token to a session key. The nonce is the SHA-256, in base64url without padding, of
     /// `"gatepass/v1" ‖ 0x00 ‖ jkt ‖ 0x00 ‖ salt`.
     ///
     /// `jkt` is the RFC 7638 SHA-256 thumbprint of the session key as base64url text (43 ASCII bytes).
@@ -172,7 +174,7 @@ impl From<[u8; SALT_LEN]> for Salt {
 pub struct ProofClaims {
     /// HTTP method of the request.
     pub htm: String,
-    /// The issuer's URL as pinned, followed by the path; compared byte for byte.
+    /// The issuer's URL, exactly as the client pinned it, followed by the path. The issuer compares it byte for byte.
     pub htu: String,
     /// When the proof was made, in Unix seconds by the issuer's clock.
     pub iat: i64,
@@ -245,7 +247,7 @@ pub struct IdentityProvider {
     /// The port of the loopback redirect, for providers that match redirect URIs exactly. If absent, any free port is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redirect_port: Option<u16>,
-    /// The login flows, in order of preference. Names that this version does not know become [`Flow::Other`].
+    /// The login flows, in order of preference. Unrecognized names become [`Flow::Other`].
     pub flows: Vec<Flow>,
     /// Whether tokens must be bound to the session key.
     pub binding: Binding,
@@ -264,7 +266,7 @@ pub enum Flow {
     Device,
     /// A CI job or another workload presents the ID token from its platform, without user interaction.
     Workload,
-    /// A flow this version does not know.
+    /// An unrecognized flow, such as one from a newer issuer.
     #[serde(untagged)]
     Other(String),
 }
@@ -274,11 +276,11 @@ pub enum Flow {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Binding {
-    /// The nonce must commit to the session key.
+    /// The token's nonce must be derived from the session key.
     Required,
     /// A token without a nonce is also accepted.
     Off,
-    /// A value this version does not know.
+    /// An unrecognized value, such as one from a newer issuer.
     #[serde(untagged)]
     Other(String),
 }
@@ -305,7 +307,7 @@ pub struct SessionLimits {
 pub struct CertificateRequest {
     /// The latest ID token.
     pub id_token: Token,
-    /// The ID token that the login returned; needed where the identity provider drops `nonce` at refresh.
+    /// The session's first ID token, which contains the nonce. It is needed if the identity provider omits `nonce` from refreshed tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login_token: Option<Token>,
     /// Certificate signing request, PEM. Only its public key is used.
@@ -335,7 +337,7 @@ pub struct Loan {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LogoutRequest {
-    /// The session's token with the nonce: the login token, or the ID token if the provider keeps the nonce at refresh.
+    /// An ID token of the session that contains the nonce: the first one, or a refreshed one if the provider keeps the nonce.
     pub token: Token,
     /// The session ID of one of this user's `lend` or `sudo` tokens, to revoke only that token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -348,9 +350,9 @@ pub struct LogoutRequest {
 pub struct CertificateResponse {
     /// PEM: the leaf, then intermediates.
     pub certificate: String,
-    /// RFC 3339.
+    /// The start of the certificate's validity, RFC 3339.
     pub not_before: String,
-    /// RFC 3339.
+    /// The end of the certificate's validity, RFC 3339.
     pub not_after: String,
     /// `X509SHA256=<hex SHA-256 of the leaf DER>`.
     pub credential_id: String,
@@ -363,7 +365,8 @@ pub struct CertificateResponse {
     pub uid: String,
     /// The certificate's groups, without the session marker.
     pub groups: Vec<String>,
-    /// The name of the groups claim, if the ID token lacks it. A user without groups then looks the same as a missing OAuth scope.
+    /// The name of the groups claim, if the ID token lacks it. The claim can be missing because the user has no groups, or because the
+    /// login did not request the OAuth scope that provides it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_groups_claim: Option<String>,
     /// Messages to show after a login: why the user lacks groups, and how to fix that.
@@ -398,7 +401,7 @@ pub struct Problem {
     pub request_id: String,
     /// The issuer's clock, RFC 3339.
     pub server_time: String,
-    /// With `revoked`: a login after this time gets a certificate. Absent if new logins are also refused.
+    /// Set with the code `revoked`: the time after which a new login is accepted, RFC 3339. Absent if new logins are also refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login_after: Option<String>,
 }

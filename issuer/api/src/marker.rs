@@ -5,7 +5,7 @@ use crate::revocation::is_session_id;
 /// The prefix of every group that is reserved for Gatepass.
 pub const GROUP_PREFIX: &str = "gatepass:";
 const PREFIX: &str = "gatepass:session:";
-/// Base32 of 16 bytes.
+/// The length of a 16-byte tag in base32.
 const TAG_LEN: usize = 26;
 
 /// The session marker, a group that ties a certificate to a session: `gatepass:session:<session id>:<login time>:<not after>:<tag>`.
@@ -39,7 +39,7 @@ impl<'a> Marker<'a> {
         (is_session_id(session) && is_tag && marker.to_string() == group).then_some(marker)
     }
 
-    /// The subject ID, which is the first half of the session ID.
+    /// The subject ID, which identifies the user's account and is the first half of the session ID.
     pub fn subject_id(&self) -> &'a str {
         self.session
             .split_once('-')

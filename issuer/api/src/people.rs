@@ -1,13 +1,13 @@
-//! `GET /v1/people`: the gateway's active sessions and recent refusals. Timestamps are RFC 3339.
+//! `GET /v1/people`: the gateway's active sessions and recently refused requests. Timestamps are RFC 3339.
 
 use serde::{Deserialize, Serialize};
 
-/// The sessions and refusals of one replica, or of all replicas combined.
+/// The sessions and refused requests of one replica, or of all replicas combined.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct People {
     /// Sessions that have an open request or sent one in the last ten minutes.
     pub sessions: Vec<Present>,
-    /// The most recent refusals of authenticated users, newest first.
+    /// The most recent requests of authenticated users that were refused, newest first.
     pub refused: Vec<Refused>,
     /// The replicas that did not respond, with the reason. Their users are not listed.
     pub missing: Vec<String>,
@@ -21,7 +21,7 @@ pub struct Present {
     pub user: String,
     /// The session ID.
     pub session: String,
-    /// `kubectl`, `browser`, `workload`, `lent to …` or `sudo ROLE: REASON`.
+    /// The kind of access: `kubectl`, `browser`, `workload`, `lent to …` or `sudo ROLE: REASON`.
     pub by: String,
     /// When the user logged in.
     pub since: String,
@@ -33,10 +33,10 @@ pub struct Present {
     pub open: Vec<String>,
 }
 
-/// A request that Gatepass refused. The API server's denials are in its own log.
+/// A request that Gatepass refused. Requests that the API server denied are not included; see its audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Refused {
-    /// When it last happened.
+    /// The time of the most recent such refusal.
     pub time: String,
     /// The username or, for a login, the name in the ID token.
     pub user: String,
@@ -51,13 +51,17 @@ impl Present {
     pub fn has_shell(&self) -> bool {
         self.open
             .iter()
-            .filter_map(|path| at_pod(path))
+            .filter_map(|path| describe_pod_stream(path))
             .any(|description| description.starts_with("shell"))
     }
 
     /// Summarizes the open requests, such as `shell in shop/web, 3 watches`.
     pub fn open_in_words(&self) -> String {
-        let mut descriptions: Vec<_> = self.open.iter().filter_map(|path| at_pod(path)).collect();
+        let mut descriptions: Vec<_> = self
+            .open
+            .iter()
+            .filter_map(|path| describe_pod_stream(path))
+            .collect();
         match self.open.len() - descriptions.len() {
             0 => {}
             1 => descriptions.push("1 watch".into()),
@@ -67,15 +71,15 @@ impl Present {
     }
 }
 
-fn at_pod(path: &str) -> Option<String> {
+fn describe_pod_stream(path: &str) -> Option<String> {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
     let ["api", "v1", "namespaces", namespace, "pods", pod, action, ..] = parts[..] else {
         return None;
     };
-    let what = match action {
+    let label = match action {
         "exec" | "attach" => "shell in",
         "log" => "log of",
         _ => "port of",
     };
-    Some(format!("{what} {namespace}/{pod}"))
+    Some(format!("{label} {namespace}/{pod}"))
 }

@@ -1,5 +1,5 @@
-//! Proxy selection. Like kubectl, the plugin and the issuer follow Go's rules (golang.org/x/net/http/httpproxy). Their HTTP client's own
-//! rules differ: it would use a proxy for `localhost`.
+//! Proxy selection. Like kubectl, the plugin and the issuer follow Go's rules (golang.org/x/net/http/httpproxy). The built-in rules of the
+//! HTTP client library are not used, because they would send requests for `localhost` through the proxy.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ impl Proxy {
             values.find(|value| !value.is_empty()).unwrap_or_default()
         };
         Self {
-            // Go ignores `ALL_PROXY`, but curl and earlier versions of Gatepass honor it.
+            // Go ignores `ALL_PROXY`. It is honored here for compatibility with curl and with older Gatepass releases.
             url: first(&["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"]),
             exceptions: first(&["NO_PROXY", "no_proxy"]),
         }
@@ -40,7 +40,8 @@ impl Proxy {
     }
 }
 
-/// Normalizes a proxy URL for the HTTP client. In Go, `socks5` means that the proxy resolves names; elsewhere, that is `socks5h`.
+/// Normalizes a proxy URL for the HTTP client. In Go, `socks5` means that the proxy resolves host names. The HTTP client calls that scheme
+/// `socks5h`.
 pub fn read(url: &str) -> String {
     match url.split_once("://") {
         Some(("socks5", rest)) => format!("socks5h://{rest}"),
@@ -61,8 +62,8 @@ fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool
     }
     let name = match entry.rsplit_once(':') {
         // In an IPv6 address without brackets, a colon does not introduce a port.
-        Some((name, only)) if !name.contains(':') || name.ends_with(']') => {
-            if only != port.to_string() {
+        Some((name, entry_port)) if !name.contains(':') || name.ends_with(']') => {
+            if entry_port != port.to_string() {
                 return false;
             }
             name
@@ -73,9 +74,9 @@ fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool
     if let Ok(address) = name.parse::<IpAddr>() {
         return ip == Some(address.to_canonical());
     }
-    let below = name.strip_prefix('*').unwrap_or(name);
-    if below.starts_with('.') {
-        return host.ends_with(below);
+    let suffix = name.strip_prefix('*').unwrap_or(name);
+    if suffix.starts_with('.') {
+        return host.ends_with(suffix);
     }
     let rest = host.strip_suffix(name).filter(|_| !name.is_empty());
     name == "*" || rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))

@@ -14,12 +14,13 @@ pub const KIND: &str = "Revocation";
 pub const PLURAL: &str = "revocations";
 /// To allow for clock skew, logins up to this many seconds after `loggedInBefore` are also denied.
 pub const LOGIN_LEEWAY: i64 = 60;
-/// The reason of the `Accepted` status condition if the revocation is in effect, but no recent certificate had the target's name. The
-/// condition's message has the details.
+/// The reason of the `Accepted` status condition if the revocation is in effect, but its target matches no recently issued certificate and
+/// may be misspelled. The condition's message has the details.
 pub const UNKNOWN_NAME: &str = "UnknownName";
-/// The reason of the `Accepted` status condition if no API server calls the issuer's webhook, so that nothing may enforce the revocation.
+/// The reason of the `Accepted` status condition if no API server calls the issuer's webhook, which means that the revocation might not be
+/// enforced.
 pub const NOT_ASKED: &str = "NotAsked";
-/// The reason in the status if the issuer found nothing to report.
+/// The reason of the `Accepted` status condition if the revocation is in effect and there is no warning.
 pub const CHECKED: &str = "Checked";
 
 /// The fields of a `Revocation` object that Gatepass uses. All others are ignored.
@@ -32,7 +33,7 @@ pub struct Revocation {
     pub kind: String,
     /// The object's name and creation time.
     pub metadata: Metadata,
-    /// What is revoked.
+    /// The revocation's target and settings.
     pub spec: RevocationSpec,
 }
 
@@ -62,11 +63,11 @@ impl Revocation {
     }
 }
 
-/// What is revoked, for whom and until when.
+/// The target of a revocation, the logins that it denies, and its expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RevocationSpec {
-    /// Whose access is revoked.
+    /// The user, group, session or certificate to revoke.
     pub target: Target,
     /// Logins up to [`LOGIN_LEEWAY`] after this time are denied. RFC 3339; defaults to the creation time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,15 +89,15 @@ pub const MAX_REASON: usize = 1024;
 /// The maximum length of a target's value, in bytes.
 pub const MAX_TARGET: usize = 1024;
 
-/// Whose access is revoked. Values are compared exactly.
+/// The user, group, session or certificate to revoke. Values are compared exactly.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Target {
-    /// A username, as the API server knows it.
+    /// A Kubernetes username.
     User(String),
     /// An account at an identity provider, regardless of its username.
     Subject(Subject),
-    /// A UID, as the API server knows it.
+    /// The UID of a Kubernetes user.
     Uid(String),
     /// All members of a group.
     Group(String),
@@ -158,7 +159,7 @@ impl Target {
                 Err(TargetError::Length(what))
             }
         };
-        let free = |text: &str, what| {
+        let unreserved = |text: &str, what| {
             if ["system:", "gatepass:"]
                 .iter()
                 .any(|prefix| text.starts_with(prefix))
@@ -169,9 +170,9 @@ impl Target {
             }
         };
         match self {
-            Self::User(user) => length(user, "a username").and_then(|()| free(user, "users")),
-            Self::Group(group) => length(group, "a group").and_then(|()| free(group, "groups")),
-            Self::Uid(uid) => length(uid, "a UID").and_then(|()| free(uid, "UIDs")),
+            Self::User(user) => length(user, "a username").and_then(|()| unreserved(user, "users")),
+            Self::Group(group) => length(group, "a group").and_then(|()| unreserved(group, "groups")),
+            Self::Uid(uid) => length(uid, "a UID").and_then(|()| unreserved(uid, "UIDs")),
             Self::Subject(subject) => length(&subject.issuer, "a subject's issuer")
                 .and_then(|()| length(&subject.subject, "a subject")),
             Self::Session(session) if is_session_id(session) => Ok(()),

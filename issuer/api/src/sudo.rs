@@ -1,7 +1,7 @@
 //! `POST /v1/sudo`: users request a role with more permissions, and approvers approve or deny the request.
 //!
-//! Each call comes from a regular session. To request or approve, the user also logs in again. The ID token of that login is the
-//! *confirmation*. Its nonce is the digest of the [`Terms`], so it is valid for nothing else.
+//! Each call is authenticated with the user's regular session. To request or approve a role, the user also logs in again. The ID token of
+//! that second login is the *confirmation*. Its nonce is the digest of the [`Terms`], so it cannot confirm any other request.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,13 @@ pub const ROLE_GROUP_PREFIX: &str = "gatepass:sudo:";
 pub struct SudoCall {
     /// The session's latest ID token.
     pub id_token: Token,
-    /// As in [`crate::CertificateRequest`].
+    /// The session's first ID token. See [`crate::CertificateRequest::login_token`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login_token: Option<Token>,
-    /// What to do.
+    /// The operation to perform.
     pub action: Action,
-    /// The ID token of the confirming login. Without it, `ask` and `approve` change nothing and return the request to confirm.
+    /// The ID token of the second login, which confirms the action. Without it, `ask` and `approve` change nothing and only return the role
+    /// request that the user must confirm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmation: Option<Token>,
 }
@@ -46,7 +47,7 @@ pub enum Action {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Wish {
-    /// The role. Defaults to the only role that the user is eligible for.
+    /// The role. May be omitted if the user is eligible for only one role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
     /// The user's justification.
@@ -58,7 +59,7 @@ pub struct Wish {
     pub key: String,
 }
 
-/// The terms of a role request: what users confirm, and what is granted.
+/// The details of a role request. The requester and the approvers confirm exactly these values.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Terms {
     /// The requester's username.
@@ -74,7 +75,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// The string whose SHA-256, in base64url without padding, is the nonce of a confirmation.
+    /// The hash input for the nonce of a confirmation. The nonce is the SHA-256 of this string, in base64url without padding.
     pub fn preimage(&self, cluster_id: &str) -> String {
         let Self {
             user,
@@ -106,7 +107,7 @@ pub fn duration(seconds: u32) -> String {
 pub struct SudoRequest {
     /// The request ID: eight letters and digits.
     pub id: String,
-    /// What is requested.
+    /// The requester, role, reason and duration.
     #[serde(flatten)]
     pub terms: Terms,
     /// The current state.
@@ -123,7 +124,8 @@ pub struct SudoRequest {
     pub approved_by: Vec<String>,
     /// The user who denied the request.
     pub denied_by: Option<String>,
-    /// Lets the requester wait without using the session key, which may require a touch for each signature.
+    /// A token for [`crate::path::SUDO_WAIT`]. It lets the requester wait without signing with the session key, because a hardware key may
+    /// require a touch for each signature.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ticket: String,
     /// Whether approvers can respond in a browser, at [`crate::path::APPROVE`].
@@ -150,7 +152,7 @@ pub enum State {
     Withdrawn,
     /// The request was not approved within an hour.
     Expired,
-    /// A state that this version does not know, from a newer issuer.
+    /// An unrecognized state, such as one from a newer issuer.
     #[serde(other)]
     Unknown,
 }

@@ -14,7 +14,7 @@ impl Token {
         Self(Zeroizing::new(text))
     }
 
-    /// Returns the secret. Every caller could leak it; `grep expose` finds them all.
+    /// Returns the secret. To audit where secrets could leak, search for calls to this method.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -11,10 +11,11 @@ use crate::token::id_token::Claims;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::Proof;
 
-/// The maximum number of bytes of a value in a record.
+/// The maximum size of a value in an audit record, in bytes.
 const MAX_DISPLAY_BYTES: usize = 8 * 1024;
 
-/// All facts are verified, with one exception: while `subject` is missing, `identityProvider` is only what the token claims.
+/// The fields of a request's audit record. All are verified, with one exception: until `subject` is set, `identityProvider` comes from a
+/// token whose signature has not been checked.
 #[derive(Debug, Default, Serialize)]
 pub struct AuditContext {
     /// The index of the identity provider in the configuration.
@@ -25,14 +26,15 @@ pub struct AuditContext {
     pub(crate) bound: Option<bool>,
     #[serde(skip)]
     pub(crate) subject_kind: SubjectKind,
-    /// The user's name in the verified ID token, escaped. A refused login may have no mapped username.
+    /// The user's name in the verified ID token, escaped. It identifies the user if a login is refused before a username is mapped.
     #[serde(skip)]
     pub display_name: String,
     #[serde(flatten)]
     facts: BTreeMap<&'static str, String>,
 }
 
-/// The kind of subject that a token identifies. Anyone can get a workload token from a public CI platform.
+/// The kind of subject that a token identifies. The kind matters because anyone can get a validly signed workload token from a public CI
+/// platform.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SubjectKind {
     #[default]

@@ -32,10 +32,10 @@ pub struct Cluster {
     pub has_gateway: bool,
     /// Who may use a bearer token at the gateway.
     pub bearer_tokens: BearerTokens,
-    /// The kits whose break-glass certificates the gateway accepts.
+    /// The break-glass kits whose certificates the gateway accepts. Each kit describes one emergency CA.
     pub break_glass: Vec<Kit>,
     pub replicas: Replicas,
-    /// Where users download the plugin.
+    /// The URL from which users download the plugin.
     pub download_url: Option<String>,
     /// One authenticator for each identity provider.
     pub authenticators: Vec<JwtAuthenticator>,
@@ -46,28 +46,28 @@ pub struct Cluster {
     pub lifetimes: Lifetimes,
     /// The keys that create and verify session markers.
     pub marker_keys: MarkerKeys,
-    /// The signers whose gateway tokens are trusted.
+    /// The keys that are trusted to sign gateway tokens.
     pub trust: TrustedKeys,
 }
 
 /// How the issuer's replicas reach and verify each other.
 #[derive(Debug, Default)]
 pub struct Replicas {
-    /// Their `HOST:PORT` addresses.
+    /// The replicas' `HOST:PORT` addresses.
     pub addresses: Vec<String>,
-    /// The private CA of their serving certificates, PEM.
+    /// The private CA of the replicas' serving certificates, PEM.
     pub ca: Option<String>,
-    /// A name that their serving certificates are valid for.
+    /// A name that the replicas' serving certificates are valid for.
     pub server_name: String,
 }
 
-/// The signers whose gateway tokens are trusted, each with an expiry in Unix seconds or [`TrustedKeys::ALWAYS`].
+/// The keys that are trusted to sign gateway tokens. Each is trusted until a time in Unix seconds, or [`TrustedKeys::ALWAYS`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct TrustedKeys {
     /// The public keys of the trusted CAs, as SubjectPublicKeyInfo in DER.
     pub ca_keys: Vec<(Vec<u8>, i64)>,
-    /// The expiry of trust in tokens that only the marker key's MAC protects. Unless this is `ALWAYS`, unscoped tokens are also issued as
-    /// certificates.
+    /// The time until which the gateway accepts tokens that have only a MAC and no CA signature. Unless this is `ALWAYS`, every new gateway
+    /// token is a CA-signed certificate.
     pub mac_tokens_until: i64,
 }
 
@@ -75,7 +75,7 @@ impl TrustedKeys {
     /// The trust does not expire.
     pub const ALWAYS: i64 = i64::MAX;
 
-    /// The expiry of trust in the CA whose public key `verifies` accepts; `None` if there is no such CA.
+    /// Finds the CA key for which `verifies` returns true, and returns the time until which it is trusted; `None` if no key matches.
     pub(crate) fn trusted_until(&self, verifies: impl Fn(&[u8]) -> bool) -> Option<i64> {
         let (_, until) = self.ca_keys.iter().rfind(|(key, _)| verifies(key))?;
         Some(*until)
@@ -111,9 +111,10 @@ impl BrowserAuth {
         &self.authenticator.idp.clients[0]
     }
 
-    /// The OAuth scopes of a browser login. It requests no refresh token, because Dex would then invalidate kubectl's.
-    pub fn scopes(&self, known: Option<&[String]>) -> Vec<String> {
-        let mut scopes = self.authenticator.scopes(self.client(), known);
+    /// The OAuth scopes of a browser login. `offline_access` is omitted, because Dex would invalidate kubectl's refresh token when it
+    /// issued another one.
+    pub fn scopes(&self, advertised: Option<&[String]>) -> Vec<String> {
+        let mut scopes = self.authenticator.scopes(self.client(), advertised);
         scopes.retain(|scope| scope != "offline_access");
         scopes
     }
@@ -142,9 +143,10 @@ impl JwtAuthenticator {
         subject_id(&self.idp.issuer, subject.unwrap_or_default())
     }
 
-    /// The OAuth scopes that a login requests: the configured ones, or else those that provide the mapped claims. `known` lists the scopes
-    /// that the provider advertises, if any, because many providers reject a login with an unknown scope.
-    pub fn scopes(&self, client: &Client, known: Option<&[String]>) -> Vec<String> {
+    /// The OAuth scopes that a login requests: the configured ones, or else those that provide the mapped claims. `advertised` lists the
+    /// scopes in the provider's discovery document, if any. Unless scopes are configured, only advertised ones are requested, because many
+    /// providers reject a login with an unknown scope.
+    pub fn scopes(&self, client: &Client, advertised: Option<&[String]>) -> Vec<String> {
         if let Some(configured) = &client.scopes {
             return configured.clone();
         }
@@ -155,8 +157,10 @@ impl JwtAuthenticator {
             .chain(self.mapping.groups.as_ref().map(|_| "groups"));
         let mut scopes = vec!["openid"];
         for scope in useful {
-            let is_known = known.map_or(scope != "groups", |known| known.iter().any(|one| one == scope));
-            if is_known && !scopes.contains(&scope) {
+            let is_supported = advertised.map_or(scope != "groups", |advertised| {
+                advertised.iter().any(|name| name == scope)
+            });
+            if is_supported && !scopes.contains(&scope) {
                 scopes.push(scope);
             }
         }
@@ -208,9 +212,12 @@ mod tests {
                 ..Mapping::new(claim("email"))
             },
         };
-        let scopes = |known: Option<&str>| {
-            let known: Option<Vec<_>> = known.map(|known| known.split(' ').map(str::to_owned).collect());
-            authenticator.scopes(&client(None), known.as_deref()).join(" ")
+        let scopes = |advertised: Option<&str>| {
+            let advertised: Option<Vec<_>> =
+                advertised.map(|advertised| advertised.split(' ').map(str::to_owned).collect());
+            authenticator
+                .scopes(&client(None), advertised.as_deref())
+                .join(" ")
         };
         assert_eq!(scopes(None), "openid offline_access email");
         assert_eq!(scopes(Some("openid email phone")), "openid email");

@@ -3,7 +3,7 @@
 //! This crate does no I/O. The time, the identity providers' keys and the revocations are arguments, and `issuer/core/clippy.toml`
 //! forbids reading a clock, a file or the network. Start at [`flows::exchange`].
 //!
-//! Each module depends only on those below it:
+//! Each module depends only on the modules below it in this table:
 //!
 //! | module | contents |
 //! |---|---|

@@ -34,33 +34,34 @@ pub enum Refusal {
     #[error(transparent)]
     Mapping(#[from] mapping::Error),
     #[error(
-        "the ID token has too many groups: the names of its {count} groups total {kib} KiB, but only {} KiB fit into a request to the \
-         cluster. Configure the identity provider to send fewer groups",
+        "the ID token has too many groups: the names of its {count} groups total {kib} KiB, but the limit is {} KiB. \
+         Configure the identity provider to send fewer groups",
         limit::NAMES / 1024
     )]
     TooManyGroups { count: usize, kib: usize },
     #[error("access was revoked{}{}", reason.as_deref().map_or("", |_| ": "), reason.as_deref().unwrap_or_default())]
     Revoked {
         reason: Option<String>,
-        /// A login after this time, in Unix seconds, gets a certificate; `None` if new logins are also refused.
+        /// The time after which a new login is accepted, in Unix seconds; `None` if new logins are also refused.
         login_after: Option<i64>,
     },
     #[error("nothing was revoked: this token belongs to another account")]
     ForeignToken,
     #[error(
-        "nothing was revoked: this account has revoked too many sessions and tokens; each counts toward the limit until its session expires"
+        "nothing was revoked: this account has reached its limit of revoked sessions and tokens. Try again after some of them expire, or \
+         ask your platform team to revoke the session"
     )]
     TooManyLogouts,
     #[error(transparent)]
     Stale(#[from] StaleView),
-    #[error("the session expires in less than 60 s")]
+    #[error("the session expires in less than 60 s; log in again")]
     SessionExpiring,
-    #[error("the CA certificate has expired")]
+    #[error("the issuer's CA certificate has expired or expires within 60 s; rotate the CA")]
     CaExpired,
     /// The request was valid, but the issuer's signer or its revocation store failed.
     #[error("{0}")]
     Internal(String),
-    /// The cause is for the log, not for users.
+    /// The external signing service failed. `cause` is logged, but is not sent to the client.
     #[error("{service} failed to sign: {cause}")]
     Signer { service: &'static str, cause: String },
     #[error("the audit record could not be written")]
@@ -112,7 +113,7 @@ impl Refusal {
         }
     }
 
-    /// With [`Code::Revoked`]: a new login after this time gets a certificate, in Unix seconds.
+    /// For [`Code::Revoked`], the time after which a new login is accepted, in Unix seconds.
     pub fn login_after(&self) -> Option<i64> {
         match self {
             Self::Revoked { login_after, .. } => *login_after,
@@ -131,7 +132,8 @@ impl Refusal {
         )
     }
 
-    /// Adjusts the refusal if the provider's keys could not be fetched, because the issuer then cannot tell whether a key is unknown.
+    /// Turns "unknown key" into "keys unavailable". Call this if the provider's keys could not be fetched, because the token's key may have
+    /// been published since the last fetch.
     #[must_use]
     pub fn with_provider_unreachable(self) -> Self {
         match self {

@@ -14,7 +14,7 @@ impl Cluster {
         format!("{text}.{}", self.marker_keys.mac(kind, &self.id, &text))
     }
 
-    /// Decodes a value, if an issuer of this cluster created its MAC in this domain.
+    /// Decodes a value, or returns `None` unless an issuer of this cluster encoded it with the same `kind`.
     pub fn decode_with_mac<T: DeserializeOwned>(&self, kind: MacDomain, encoded: &str) -> Option<T> {
         let (text, tag) = encoded.split_once('.')?;
         if !self.marker_keys.verify_mac(kind, &self.id, text, tag) {

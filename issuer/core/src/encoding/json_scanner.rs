@@ -1,9 +1,9 @@
 //! Tracks the structure of streamed JSON. Untrusted clients can make some bodies too large to hold in memory.
 
-/// The number of bytes kept of a string, which is more than any member name that callers look for.
+/// The number of bytes that are kept from the start of each string. Every member name that callers look for is shorter.
 const MAX_STRING_BYTES: usize = 32;
 
-/// A position in JSON text. It does not check that the text is valid JSON: the caller parses what it keeps.
+/// A position in JSON text. It does not check that the text is valid JSON: callers run a real parser on the parts that they buffer.
 #[derive(Debug, Default)]
 pub(crate) struct JsonScanner {
     /// The number of open objects and arrays.

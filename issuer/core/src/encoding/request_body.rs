@@ -20,7 +20,7 @@ pub enum Error {
     )]
     Members,
     #[error(
-        "the body is malformed: the string `token` is required; the only optional member is `lent`, a session ID"
+        "the body is malformed: the string `token` is required; the only optional member is `lent`, which must be a session ID"
     )]
     LogoutMembers,
     #[error(
@@ -70,6 +70,6 @@ fn read<T: DeserializeOwned>(body: &[u8], wrong_members: Error) -> Result<T, Err
     if members.values().any(serde_json::Value::is_null) {
         return Err(Error::Null);
     }
-    // serde's own message could echo a token that was sent in the wrong member.
+    // Discard serde's error message, because it could quote a token that was sent in the wrong member.
     serde_json::from_value(serde_json::Value::Object(members)).map_err(|_| wrong_members)
 }

@@ -16,7 +16,7 @@ pub enum Error {
     Syntax,
     #[error("it is not a JSON object")]
     NotAnObject,
-    #[error("a member occurs twice")]
+    #[error("it contains a duplicate object key")]
     Duplicate,
     #[error("it is nested too deeply")]
     TooDeep,

@@ -69,8 +69,8 @@ impl BrowserAuth {
         };
         let (identity, user) = cluster.map_identity(&caller, None)?;
         check_not_revoked(&user, &user.session, revocations, now)?;
-        // The user keeps the same session ID across hourly renewals, so that a logout also closes shells that were opened earlier. A
-        // revoked cookie's session is not continued, because a stolen copy could then log out the new session.
+        // Keep the previous cookie's session ID across hourly renewals, so that a logout also closes shells that were opened earlier. Do
+        // not keep it if that cookie is revoked, because an attacker with a copy of the cookie could then log out the new session.
         let is_unrevoked = |credential: &&GatewayCredential| {
             matches!(
                 revocations.query(now, |view| credential.deny_reason(view, now)),

@@ -1,4 +1,4 @@
-//! Authenticates the caller from a session's tokens and proof, and maps the claims to a user.
+//! Authenticates the caller from the session's ID tokens and the request's DPoP proof, and maps the claims to a user.
 
 use gatepass_api::{Token, limit};
 
@@ -41,7 +41,8 @@ fn is_workload(authenticator: &JwtAuthenticator, token: &Claims) -> bool {
 }
 
 impl Cluster {
-    /// Checks the ID token, the proof, the login token and their binding.
+    /// Verifies the current ID token, the session's first ID token (`login_token`) and the proof, and checks that all belong to the same
+    /// session key.
     pub(crate) fn authenticate_caller(
         &self,
         (id_token, login_token): (&Token, Option<&Token>),
@@ -79,11 +80,11 @@ impl Cluster {
         ))
     }
 
-    /// Maps the caller's claims to an identity. `known` lists the OAuth scopes that the identity provider advertises, if any.
+    /// Maps the caller's claims to an identity. `advertised` lists the OAuth scopes that the identity provider advertises, if any.
     pub(crate) fn map_identity(
         &self,
         caller: &Caller<'_>,
-        known: Option<&[String]>,
+        advertised: Option<&[String]>,
     ) -> Result<(Identity, UserSession), Refusal> {
         let Caller {
             authenticator,
@@ -92,7 +93,7 @@ impl Cluster {
         } = caller;
         let (issuer, subject) = (id_token.issuer(), id_token.subject());
         let client = authenticator.idp.client(id_token.client_id());
-        let requested_scopes = client.map_or(Vec::new(), |client| authenticator.scopes(client, known));
+        let requested_scopes = client.map_or(Vec::new(), |client| authenticator.scopes(client, advertised));
         let identity = authenticator.mapping.identity(
             id_token.all(),
             &ids::subject_id(issuer, subject),
@@ -145,7 +146,8 @@ impl Cluster {
     }
 }
 
-/// Without this check, the login would succeed but every request would fail.
+/// Refuses groups that are too large for a certificate or token. Without this check, the login would succeed but every API request would
+/// fail.
 fn refuse_too_many_groups(groups: &[String]) -> Result<(), Refusal> {
     let size = groups_size(groups);
     if size > limit::NAMES {
@@ -155,7 +157,8 @@ fn refuse_too_many_groups(groups: &[String]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a user whom [`crate::policy::authorize`] would deny. `session` is the user's own session or one derived from it.
+/// Refuses a user whom [`crate::policy::authorize`] would deny. `session` is the ID of the user's login session, or of a `lend` or `sudo`
+/// credential derived from it.
 pub(crate) fn check_not_revoked(
     user: &UserSession,
     session: &str,

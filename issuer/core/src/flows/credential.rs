@@ -1,12 +1,12 @@
 //! A [`GatewayCredential`] is a user's authenticated identity at the gateway. Every [`AuthMethod`] yields one.
 //!
-//! client-go closes its connections when its certificate changes. It therefore presents the session's first certificate for the whole
-//! session, only to prove possession of the key, and gets a new *key-bound token* at each renewal. That token is JSON with a MAC, or a
-//! certificate in base64url if the signer is external or the token is scoped. A scope makes the certificate's extension critical, so that
-//! API servers and older gateways reject it.
+//! client-go closes its connections when its certificate changes. The plugin therefore gives it the session's first certificate for the
+//! whole session, only to prove possession of the key, and a new *key-bound token* at each renewal. That token is JSON with a MAC. If the
+//! CA key is held by an external signer, or the token is scoped (`lend`, `sudo` or a browser), the token is instead a certificate in
+//! base64url. A scoped certificate has a critical extension, so API servers and older gateways reject it.
 //!
 //! Other clients present their current certificate alone, or a bearer token if the operator allows that. In an emergency, a break-glass
-//! certificate takes the place of all of these.
+//! certificate is used instead.
 
 mod bearer;
 mod break_glass;
@@ -65,19 +65,20 @@ pub struct GatewayCredential {
     #[serde(skip)]
     pub emergency: Option<EmergencySession>,
     key: String,
-    /// The credential ID of the same certificate with the other valid form of its signature.
+    /// The credential ID that the certificate has if its ECDSA signature (r, s) is replaced with the equally valid (r, -s). Revocations are
+    /// checked against both IDs.
     #[serde(skip)]
     alternate_id: Option<String>,
-    /// When trust in the key that signed the credential expires.
+    /// The time until which the key that signed the credential is trusted, in Unix seconds.
     #[serde(skip)]
     trusted_until: i64,
 }
 
-/// How a client authenticated, as audit records name it.
+/// A client's authentication method. The variant names appear in audit records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum AuthMethod {
-    /// A token, together with any certificate for the key that the token names.
+    /// A gateway token, together with any client certificate for the key that the token is bound to.
     #[default]
     BoundToken,
     /// An unexpired certificate alone.
@@ -86,7 +87,7 @@ pub enum AuthMethod {
     BearerToken,
     /// A browser's cookie.
     Cookie,
-    /// A certificate that a break-glass quorum signed.
+    /// An emergency certificate that a quorum of break-glass key holders signed.
     BreakGlass,
 }
 
@@ -95,31 +96,33 @@ pub enum AuthMethod {
 pub enum CredentialError {
     /// The request has no credential.
     #[error(
-        "the request has neither a token nor a client certificate; run `kubectl gatepass setup` to write a kubeconfig that provides \
-         them. If it already does, a proxy may be terminating TLS: run `kubectl gatepass doctor`"
+        "the request has neither a token nor a client certificate; run `kubectl gatepass setup` to configure your kubeconfig. If you have \
+         already done that, a proxy may be terminating TLS: run `kubectl gatepass doctor`"
     )]
     Missing,
-    /// No issuer of this cluster issued the token.
+    /// The token was not issued for this cluster.
     #[error(
-        "the token was not issued by Gatepass for this cluster. Service accounts and other tokens must use the API server's own address"
+        "the token was not issued by Gatepass for this cluster. To use a service account token or any other token, connect to the API \
+         server's own address instead of the gateway"
     )]
     Forged,
     /// The certificate is not from this cluster, or an older issuer left out its [`AUTHN_CONTEXT_OID`].
     #[error(
-        "the client certificate was not issued for this gateway; run `kubectl gatepass login`. Certificates from other CAs must use the \
-         API server's own address"
+        "the client certificate was not issued for this gateway; run `kubectl gatepass login`. To use a certificate from another CA, \
+         connect to the API server's own address instead of the gateway"
     )]
     UnknownCertificate,
-    /// The certificate belongs to a scoped token.
+    /// The certificate of a `lend` or `sudo` credential was presented without its token.
     #[error(
-        "the client certificate of `lend` or `sudo` is valid only together with the token from the same directory"
+        "this client certificate was created by `kubectl gatepass lend` or `sudo` and is not valid without its token; use the kubeconfig \
+         that the command created"
     )]
     NeedsToken,
-    /// The client did not prove possession of the key that the token names.
+    /// The client did not prove possession of the key that the token is bound to.
     #[error(
-        "the token is valid only together with its client certificate, which is missing or has another key. If this program cannot \
-         send both, run `kubectl gatepass setup` again to update the kubeconfig. Otherwise a proxy may be terminating or inspecting TLS, \
-         which needs `gateway.bearerTokens: always`: run `kubectl gatepass doctor`"
+        "the token is valid only together with its client certificate, but the gateway received no certificate or a different one. If \
+         this program cannot send both, run `kubectl gatepass setup` again to update the kubeconfig. If it can, run `kubectl gatepass \
+         doctor`: a proxy may be terminating TLS, which requires `gateway.bearerTokens: always` in the issuer's configuration"
     )]
     KeyMismatch,
     /// The key-bound token or cookie has expired.
@@ -128,8 +131,10 @@ pub enum CredentialError {
     /// The certificate or bearer token has expired. Many client libraries do not renew by themselves.
     #[error("the {0} has expired; reload the kubeconfig or restart the program to get a new one")]
     NotRenewed(&'static str),
-    /// The key that signed it is no longer trusted.
-    #[error("the credential was issued before the issuer's key was changed; run `kubectl gatepass login`")]
+    /// The key that signed the credential is no longer trusted.
+    #[error(
+        "the credential was signed with a key that Gatepass no longer trusts; run `kubectl gatepass login`"
+    )]
     RetiredSigner,
     /// The credential's scope has expired, so it cannot be renewed.
     #[error("temporary access has expired")]
@@ -171,7 +176,7 @@ impl Cluster {
 }
 
 impl GatewayCredential {
-    /// The claims of a token. Members that are not serialized are set when the token is read.
+    /// Builds the claims of a token. Fields that are not serialized get placeholder values, and are set when the token is verified.
     fn from_approved(approved: &ApprovedCertificate, credential_id: &str) -> Self {
         let identity = approved.identity();
         Self {
@@ -227,7 +232,8 @@ impl GatewayCredential {
         }
     }
 
-    /// Checks that the scope has not expired. A watch or a shell outlives its token, but not the token's scope.
+    /// Checks that the scope has not expired. An open watch or shell continues after its token expires, but is closed when the `lend` or
+    /// `sudo` period is over.
     pub fn check_scope(&self, now: i64) -> Result<(), CredentialError> {
         match &self.scope {
             Some(scope) if scope.until().is_some_and(|until| now >= until) => {
@@ -286,8 +292,9 @@ impl GatewayCredential {
         Some(DenyReason::Revoked { target: kind, reason })
     }
 
-    /// Whether the credential plugin could replace this credential with an unrevoked one, after a new login if necessary. It cannot if the
-    /// user is blocked, if the credential is scoped (no plugin runs), or for break-glass (the plugin keeps serving the certificate).
+    /// Whether the credential plugin could replace this credential with an unrevoked one, after a new login if necessary. This is false in
+    /// three cases: the user's new logins are blocked; the credential is scoped, so the client does not run the plugin; or it is a
+    /// break-glass certificate, which the plugin would return again.
     pub fn is_replaceable(&self, view: &RevocationView, now: i64) -> bool {
         let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
         let refused = view.denies_issuance(&self.principal(&groups), now);

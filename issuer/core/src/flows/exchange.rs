@@ -1,6 +1,6 @@
 //! The certificate exchange, which approves or refuses a request. Every check is called from here, in protocol order.
 //!
-//! 1. [`Cluster::verify`] checks that the tokens, the proof and the CSR are authentic and belong together.
+//! 1. [`Cluster::verify`] checks that the ID tokens, the DPoP proof and the CSR are authentic and belong together.
 //! 2. [`Cluster::decide`] determines the certificate's identity and lifetime.
 //!
 //! Only an [`ApprovedCertificate`] can be signed, and only `decide` and [`crate::flows::browser_login`] create one.
@@ -116,13 +116,13 @@ impl Cluster {
         })
     }
 
-    /// Maps the identity, checks revocations and sets the lifetime. `ca_validity` is the validity of the CA certificate, and `known` lists
-    /// the OAuth scopes that the identity provider advertises, if any.
+    /// Maps the identity, checks revocations and sets the lifetime. `ca_validity` is the validity of the CA certificate, and `advertised`
+    /// lists the OAuth scopes that the identity provider advertises, if any.
     pub fn decide(
         &self,
         verified: VerifiedRequest<'_>,
         request: Option<&sudo::RoleRequest>,
-        known: Option<&[String]>,
+        advertised: Option<&[String]>,
         revocations: &RevocationCache,
         ca_validity: Validity,
         now: i64,
@@ -134,7 +134,7 @@ impl Cluster {
             wants_bearer_token,
             ..
         } = verified;
-        let (identity, user) = self.map_identity(&caller, known)?;
+        let (identity, user) = self.map_identity(&caller, advertised)?;
         let session = match delegation.is_some() || request.is_some() {
             true => user.scoped_session_id(&ids::key_id(csr.key().subject_public_key.raw_bytes())),
             false => user.session.clone(),
@@ -179,7 +179,7 @@ impl Cluster {
             csr,
         } = contents;
         let (binding, kind) = (&caller.binding, scope.as_ref().map(|scope| &scope.kind));
-        let not_after = self.end(caller, kind, ca_validity, now)?;
+        let not_after = self.certificate_expiry(caller, kind, ca_validity, now)?;
         let marker = self.marker_keys.create(
             &self.id,
             identity.username(),
@@ -192,7 +192,8 @@ impl Cluster {
             provider: caller.id_token.issuer().to_owned(),
             issued_at: now,
             is_for_gateway: self.has_gateway || scope.is_some(),
-            // With a CA key in a file, unscoped tokens are not certificates, because the oldest replicas cannot read those.
+            // If the CA key is in a file, unscoped tokens use the MAC format, because the oldest supported replicas cannot read a
+            // certificate as a token.
             is_gateway_token: scope.is_some()
                 || self.has_gateway && self.trust.mac_tokens_until != TrustedKeys::ALWAYS,
             has_bearer_token: false,
@@ -212,8 +213,9 @@ impl Cluster {
         })
     }
 
-    /// The certificate's expiry. Any valid ID token gets the minimum lifetime, because some providers' tokens last a minute or less.
-    fn end(
+    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below [`MIN_LIFETIME`], because some providers issue
+    /// tokens that last a minute or less.
+    fn certificate_expiry(
         &self,
         caller: &Caller<'_>,
         kind: Option<&ScopeKind>,
@@ -227,7 +229,7 @@ impl Cluster {
         }
         match kind {
             Some(ScopeKind::Delegation(delegation)) => end = end.min(delegation.until),
-            // A sudo token is never renewed, so it covers the whole duration.
+            // A sudo token is never renewed, so it must be valid until the role expires.
             Some(ScopeKind::Sudo(elevation)) => end = elevation.until,
             Some(ScopeKind::Browser { .. }) => end = now + BROWSER_LIFETIME,
             None => {}

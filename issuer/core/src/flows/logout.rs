@@ -18,10 +18,11 @@ use crate::token::ids;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::UnverifiedProof;
 
-/// A user with this many revoked sessions and tokens cannot revoke another token. Otherwise, one script could fill etcd.
+/// A user who already has this many revoked sessions and `lend` or `sudo` tokens cannot revoke another token. Without a limit, one script
+/// could fill etcd with revocations.
 pub const MAX_REVOKED_TOKENS: usize = 1000;
-/// The corresponding limit for revoking a session. Each session requires a login, but anyone with the session key can invent token IDs.
-/// This limit is higher so that a stolen key cannot use up the quota for the owner's logout.
+/// The limit that applies when a user revokes a login session. An attacker with a stolen session key can reach [`MAX_REVOKED_TOKENS`] by
+/// revoking made-up token IDs, whereas each session requires a real login. This limit is higher so that the user can still log out.
 pub const MAX_REVOKED_SESSIONS: usize = MAX_REVOKED_TOKENS + 100;
 
 /// A user's logout, which revokes one session or one scoped token.
@@ -53,8 +54,8 @@ pub struct NewRevocation {
 }
 
 impl Cluster {
-    /// `POST /v1/logout`: revokes one session. The proof must be signed by the session key. The token may have expired, and so may the
-    /// session: one that has expired by this replica's clock may still be valid at other replicas.
+    /// `POST /v1/logout`: revokes one session. The proof must be signed by the session key. An expired ID token is accepted. An expired
+    /// session is accepted too, because it may still be valid by another replica's clock.
     pub fn log_out(
         &self,
         received: RawRequest<'_>,
@@ -68,7 +69,8 @@ impl Cluster {
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
         let token = id_token::verify(token, &authenticator.idp, keys, TokenUse::Login, now)?;
         audit.add_token(&token);
-        // A workload has no session to revoke. Also, anyone can get tokens from its platform, and each could create a revocation.
+        // Refuse workloads. They have no session to revoke, and anyone who can get tokens from a public CI platform could create unlimited
+        // revocations.
         if authenticator
             .idp
             .client(token.client_id())
@@ -83,7 +85,7 @@ impl Cluster {
         audit.add("loginTime", &rfc3339(binding.login_time()));
         let (issuer, subject) = (token.issuer(), token.subject());
         let (session, limit) = match request.lent {
-            // Every session ID starts with its subject ID, and both have a fixed length.
+            // A session ID starts with its owner's fixed-length subject ID, so this prefix check proves ownership.
             Some(lent) if lent.starts_with(&ids::subject_id(issuer, subject)) => (lent, MAX_REVOKED_TOKENS),
             Some(_) => return Err(Refusal::ForeignToken),
             None => (
@@ -143,7 +145,7 @@ impl Cluster {
         audit.add_logout_token(&token);
         let issuer = authenticator.idp.issuer.clone();
         let session_max = i64::try_from(self.lifetimes.session.as_secs()).unwrap_or(i64::MAX);
-        // By then, the last session that the revocation denies has expired, even by a slow clock.
+        // The revocation expires after the last session that it denies, with leeway for a slow clock.
         let end = (token.issued_at() + LOGIN_LEEWAY + LEEWAY).saturating_add(session_max);
         Ok(NewRevocation {
             name: format!("backchannel-{}", ids::subject_id(&issuer, token.subject())),

@@ -1,4 +1,5 @@
-//! `POST /v1/sudo`: authenticates the caller and verifies the confirming login. The rules are in [`crate::policy::sudo`].
+//! `POST /v1/sudo`: authenticates the caller and verifies the second login with which the caller confirms a role request or an approval.
+//! The rules are in [`crate::policy::sudo`].
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub struct Participant<'a> {
     confirmation: Option<Claims>,
 }
 
-/// What to do with a new or changed request.
+/// The next step for a new or changed role request.
 #[derive(Debug)]
 #[must_use]
 pub enum NextStep {
@@ -175,7 +176,8 @@ impl Participant<'_> {
             if subject_id(token.issuer(), token.subject()) != self.user.subject_id() {
                 return Err(StepUpError::OtherAccount.into());
             }
-            // The session may still have a group that the user has since lost.
+            // Keep only the groups that the new ID token also has, because the user may have lost a group since the session's token was
+            // issued.
             self.user = self
                 .user
                 .with_groups_limited_to(self.authenticator.identity(token.all())?.groups());

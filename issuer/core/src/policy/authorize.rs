@@ -13,11 +13,12 @@ use crate::token::marker::MarkerKeys;
 
 pub use review::{ReviewError, ReviewResponse, SubjectAccessReview};
 
-/// The group of break-glass certificates, which a quorum signs in an emergency.
+/// The group of break-glass certificates, which a quorum of key holders signs for emergency access.
 pub const BREAK_GLASS_GROUP: &str = "gatepass:break-glass";
 /// The key in a user's `extra` where the API server puts the credential ID.
 pub const EXTRA_CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
-/// The key in a user's `extra` where the gateway puts the session marker. Certificates carry the marker as a group.
+/// The key in a user's `extra` where the gateway puts the session marker, the MAC-protected value that identifies a session. Certificates
+/// carry the marker as a group.
 pub const EXTRA_SESSION: &str = "gatepass.dev/session";
 /// The group that the API server adds to every authenticated user.
 pub(crate) const AUTHENTICATED_GROUP: &str = "system:authenticated";
@@ -42,9 +43,9 @@ pub struct UserInfo<'a> {
 pub enum Origin<'a> {
     /// Gatepass: the session marker is valid.
     Gatepass(Marker<'a>),
-    /// A break-glass quorum.
+    /// The holders of the break-glass key.
     BreakGlass,
-    /// Another issuer: there is no `gatepass:` group.
+    /// Another CA or authenticator: there is no `gatepass:` group.
     Foreign,
     /// An imitation of Gatepass: the session marker is invalid, or another group starts with `gatepass:`.
     Forged,
@@ -67,7 +68,7 @@ pub enum DenyReason {
     Forged,
     /// The certificate expired this many seconds ago, by this replica's clock.
     Expired(i64),
-    /// The review was too long to read, so the user is unknown.
+    /// The SubjectAccessReview exceeded the size limit, so its user is unknown.
     TooLong,
     /// A revocation applies.
     Revoked {
@@ -87,7 +88,9 @@ impl fmt::Display for DenyReason {
                 "the issuer does not recognize this certificate; log in again: kubectl gatepass login",
             ),
             Self::Expired(seconds) => write!(f, "this certificate expired {seconds} s ago"),
-            Self::TooLong => f.write_str("this request is too long; use shorter selectors"),
+            Self::TooLong => {
+                f.write_str("this request is too large to authorize; use shorter label or field selectors")
+            }
             Self::Revoked { reason: None, .. } => f.write_str("access was revoked"),
             Self::Revoked {
                 reason: Some(reason), ..
@@ -101,12 +104,12 @@ impl fmt::Display for DenyReason {
 impl<'a> UserInfo<'a> {
     /// Determines who issued the credential.
     pub fn origin(&self, cluster_id: &str, keys: &MarkerKeys) -> Origin<'a> {
-        let mut ours = self
+        let mut gatepass_groups = self
             .groups
             .iter()
             .copied()
             .filter(|group| group.starts_with(GROUP_PREFIX));
-        let marker = match (ours.next(), ours.next()) {
+        let marker = match (gatepass_groups.next(), gatepass_groups.next()) {
             (None, _) => return Origin::Foreign,
             (Some(BREAK_GLASS_GROUP), None) => return Origin::BreakGlass,
             (Some(group), None) => group,
@@ -115,7 +118,8 @@ impl<'a> UserInfo<'a> {
         let Some(parsed) = Marker::parse(marker) else {
             return Origin::Forged;
         };
-        // The API server adds this group once. A second occurrence came from the certificate, so the marker must cover it.
+        // The API server adds `system:authenticated` once. A second occurrence came from the certificate, so the marker's MAC must cover
+        // it.
         let added = self.groups.iter().position(|group| *group == AUTHENTICATED_GROUP);
         let groups = self
             .groups

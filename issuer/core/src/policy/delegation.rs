@@ -9,19 +9,21 @@ use serde_json::Value;
 
 use crate::encoding::escape::sanitize;
 
-/// The maximum length of the delegate's name, in bytes.
+/// The maximum length of the name of the program that receives the token, in bytes.
 const MAX_DELEGATE_BYTES: usize = 64;
-/// The maximum number of namespaces in a delegation. The token is sent with every request.
+/// The maximum number of namespaces in a delegation. They are listed in the token, which is sent with every request.
 const MAX_NAMESPACES: usize = 32;
 
 /// Why a delegation is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("`lend` requires the gateway, but this cluster uses direct mode")]
+    #[error("`lend` requires the Gatepass gateway, but this cluster runs without it (direct mode)")]
     NoGateway,
-    #[error("`purpose.by` must be 1 to 64 bytes of visible characters")]
+    #[error(
+        "the name of the program that receives access (`purpose.by`) must be 1 to 64 bytes of visible characters"
+    )]
     InvalidDelegate,
-    #[error("`purpose.until` is in the past")]
+    #[error("the requested expiry time (`purpose.until`) is in the past")]
     Expired,
     #[error("`purpose.namespaces` must be a list of at most 32 valid namespace names")]
     Namespaces,
@@ -53,7 +55,7 @@ pub fn allows(delegation: &Loan, method: &str, path: &str) -> bool {
         return false;
     };
     let mut parts: Vec<&str> = path.split('/').collect();
-    // Clients generated from the OpenAPI description end these paths, and no others, with a slash.
+    // Clients generated from the OpenAPI description add a trailing slash to these discovery paths only.
     if let ["version" | "api" | "apis", ""] | ["api" | "apis", _, ""] | ["apis", _, _, ""] = parts[..] {
         parts.pop();
     }
@@ -63,9 +65,11 @@ pub fn allows(delegation: &Loan, method: &str, path: &str) -> bool {
     match (method, &parts[..]) {
         ("GET" | "HEAD", ["version" | "healthz" | "livez" | "readyz" | "api" | "apis"] | ["openapi", ..])
         | ("GET" | "HEAD", ["api", _] | ["apis", _] | ["apis", _, _]) => is_literal(path),
-        ("GET" | "HEAD", ["api", version, rest @ ..]) => is_literal(version) && reads(delegation, "", rest),
+        ("GET" | "HEAD", ["api", version, rest @ ..]) => {
+            is_literal(version) && is_readable_path(delegation, "", rest)
+        }
         ("GET" | "HEAD", ["apis", group, version, rest @ ..]) => {
-            is_literal(version) && reads(delegation, group, rest)
+            is_literal(version) && is_readable_path(delegation, group, rest)
         }
         (
             "POST",
@@ -81,8 +85,8 @@ pub fn allows(delegation: &Loan, method: &str, path: &str) -> bool {
     }
 }
 
-/// Whether this is still exactly one segment for the API server, which decodes a path before it splits and cleans it, and for an
-/// aggregated API server that decodes it again.
+/// Whether `part` remains exactly one path segment after percent-decoding. The API server decodes a path before it splits and normalizes
+/// it, and an aggregated API server decodes it a second time.
 fn is_one_segment(part: &str) -> bool {
     percent_decode_str(part).decode_utf8().is_ok_and(|decoded| {
         !["", ".", ".."].contains(&&*decoded)
@@ -90,13 +94,14 @@ fn is_one_segment(part: &str) -> bool {
     })
 }
 
-/// Only an object's name may be percent-encoded, as in `system%3Anode`. Every other segment is compared as it is written.
+/// Whether `part` has no percent-encoding. Only an object's name may be encoded, as in `system%3Anode`, because all other segments are
+/// compared without decoding.
 fn is_literal(part: &str) -> bool {
     !part.contains('%')
 }
 
 /// Whether the path after the API group and version names a readable resource.
-fn reads(delegation: &Loan, group: &str, parts: &[&str]) -> bool {
+fn is_readable_path(delegation: &Loan, group: &str, parts: &[&str]) -> bool {
     let (namespace, resource, subresource) = match parts {
         ["namespaces", name] => (*name, "namespaces", ""),
         // These are subresources of the namespace itself.
@@ -133,7 +138,7 @@ fn holds_credentials(group: &str, resource: &str) -> bool {
         || ["dex.coreos.com", "oauth.openshift.io"].contains(&group)
 }
 
-/// Whether `kubectl auth can-i` may answer yes. `spec` is the spec of a SelfSubjectAccessReview.
+/// Whether the delegation allows the request that `kubectl auth can-i` checks. `spec` is the spec of a SelfSubjectAccessReview.
 pub fn allows_review(delegation: &Loan, spec: &Value) -> bool {
     let text = |of: &Value, key: &str| of[key].as_str().unwrap_or_default().to_owned();
     let attributes = &spec["resourceAttributes"];

@@ -1,8 +1,8 @@
 //! Finds unexpected certificates in an API server's audit events.
 //!
-//! Every CA in the API server's client CA bundle can issue a certificate for any name. Gatepass's certificates have a session marker that
-//! only its issuers can create, and names that the claim mapping can produce. Any other certificate is reported on first use, unless it
-//! belongs to the control plane or is listed in `audit.allowed`.
+//! Every CA in the API server's client CA bundle can issue a certificate for any name. Gatepass's certificates are recognized by their
+//! session marker, a group with a MAC that only its issuers can create, and by names that the claim mapping can produce. Any other
+//! certificate is reported on first use, unless it belongs to the control plane or is listed in `audit.allowed`.
 
 mod event;
 mod rules;
@@ -65,13 +65,13 @@ pub struct DetectionContext<'a> {
     pub revocations: &'a RevocationCache,
 }
 
-/// What an event shows about a certificate.
+/// The result of analyzing the certificate in one audit event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Analysis<'a> {
     pub credential_id: &'a str,
     /// The certificate's session ID, if its session marker is valid.
     pub session: Option<String>,
-    /// Each kind occurs at most once.
+    /// The problems that were found, without duplicates.
     pub findings: Vec<Finding>,
 }
 
@@ -102,8 +102,8 @@ pub fn analyze<'a>(event: &'a Event<'_>, context: &DetectionContext<'_>, now: i6
             check_mapped_user(context.rules, &user.username, groups, &mut findings);
         }
         Origin::Gatepass(marker) => {
-            // The API server rejects expired certificates by the clock that produced this timestamp. So this certificate outlives the one
-            // that the marker was created for: an attacker copied the marker into their own certificate.
+            // The API server accepted this certificate at the event's timestamp, so it had not expired. If the marker had already expired,
+            // it was created for another certificate, and an attacker copied it into this one.
             if event.received_at().unwrap_or(now) > marker.not_after.saturating_add(LEEWAY) {
                 findings.push(Finding::ForeignCertificate);
             }
@@ -134,7 +134,7 @@ fn check_allowed_user(allowed: &[&Patterns], groups: &[&str], findings: &mut Vec
     }
 }
 
-/// Checks that a break-glass certificate has the break-glass username prefix and no other group.
+/// Checks that a break-glass certificate has the break-glass username prefix and only the break-glass group.
 fn check_break_glass(username: &str, groups: &[&str], findings: &mut Vec<Finding>) {
     findings.push(Finding::BreakGlassUsed);
     if username.strip_prefix(BREAK_GLASS_NAME).is_none_or(str::is_empty) {

@@ -35,12 +35,12 @@ pub struct Mapping {
     pub extra: Vec<(String, Expression)>,
     /// The user validation rules. All must pass.
     pub user_rules: Vec<Condition>,
-    /// Whether the provider never marks an email address as verified, like Entra ID.
+    /// Whether the provider never marks email addresses as verified, as is the case with Entra ID.
     pub never_verifies_email: bool,
-    /// Other providers' username prefixes that start with this provider's. A name with one of them belongs to that provider and is
-    /// rejected.
+    /// The username prefixes of other providers that start with this provider's prefix. A username with one of these prefixes is rejected,
+    /// because it belongs to the other provider.
     pub other_username_prefixes: Vec<String>,
-    /// The same for group prefixes.
+    /// Like `other_username_prefixes`, but for groups.
     pub other_group_prefixes: Vec<String>,
 }
 
@@ -75,8 +75,8 @@ pub enum Error {
     #[error("{message} (from {location} in the issuer's configuration)")]
     Condition { location: String, message: String },
     #[error(
-        "the values of `extra` are too large: together with the groups, at most {} KiB fit into a request to the cluster. Ask your \
-         platform team to map fewer values",
+        "your groups and `extra` user attributes together exceed the limit of {} KiB. Ask your platform team to map fewer values in \
+         `claimMappings.extra`",
         limit::NAMES / 1024
     )]
     ExtraTooLarge,
@@ -161,13 +161,14 @@ impl Mapping {
         }
     }
 
-    /// Whether usernames are email addresses from a provider that does not report verification. A guest could claim another user's
-    /// address.
+    /// Whether usernames are email addresses from a provider that does not report verification. This is unsafe, because a guest account
+    /// could set another user's address as its own.
     pub fn uses_unverified_email(&self) -> bool {
         self.never_verifies_email && self.username.claims().contains(&"email")
     }
 
-    /// The names of all claims that the mapping reads, except those of single-claim rules, which add no OAuth scope.
+    /// The names of the claims that determine which OAuth scopes a login requests: all claims that the mapping reads, except those that
+    /// only a [`Rule::Claim`] checks.
     pub fn claims(&self) -> impl Iterator<Item = &str> {
         let sources = [Some(&self.username), self.groups.as_ref(), self.uid.as_ref()];
         let of_rules = self.rules.iter().filter_map(|rule| match rule {
@@ -251,8 +252,8 @@ impl Mapping {
     }
 
     fn names(&self, token: &TokenClaims<'_>, subject_id: &str) -> Result<Identity, Error> {
-        // Like the API server (KEP-3331), reject an unverified `email` claim, because anyone could claim that address. An expression
-        // checks `email_verified` itself.
+        // Like the API server (KEP-3331), reject an unverified `email` claim, because anyone could claim that address. If the username
+        // comes from an expression, that expression is responsible for checking `email_verified`.
         let is_claim =
             matches!(&self.username, NameSource::Claim(PrefixedClaim { claim, .. }) if claim == "email");
         let is_unverified = is_claim
@@ -328,7 +329,7 @@ impl Mapping {
         let mut all = BTreeMap::new();
         for (key, expression) in &self.extra {
             let wrong = |fault| Error::Expression {
-                location: format!("`extra` {key}"),
+                location: format!("the `extra` attribute {key}"),
                 fault,
             };
             let values = to_strings(token.evaluate(expression).map_err(wrong)?);

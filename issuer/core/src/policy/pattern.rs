@@ -4,7 +4,7 @@ use std::fmt;
 
 use regex_lite::Regex;
 
-/// Patterns never match a longer name, and no issued name is longer.
+/// The maximum length of a string that a pattern can match, in bytes. Gatepass never issues a longer name.
 const MAX_NAME: usize = 1024;
 
 /// A regular expression that must match an entire name.

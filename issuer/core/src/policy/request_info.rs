@@ -1,5 +1,5 @@
-//! A request's attributes, as the API server's authorizers see them (k8s.io/apiserver `endpoints/request/requestinfo.go`). If this module
-//! parsed a URL differently, a user who may impersonate for one verb could do so for another.
+//! A request's attributes, as the API server's authorizers see them (k8s.io/apiserver `endpoints/request/requestinfo.go`). This module must
+//! parse URLs exactly as the API server does. Otherwise, a user who is allowed to impersonate for one verb could impersonate for another.
 
 use std::borrow::Cow;
 
@@ -30,8 +30,8 @@ impl RequestInfo {
                 };
             }
         };
-        let old_watch = parts[0] == "watch";
-        if old_watch {
+        let is_legacy_watch = parts[0] == "watch";
+        if is_legacy_watch {
             parts = &parts[1..];
         }
         let mut namespace = "";
@@ -46,7 +46,7 @@ impl RequestInfo {
         let watch = query_pairs(query).find(|(name, _)| name == "watch");
         let is_watch = watch.is_some_and(|(_, value)| is_true(&value));
         let verb = match (method, part(1)) {
-            _ if old_watch => "watch",
+            _ if is_legacy_watch => "watch",
             ("POST", _) => "create",
             ("PUT", _) => "update",
             ("PATCH", _) => "patch",
@@ -67,7 +67,8 @@ impl RequestInfo {
         }
     }
 
-    /// The `spec` of an access review that checks whether a user may make this request while impersonating. `mode` is a KEP-5284 mode.
+    /// The `spec` of an access review that checks whether a user may make this request while impersonating. `mode` is a constrained
+    /// impersonation mode (KEP-5284), such as `user-info`.
     pub fn impersonation_review(&self, mode: &str) -> Value {
         let verb = format!("impersonate-on:{mode}:{}", self.verb);
         match &self.resource {
@@ -103,7 +104,8 @@ pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Co
     pairs.flat_map(|pair| form_urlencoded::parse(pair.as_bytes()))
 }
 
-/// Reads a boolean query parameter as the API server does. Its case folding also accepts `falſe`, which only uppercasing reproduces.
+/// Reads a boolean query parameter as the API server does. Go's case folding treats `falſe` (with U+017F) as `false`. Uppercasing has the
+/// same effect, but lowercasing does not.
 pub(crate) fn is_true(value: &str) -> bool {
     value != "0" && value.to_uppercase() != "FALSE"
 }

@@ -1,8 +1,8 @@
 //! Revocations, which deny otherwise valid certificates and block new ones.
 //!
-//! A revocation is an object in the cluster. Every replica watches these objects and keeps a [`RevocationView`] in memory, which the
-//! authorization webhook and the exchange query. A revocation applies by login time, not by issue time, so it also denies a certificate
-//! that a replica signed before learning of it.
+//! A revocation is an object in the cluster. Every replica watches these objects and keeps an in-memory index of them, the
+//! [`RevocationView`] or *view*. Authorization and certificate issuance both query it. A revocation is matched against a certificate's
+//! login time, not its issue time, so it also denies a certificate that a replica signed just before it received the revocation.
 
 mod view;
 
@@ -19,21 +19,21 @@ pub const MAX_VIEW_AGE: i64 = 10;
 /// The maximum configurable `session.maxAge`, in seconds.
 const MAX_SESSION_AGE: i64 = 30 * 24 * 3600;
 
-/// What the issuer does while it cannot read the revocations.
+/// The issuer's behavior while it cannot read the revocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Continue with the last view, and log that.
+    /// Keep using the last loaded revocations, and log that they are stale.
     BestEffort,
-    /// While the view is stale, issue nothing and give API servers no decision.
+    /// While the view is stale, issue no certificates and respond to authorization requests with an error.
     Strict,
 }
 
 /// The view cannot be used: no revocations were read yet, or the view is stale under [`Mode::Strict`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StaleView {
-    #[error("the revocations have not been loaded yet")]
+    #[error("the revocations have not been loaded from the API server yet")]
     NotLoaded,
-    #[error("the revocation cache was last updated {0} s ago")]
+    #[error("the revocation cache is stale: it was last synced with the API server {0} s ago")]
     TooOld(i64),
 }
 
@@ -106,7 +106,7 @@ impl<'a> ValidRevocation<'a> {
         self.expires_at.is_some_and(|end| end <= now)
     }
 
-    /// The latest login that is denied, in Unix seconds, without the leeway.
+    /// The latest login time that is denied, in Unix seconds, before the leeway for clock skew is added.
     pub fn logged_in_before(&self) -> i64 {
         self.logged_in_before
     }
@@ -204,7 +204,8 @@ impl RevocationCache {
         self.state_mut().disconnect_reason = Some(reason);
     }
 
-    /// Why the watch is disconnected, but only if the view is also stale. While the watch works, even a stale view gets new revocations.
+    /// Why the watch is disconnected; `None` unless it is disconnected and the view is stale. A stale view alone is not reported, because a
+    /// connected watch still delivers new revocations.
     pub fn disconnect_reason(&self, now: i64) -> Option<&'static str> {
         let state = self.state();
         state
@@ -222,8 +223,8 @@ impl RevocationCache {
 }
 
 impl CacheState {
-    /// If the clock was set back, `synced_at` is in the future, and the absolute difference is used as the age. Otherwise, a disconnected
-    /// replica would look up to date until the clock caught up.
+    /// The age is an absolute difference, because `synced_at` is in the future after the clock is set back. A negative age would make a
+    /// disconnected replica look up to date until the clock caught up.
     fn age(&self, now: i64) -> Option<i64> {
         self.synced_at.map(|at| now.saturating_sub(at).saturating_abs())
     }

@@ -13,7 +13,7 @@ pub struct Scope {
     pub session: String,
 }
 
-/// What a scoped credential may be used for. A replica that does not know a variant rejects the credential.
+/// The kind of a scoped credential. An older replica that cannot parse a variant rejects the credential.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum ScopeKind {
@@ -23,7 +23,7 @@ pub enum ScopeKind {
     Sudo(Elevation),
     /// A browser's cookie, which has no key: see [`crate::flows::browser_login`].
     Browser {
-        /// The client that the browser logged in with.
+        /// The ID of the OIDC client that the browser logged in with.
         browser: String,
     },
 }
@@ -69,7 +69,7 @@ impl Scope {
 }
 
 impl Elevation {
-    /// The group that the gateway adds. No certificate contains it, and no claim can map to it.
+    /// The role's group, which the gateway adds when it impersonates the user. No certificate contains it, and no claim can map to it.
     pub fn group(&self) -> String {
         format!("{ROLE_GROUP_PREFIX}{}", self.role)
     }

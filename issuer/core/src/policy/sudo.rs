@@ -1,6 +1,6 @@
 //! Temporary elevated permissions: who may request a role, who must approve, and the state of a request.
 //!
-//! [`Roles`] holds the rules, and a [`RoleRequest`] is the only state. [`crate::flows::sudo_action`] authenticates the caller.
+//! [`Roles`] holds the rules, and all state is stored in [`RoleRequest`] objects. [`crate::flows::sudo_action`] authenticates the caller.
 
 mod authn;
 mod request;
@@ -35,9 +35,9 @@ pub enum Error {
         "none of your groups may request this role. If you were just added to a group, run: kubectl gatepass login"
     )]
     NotEligible,
-    #[error("choose one of your roles with --role: {}", .0.join(", "))]
+    #[error("choose one of the roles that you may request with --role: {}", .0.join(", "))]
     AmbiguousRole(Vec<String>),
-    #[error("the maximum duration of this role is {}", duration(*.0))]
+    #[error("the maximum duration of this role is {}; request a shorter duration with --for", duration(*.0))]
     TooLong(u32),
     #[error(
         "the reason must be one line of 1 to 500 bytes, without invisible characters or leading, trailing or repeated spaces"
@@ -45,26 +45,28 @@ pub enum Error {
     InvalidReason,
     #[error("the reason must match the pattern {0}")]
     ReasonMismatch(String),
-    #[error("you have reached the limit of {0} requests per day")]
+    #[error("you have reached the limit of {0} sudo requests in 24 hours; try again later")]
     DailyLimit(usize),
     #[error(
         "this cluster has no such request. If it is for another cluster, select that cluster with --context on the command line"
     )]
     NotFound,
-    #[error("the request is {}", .0.as_str())]
+    #[error("cannot continue, because the request is {}", .0.as_str())]
     WrongState(State),
     #[error("you cannot approve your own request")]
     SelfApproval,
     #[error("none of your groups may approve or deny requests for this role")]
     NotAnApprover,
-    #[error("the request was made with another login or key: request the role again")]
+    #[error(
+        "this sudo request was made from a different login session or with a different key: request the role again"
+    )]
     OtherSession,
     #[error(
-        "an approval is no longer valid because of a revocation or a rule change: request the role again"
+        "an approval is no longer valid, because the approver's access was revoked or the role's rules changed: request the role again"
     )]
     ApprovalInvalidated,
     #[error(
-        "the login that confirmed this request does not meet the role's current `login` rule: request the role again"
+        "the role's authentication requirements changed after you made this request: request the role again"
     )]
     LoginRuleChanged,
     #[error(

@@ -28,7 +28,8 @@ impl UserSession {
         format!("{}-{}", self.subject_id(), ids::hash(&[&self.session, key]))
     }
 
-    /// Compares both subject and username: an account can be renamed, and in Entra ID one user has a different subject for each client.
+    /// Whether the subject or the username matches. Neither is enough alone: an account can be renamed, and in Entra ID one user has a
+    /// different subject for each client.
     pub(crate) fn is_same_user(&self, other: &Self) -> bool {
         self.subject_id() == other.subject_id() || self.user == other.user
     }
@@ -44,7 +45,8 @@ impl UserSession {
         user
     }
 
-    /// The revocation that denies this user a certificate for `session`, which is their own session or one derived from it.
+    /// The revocation that denies this user a certificate for `session`, which is the ID of their login session or of a `lend` or `sudo`
+    /// credential derived from it.
     pub(crate) fn issuance_denial(
         &self,
         session: &str,

@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use super::frames::{Channel, Decoder};
 
-/// The maximum size of a status. It quotes the command, which is part of the URL.
+/// The maximum size of a `Status` object, in bytes. It can be large because it quotes the command, which may be as long as a URL.
 const MAX_STATUS_LEN: usize = 128 * 1024;
 
-/// Finds the status in the server's side of a stream. It skips all other data without reading it.
+/// Extracts the `Status` object from the data that the server sends, and skips all other channels.
 #[derive(Debug, Default)]
 pub struct ExitStatus {
     decoder: Decoder,
@@ -25,7 +25,7 @@ impl ExitStatus {
         });
     }
 
-    /// `None` if the command has not exited or could not be started, or if the protocol is older.
+    /// The exit code; `None` if the command has not exited or could not be started, or if the protocol version is below 4.
     pub fn code(&self) -> Option<i32> {
         let status: Value = serde_json::from_slice(&self.status).ok()?;
         if status["status"] == "Success" {

@@ -7,7 +7,7 @@ use std::io::Cursor;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 
-/// The WebSocket subprotocols that [`Decoder`] understands. A client that offers none gets the same framing.
+/// The WebSocket subprotocols that [`Decoder`] understands. The server also uses this framing if the client offers no subprotocol.
 pub const PROTOCOLS: [&str; 5] = [
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",
@@ -58,13 +58,13 @@ impl Channel {
     }
 }
 
-/// A stream that the other end might interpret differently than the decoder.
+/// Why a stream is rejected. In each case, Kubernetes might interpret the stream differently than the decoder does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("a WebSocket frame is malformed or uses an extension")]
     Malformed,
-    /// Kubernetes never sends fragments. It reads a channel number from each one that it receives, whereas in RFC 6455 only the first has
-    /// one.
+    /// Kubernetes never sends fragmented messages. When it receives one, it reads a channel number from every fragment, although under RFC
+    /// 6455 only the first fragment would start with one.
     #[error("a WebSocket message is fragmented")]
     Fragmented,
 }
@@ -75,10 +75,10 @@ pub struct Decoder {
     header: Vec<u8>,
     /// The number of payload bytes that the current frame still lacks.
     remaining: u64,
-    /// Rotated so that its first byte applies to the next byte of the payload.
+    /// The frame's masking key, rotated so that its first byte applies to the next byte of the payload.
     mask: Option<[u8; 4]>,
     payload: Payload,
-    /// After an error, frame boundaries are unknown.
+    /// The first error. Decoding cannot continue after it, because frame boundaries are unknown.
     error: Option<Error>,
 }
 
@@ -87,7 +87,8 @@ pub struct Decoder {
 enum Payload {
     ChannelNumber,
     Data(Channel),
-    /// A control frame, the end of a channel, or an unknown channel. None of them reaches a process or a terminal.
+    /// The byte belongs to a control frame, a message that closes a channel, or an unknown channel. Such bytes never reach a process or a
+    /// terminal.
     #[default]
     Ignored,
 }
@@ -146,7 +147,8 @@ impl Decoder {
         let Some((header, length)) = parsed.map_err(|_| Error::Malformed)? else {
             return Ok(());
         };
-        // Go ignores the highest bit of the length, and would find further frames in what the decoder takes for a payload.
+        // Reject extensions, and lengths with the highest bit set. Go ignores that bit, so it would parse further frames from bytes that
+        // this decoder treats as payload.
         if header.rsv1 || header.rsv2 || header.rsv3 || i64::try_from(length).is_err() {
             return Err(Error::Malformed);
         }

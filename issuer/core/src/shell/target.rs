@@ -1,4 +1,5 @@
-//! What a URL connects to in a pod. A client that could make this module and the API server disagree would get an unrecorded shell.
+//! Recognizes the URLs of `exec`, `attach` and `port-forward` requests. This module must interpret a URL as the API server does, or a
+//! client could open a shell that is not recorded.
 
 use percent_encoding::percent_decode_str;
 
@@ -32,7 +33,7 @@ pub struct Shell {
     pub command: Option<Vec<String>>,
     pub stdin: bool,
     pub stdout: bool,
-    /// What the client asked for. For `attach`, the kubelet ignores this and follows the container's spec.
+    /// Whether the client requested a terminal. For `attach`, the kubelet ignores this and follows the container's spec.
     pub tty: bool,
 }
 
@@ -69,8 +70,8 @@ impl Target {
 
 impl Shell {
     fn new(pod: Pod, query: &str, is_exec: bool) -> Self {
-        let values = |wanted: &'static str| {
-            query_pairs(query).filter_map(move |(name, value)| (name == wanted).then(|| value.into_owned()))
+        let values = |key: &'static str| {
+            query_pairs(query).filter_map(move |(name, value)| (name == key).then(|| value.into_owned()))
         };
         let flag = |name| values(name).next().is_some_and(|value| is_true(&value));
         Self {

@@ -7,22 +7,25 @@ use gatepass_api::seconds_dated_back;
 use crate::token::id_token::{Claims, LEEWAY};
 use crate::token::proof::Proof;
 
-/// Why the tokens are not bound to the proof.
+const ID_TOKEN: &str = "the ID token";
+const FIRST_ID_TOKEN: &str = "the session's first ID token";
+
+/// Why the tokens are not bound to the key that signed the request's DPoP proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("{0} has no `nonce`")]
+    #[error("{0} has no `nonce` claim; the identity provider must include the nonce from the login request")]
     Missing(&'static str),
-    #[error("the `nonce` of {0} does not commit to the proof's key and salt")]
+    #[error("{0} belongs to a different login: its `nonce` does not match the key that signed this request")]
     Mismatch(&'static str),
     #[error(
-        "the login time in the salt is later than the token's issue time: the login used a different clock"
+        "the ID token is dated before the login began; check the clocks of the issuer and the identity provider"
     )]
     LoginTime,
     #[error("the session expired {0} s ago")]
     SessionExpired(i64),
 }
 
-/// A login that passed the check: its tokens are bound to the client's key, or unbound tokens are allowed for it.
+/// A verified login. Either its tokens are bound to the client's key, or its OIDC client is configured to accept unbound tokens.
 #[derive(Debug)]
 pub struct Binding {
     is_bound: bool,
@@ -56,9 +59,9 @@ pub fn bind_ignoring_expiry(
     session_max: Duration,
 ) -> Result<Binding, Error> {
     let commitment = proof.commitment();
-    // The earliest `iat` of the tokens with this nonce: a login begins before it returns a token.
+    // Find the earliest `iat` of the tokens that have the nonce. The login cannot have begun after that time.
     let mut earliest = None;
-    for (name, token) in [("the ID token", Some(id_token)), ("the login token", login_token)] {
+    for (name, token) in [(ID_TOKEN, Some(id_token)), (FIRST_ID_TOKEN, login_token)] {
         let Some(token) = token else { continue };
         let Some(nonce) = token.nonce() else { continue };
         // A wrong nonce indicates a stolen token, even if the other token's nonce matches.
@@ -71,11 +74,9 @@ pub fn bind_ignoring_expiry(
     if id_token.may_be_unbound() {
         earliest = earliest.or(Some(id_token.issued_at()));
     } else if login_token.is_some_and(|token| token.nonce().is_none()) {
-        return Err(Error::Missing("the login token"));
+        return Err(Error::Missing(FIRST_ID_TOKEN));
     }
-    let earliest = earliest.ok_or(Error::Missing(
-        "the ID token, which was sent without a login token,",
-    ))?;
+    let earliest = earliest.ok_or(Error::Missing(ID_TOKEN))?;
     let login_time = i64::try_from(proof.login_time())
         .ok()
         .filter(|time| *time <= earliest + seconds_dated_back(id_token.issuer()) + LEEWAY)
@@ -83,8 +84,8 @@ pub fn bind_ignoring_expiry(
     let session_max = i64::try_from(session_max.as_secs()).unwrap_or(i64::MAX);
     Ok(Binding {
         is_bound,
-        // The holder of an unbound token chooses the key and the salt. The token itself must therefore identify the session, or a revoked
-        // session could continue under another ID.
+        // For an unbound token, derive the session ID from the token's own ID. The client chooses the key and the salt freely, so it could
+        // otherwise evade a session revocation by changing them.
         nonce: match is_bound {
             true => commitment,
             false => id_token.id(),
@@ -105,7 +106,7 @@ impl Binding {
         }
     }
 
-    /// Whether a token carries the nonce. If not, anyone who has the token can use it with any key.
+    /// Whether a token has the nonce that binds it to the session key. Anyone who has an unbound token can use it with any key.
     pub fn is_bound(&self) -> bool {
         self.is_bound
     }

@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 use crate::token::idp::IdentityProvider;
 use crate::token::jws;
 
-/// The tolerated clock skew in seconds. It applies only to `exp`, `nbf`, `iat` and the salt's time.
+/// The tolerated clock skew in seconds. It applies only to `exp`, `nbf`, `iat` and the login time that the client reports.
 pub(crate) const LEEWAY: i64 = 30;
 
 /// Why a token is rejected.
@@ -36,25 +36,28 @@ pub enum Error {
         "the token's `alg` must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 or EdDSA"
     )]
     UnsupportedAlgorithm,
-    #[error("no published key matches the token's `kid` and `alg`")]
+    #[error("none of the identity provider's signing keys matches the token's `kid` and `alg`")]
     UnknownKey,
-    #[error("the token's signature does not match the published key")]
+    #[error("the token's signature does not match the identity provider's signing key")]
     BadSignature,
     #[error("the token's {0} indicates that it is not an ID token")]
     NotAnIdToken(&'static str),
-    #[error("the token's `aud` names no client of this cluster")]
+    #[error("the token's audience (`aud`) is not a client ID that is configured for this cluster")]
     WrongAudience,
-    #[error("the token's `azp` must name the client, and is required if `aud` has several values")]
+    #[error(
+        "the token's authorized party (`azp`) must be a configured client ID that is also in `aud`; `azp` is required if `aud` has \
+         several values"
+    )]
     WrongParty,
     #[error("the token expired {0} s ago")]
     Expired(i64),
-    #[error("the token becomes valid in {0} s")]
+    #[error("the token is not valid yet; it becomes valid in {0} s")]
     NotYetValid(i64),
     #[error("the token was issued {age} s ago; the maximum age is {max} s")]
     NotFresh { age: i64, max: u64 },
 }
 
-/// What a token is used for.
+/// The purpose for which a token is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenUse {
     /// The token proves the user's current identity. It must not be expired or too old.
@@ -73,7 +76,8 @@ pub fn verify(
     usage: TokenUse,
     now: i64,
 ) -> Result<Claims, Error> {
-    // The provider signs other kinds of tokens with the same key: `at+jwt` (RFC 9068), `logout+jwt`. See RFC 8725, 3.11.
+    // Reject other kinds of tokens that the provider signs with the same key, such as `at+jwt` (RFC 9068) and `logout+jwt`. See RFC 8725,
+    // section 3.11.
     if token.typ().is_some_and(|typ| !typ.eq_ignore_ascii_case("JWT")) {
         return Err(Error::NotAnIdToken("header `typ`"));
     }

@@ -23,8 +23,8 @@ impl IdentityProvider {
         self.clients.iter().find(|client| client.id == id)
     }
 
-    /// The client that an audience names, and the nonce if the audience is `<client id>/<nonce>`. Workload platforms let a workload choose
-    /// its token's audience, but not a nonce.
+    /// The client that an audience names, and the nonce if the audience is `<client id>/<nonce>`. Workloads use that form because their
+    /// platforms let them choose a token's audience, but not its nonce.
     pub(crate) fn audience<'a>(&self, audience: &'a str) -> Option<(&Client, Option<&'a str>)> {
         if let Some(client) = self.client(audience) {
             return Some((client, None));

@@ -15,7 +15,7 @@ pub fn base32(bytes: &[u8]) -> String {
     ENCODING.encode(bytes)
 }
 
-/// Feeds each field, preceded by its length as 4 big-endian bytes, so that no two lists of fields produce the same bytes.
+/// Passes each field to `feed`, preceded by its length as 4 big-endian bytes, so that no two lists of fields produce the same bytes.
 pub(crate) fn length_prefixed<'a>(fields: impl IntoIterator<Item = &'a str>, mut feed: impl FnMut(&[u8])) {
     for field in fields {
         // Fields come from requests of at most 256 KiB and from the configuration.
@@ -41,7 +41,7 @@ pub fn subject_id(issuer: &str, subject: &str) -> String {
     hash(&[issuer, subject])
 }
 
-/// Identifies one login to one cluster. `nonce` is the token's claim, unchanged.
+/// Identifies one login to one cluster. `nonce` is the ID token's nonce, exactly as it appears in the token.
 pub fn session_id(cluster_id: &str, issuer: &str, subject: &str, nonce: &str) -> String {
     let login = hash(&[cluster_id, issuer, subject, nonce]);
     format!("{}-{login}", subject_id(issuer, subject))

@@ -8,9 +8,9 @@ use crate::encoding::strict_json;
 /// Why a compact JWS is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("it does not have three parts")]
+    #[error("it is not a JWT with three dot-separated parts")]
     Parts,
-    #[error("a part is not base64url without padding")]
+    #[error("one of its parts is not unpadded base64url")]
     Base64,
     #[error("invalid header: {0}")]
     Header(strict_json::Error),
@@ -18,7 +18,7 @@ pub enum Error {
     Payload(strict_json::Error),
     #[error("its header's `{0}` is missing or not a string")]
     Member(&'static str),
-    #[error("its header has `crit`")]
+    #[error("its header has the `crit` parameter, which is not supported")]
     Critical,
     #[error("its header contains a private key")]
     PrivateKey,
@@ -50,7 +50,7 @@ pub(crate) struct UnverifiedJws<'a> {
 }
 
 impl<'a> UnverifiedJws<'a> {
-    /// Splits and decodes; the caller has checked the size.
+    /// Splits and decodes a JWS. The caller must limit the size of `text`.
     pub(crate) fn parse(text: &'a str) -> Result<Self, Error> {
         let (signing_input, signature) = text.rsplit_once('.').ok_or(Error::Parts)?;
         let (header, payload) = signing_input.split_once('.').ok_or(Error::Parts)?;

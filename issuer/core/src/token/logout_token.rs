@@ -1,7 +1,7 @@
 //! Verifies logout tokens (OpenID Connect Back-Channel Logout 1.0, section 2.4), which state who was logged out and when.
 //!
-//! The provider signs them with the same keys as ID tokens. Neither can be used as the other: ID tokens with `events` are rejected, and so
-//! are logout tokens with a `nonce`.
+//! The provider signs them with the same keys as ID tokens. To prevent one kind from being used as the other, an ID token must not have
+//! `events`, and a logout token must not have a `nonce`.
 
 use serde_json::{Map, Value};
 
@@ -11,7 +11,8 @@ use crate::token::idp::IdentityProvider;
 
 /// The member of `events` that makes a token a logout token.
 const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
-/// The maximum age in seconds. It gives providers time to retry, but prevents saving a token for later.
+/// The maximum age of a logout token, in seconds. It leaves providers time to retry, but prevents an attacker from using a captured token
+/// much later.
 const MAX_AGE: i64 = 300;
 /// The maximum length of a subject, which must fit in a revocation's target.
 const MAX_SUBJECT: usize = gatepass_api::revocation::MAX_TARGET;

@@ -1,6 +1,6 @@
 //! The session marker: a group in each certificate that identifies its session and login time.
 //!
-//! It lets a revocation target a session or a subject without a list of issued certificates. The marker has an HMAC tag, so another CA
+//! The marker lets a revocation target a session or an account without a list of issued certificates. It has an HMAC tag, so another CA
 //! that the API server trusts cannot issue certificates that look like Gatepass's.
 
 use std::fmt;
@@ -14,7 +14,7 @@ use crate::token::ids::{base32, length_prefixed};
 /// The minimum length of a marker key, in bytes.
 pub const MIN_KEY_BYTES: usize = 32;
 
-/// The other uses of the marker keys. A tag from one domain is not valid in any other.
+/// The kinds of values, other than session markers, that the marker keys authenticate. A MAC for one kind is not valid for any other.
 #[derive(Clone, Copy, Debug)]
 pub enum MacDomain {
     /// A gateway token that is not a certificate.
@@ -23,11 +23,11 @@ pub enum MacDomain {
     BearerToken,
     /// A stored role request.
     SudoRequest,
-    /// The ticket for waiting on a role request.
+    /// The token with which a requester waits for approval of a role request.
     SudoTicket,
     /// A browser login in progress.
     BrowserLogin,
-    /// A role request that was shown in a browser.
+    /// The hidden form field that records which role request an approver saw in the browser.
     ApprovalForm,
     /// A request from one replica to another.
     ReplicaRequest,
@@ -89,7 +89,7 @@ impl MarkerKey {
     }
 }
 
-/// The marker keys. The first one creates markers, and all of them verify.
+/// The marker keys. The first key creates MACs, and a MAC from any of the keys is accepted, which allows key rotation.
 #[derive(Debug)]
 pub struct MarkerKeys {
     first: MarkerKey,

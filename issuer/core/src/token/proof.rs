@@ -1,4 +1,5 @@
-//! The proof: a statement about one request, signed by the session key (DPoP, RFC 9449, with Gatepass's additional claims).
+//! Verifies the proof: a JWT that describes one request and is signed by the client's session key. It is a DPoP proof (RFC 9449) with
+//! additional claims.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, ParsedPublicKey};
@@ -19,27 +20,29 @@ pub enum Error {
     Missing,
     #[error("the request has more than one `DPoP` header")]
     Several,
-    #[error("the proof is longer than 8 KiB")]
+    #[error("the `DPoP` header is longer than 8 KiB")]
     TooLarge,
-    #[error("the proof's `jti` is longer than 256 bytes")]
+    #[error("the DPoP proof's `jti` claim is longer than 256 bytes")]
     IdTooLarge,
-    #[error("the proof is malformed: {0}")]
+    #[error("the DPoP proof is malformed: {0}")]
     Malformed(#[from] jws::Error),
-    #[error("the proof is malformed: header `{0}` is missing or invalid")]
+    #[error("the DPoP proof is malformed: the header parameter `{0}` is missing or invalid")]
     Header(&'static str),
-    #[error("the proof is malformed: claim `{0}` is missing or invalid")]
+    #[error("the DPoP proof is malformed: the claim `{0}` is missing or invalid")]
     Claim(&'static str),
-    #[error("the proof is not signed by the key in its header")]
+    #[error("the DPoP proof is not signed by the key in its `jwk` header parameter")]
     BadSignature,
-    #[error("the proof's `htm` is not this request's method")]
+    #[error("the DPoP proof was signed for a different HTTP method (`htm` claim)")]
     WrongMethod,
-    #[error("the proof's `htu` is not this issuer's URL and path")]
+    #[error("the DPoP proof was signed for a different URL (`htu` claim)")]
     WrongUrl,
-    #[error("the proof's `cluster` is not this cluster's ID")]
+    #[error("the DPoP proof was signed for a different cluster (`cluster` claim)")]
     WrongCluster,
-    #[error("the proof's `body` is not the digest of this request's body")]
+    #[error("the DPoP proof was signed for a different request body (`body` claim)")]
     WrongBody,
-    #[error("the proof's `iat` differs from the issuer's clock by more than 60 s")]
+    #[error(
+        "the request's timestamp (`iat` in the DPoP proof) differs from the issuer's clock by more than 60 s"
+    )]
     NotFresh,
 }
 
@@ -60,10 +63,10 @@ pub struct ExpectedRequest<'a> {
 pub struct UnverifiedProof<'a> {
     jws: UnverifiedJws<'a>,
     point: Vec<u8>,
-    claims: ClaimedStatement,
+    claims: UnverifiedClaims,
 }
 
-struct ClaimedStatement {
+struct UnverifiedClaims {
     method: String,
     url: String,
     cluster_id: String,
@@ -110,7 +113,7 @@ impl<'a> UnverifiedProof<'a> {
             .as_ref()
             .and_then(p256_point)
             .ok_or(Error::Header("jwk"))?;
-        let claims = ClaimedStatement::read(&jws.payload)?;
+        let claims = UnverifiedClaims::read(&jws.payload)?;
         Ok(Self { jws, point, claims })
     }
 
@@ -124,7 +127,8 @@ impl<'a> UnverifiedProof<'a> {
         if claims.method != expected.method {
             return Err(Error::WrongMethod);
         }
-        // Compared byte for byte: both sides know the pinned URL, so the normalization of RFC 9449 section 4.3 is not needed.
+        // Compare the URL byte for byte. The client uses exactly the issuer's configured URL, so the normalization of RFC 9449 section 4.3
+        // is not needed.
         if claims.url.strip_prefix(expected.issuer) != Some(expected.path) {
             return Err(Error::WrongUrl);
         }
@@ -164,7 +168,7 @@ impl Proof {
         &self.thumbprint
     }
 
-    /// The login time that the salt carries, in Unix seconds.
+    /// The time at which the login began according to the client, in Unix seconds. It is part of the [`Salt`].
     pub fn login_time(&self) -> u64 {
         self.salt.login_time()
     }
@@ -180,7 +184,7 @@ impl Proof {
     }
 }
 
-impl ClaimedStatement {
+impl UnverifiedClaims {
     fn read(claims: &Map<String, Value>) -> Result<Self, Error> {
         let text = |name: &'static str| claims.get(name).and_then(Value::as_str).ok_or(Error::Claim(name));
         let bytes = |name: &'static str| jws::base64url(text(name)?).map_err(|_| Error::Claim(name));

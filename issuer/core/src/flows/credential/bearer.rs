@@ -1,7 +1,8 @@
 //! Bearer tokens, which authenticate without a key: `gatepass-bearer.<claims>.<tag>.<signature>`.
 //!
-//! The tag binds the token to this cluster and is cheap to check. The CA signs everything before the last dot, so that the marker key
-//! alone cannot forge a token where the signer is external. Because of the prefix, that message is never valid as a certificate.
+//! The tag is a MAC that binds the token to this cluster and is cheap to check. The CA also signs everything before the last dot, so that
+//! if the CA key is held by an external signer, a stolen MAC key is not enough to forge a token. The prefix ensures that the signed bytes
+//! can never be parsed as a certificate.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use data_encoding::BASE64URL_NOPAD;

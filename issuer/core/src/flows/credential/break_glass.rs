@@ -1,7 +1,8 @@
 //! Break-glass certificates at the gateway.
 //!
-//! A kit's CA is not trusted like a client CA. It can only assert a `break-glass:` name with the one break-glass group, for an hour
-//! at most, which [`Kit::verify_leaf`] enforces. Nothing here depends on an identity provider, the signer or the marker key.
+//! A kit is the public file that describes a break-glass CA. That CA is trusted less than a client CA: [`Kit::verify_leaf`] accepts only a
+//! `break-glass:` username, the break-glass group and a validity of at most an hour. Verification does not depend on an identity provider
+//! or on the issuer's own keys.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,10 @@ pub struct EmergencySession {
 /// Why a break-glass certificate is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BreakGlassError {
-    #[error("the kit of this break-glass certificate is not listed in the issuer's `breakGlass` setting")]
+    #[error(
+        "the gateway does not trust this break-glass certificate, because the kit file that contains its CA is not listed under \
+         `breakGlass` in the issuer's configuration"
+    )]
     UnknownKit,
     #[error(transparent)]
     Invalid(LeafError),
@@ -88,7 +92,8 @@ impl GatewayCredential {
 }
 
 impl EmergencySession {
-    /// Checks that the session is valid now. Unlike for other credentials, this also applies to requests that are already open.
+    /// Checks that the session is valid now. The gateway also runs this check on open requests, so they are closed when the certificate
+    /// expires or its kit is removed.
     pub fn check(&self, cluster: &Cluster, now: i64) -> Result<(), BreakGlassError> {
         if cluster.break_glass.iter().all(|kit| kit.hash() != self.kit) {
             return Err(BreakGlassError::UnknownKit);

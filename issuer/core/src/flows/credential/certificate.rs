@@ -22,8 +22,8 @@ use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
 use crate::token::ids::key_id;
 
-/// The extension that holds an `IssuanceContext`, as JSON in a UTF8String. The arc 32473 is for examples (RFC 5612): Gatepass has no
-/// number of its own yet.
+/// The extension that holds an `IssuanceContext`, as JSON in a UTF8String. The OID uses the private enterprise number 32473, which RFC 5612
+/// reserves for examples, because Gatepass has not registered its own.
 pub const AUTHN_CONTEXT_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.32473.1");
 /// Kubernetes' attribute for a user's UID (k8s.io/apimachinery `pkg/apis/asn1`).
 pub const UID_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.57683.2");
@@ -39,7 +39,7 @@ struct IssuanceContext {
     is_workload: bool,
     extra: BTreeMap<String, Vec<String>>,
     issued: Option<i64>,
-    /// Replicas that know only `lend` look for this name. Under another one, they would ignore the scope.
+    /// The JSON name must remain `lent`. Older replicas read only that name, and would otherwise treat the credential as unscoped.
     #[serde(rename = "lent")]
     scope: Option<Scope>,
 }
@@ -77,8 +77,8 @@ impl Cluster {
             }
         }
         let [marker] = markers[..] else { return None };
-        // The same CA may sign for other clusters, but the marker's tag is specific to this one. It is checked first, so that
-        // unauthenticated clients cannot cause the much slower signature verification.
+        // The same CA may sign for other clusters, but the session marker's MAC is specific to this cluster. The MAC is checked first, so
+        // that unauthenticated clients cannot trigger the much slower signature verification.
         let parsed = Marker::parse(marker)?;
         let is_own_cluster = self
             .marker_keys
@@ -127,7 +127,8 @@ impl ApprovedCertificate {
     }
 }
 
-/// `None` if the extension is missing or malformed, or if the certificate has an unknown critical extension.
+/// Reads the [`AUTHN_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or if the certificate has an unknown critical
+/// extension.
 fn authn_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
     let mut context = None;
     for extension in certificate.extensions() {
@@ -141,7 +142,7 @@ fn authn_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
     context
 }
 
-/// Used only to select an error message. Nothing is verified.
+/// Whether the common name is [`PLACEHOLDER_NAME`]. The certificate is not verified, so use this only to select an error message.
 fn has_placeholder_name(der: &[u8]) -> bool {
     X509Certificate::from_der(der).is_ok_and(|(_, certificate)| {
         let mut names = certificate.subject().iter_common_name();
@@ -149,11 +150,12 @@ fn has_placeholder_name(der: &[u8]) -> bool {
     })
 }
 
-/// Whether the unsigned parts are encoded as an issuer encodes them. Any other encoding would change the credential ID.
+/// Whether the fields outside the signed part of the certificate have the encoding that issuers use. An attacker could otherwise re-encode
+/// them to change the credential ID and evade a revocation.
 fn is_canonical(der: &[u8]) -> bool {
-    x509_cert::Certificate::from_der(der).is_ok_and(|read| {
-        read.signature_algorithm() == read.tbs_certificate().signature()
-            && !read.signature().has_unused_bits()
+    x509_cert::Certificate::from_der(der).is_ok_and(|parsed| {
+        parsed.signature_algorithm() == parsed.tbs_certificate().signature()
+            && !parsed.signature().has_unused_bits()
     })
 }
 
@@ -162,8 +164,8 @@ pub(super) fn credential_id(der: &[u8]) -> String {
     format!("{CREDENTIAL_ID_PREFIX}{hash}")
 }
 
-/// The same certificate with the signature (r, -s), which is as valid as (r, s) and takes no key to compute. Issuers produce both
-/// forms, so neither can be refused.
+/// Returns the certificate with its ECDSA signature (r, s) replaced by (r, -s), which is equally valid and which anyone can compute.
+/// Issuers produce signatures of both forms, so the gateway cannot reject either form.
 pub(super) fn with_negated_signature(der: &[u8]) -> Option<Vec<u8>> {
     let mut parts = Vec::<Any>::from_der(der).ok()?;
     let part = parts.last_mut()?;

@@ -59,14 +59,15 @@ fn fixture() -> Fixture {
     }
 }
 
-/// A gateway token for alice that `by` signed. Each extension is an OID, a value and whether it is critical.
-fn signed_token(by: &Fixture, marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) -> String {
-    sign(by, &certificate(marker_of, extensions))
+/// A gateway token for alice, signed by the CA of `signer`, with a session marker of the cluster `marker_of`. Each extension is an OID, a
+/// value and whether it is critical.
+fn signed_token(signer: &Fixture, marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) -> String {
+    sign(signer, &certificate(marker_of, extensions))
 }
 
-fn sign(by: &Fixture, params: &CertificateParams) -> String {
+fn sign(signer: &Fixture, params: &CertificateParams) -> String {
     let key = KeyPair::generate().expect("a key");
-    let certificate = params.signed_by(&key, &by.ca).expect("a certificate");
+    let certificate = params.signed_by(&key, &signer.ca).expect("a certificate");
     BASE64URL_NOPAD.encode(certificate.der())
 }
 
@@ -99,34 +100,42 @@ fn context_json(lent: serde_json::Value) -> String {
 fn authenticates_certificate_as_token() {
     let local = fixture();
     let unscoped = context_json(json!(null));
-    let read = local.cluster.authenticate_token(&signed_token(
+    let credential = local.cluster.authenticate_token(&signed_token(
         &local,
         &local.cluster,
         &[(CONTEXT_OID, &unscoped, false)],
     ));
-    let read = read.expect("a credential");
+    let credential = credential.expect("a credential");
     assert_eq!(
-        (read.username.as_str(), read.provider.as_str(), &read.scope),
+        (
+            credential.username.as_str(),
+            credential.provider.as_str(),
+            &credential.scope
+        ),
         ("alice", "https://idp.test", &None)
     );
-    assert_eq!(read.check(Some(&read.key), NOW + 599), Ok(()));
+    assert_eq!(credential.check(Some(&credential.key), NOW + 599), Ok(()));
     assert_eq!(
-        read.check(Some(&read.key), NOW + 600),
+        credential.check(Some(&credential.key), NOW + 600),
         Err(CredentialError::Expired)
     );
     assert_eq!(
-        read.check(Some("another"), NOW),
+        credential.check(Some("another"), NOW),
         Err(CredentialError::KeyMismatch)
     );
 
     let lent = context_json(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
-    let read = local.cluster.authenticate_token(&signed_token(
+    let credential = local.cluster.authenticate_token(&signed_token(
         &local,
         &local.cluster,
         &[(CONTEXT_OID, &lent, true)],
     ));
     assert_eq!(
-        read.expect("a credential").delegation().expect("a delegation").by,
+        credential
+            .expect("a credential")
+            .delegation()
+            .expect("a delegation")
+            .by,
         "claude"
     );
 }
@@ -135,21 +144,21 @@ fn authenticates_certificate_as_token() {
 fn rejects_foreign_or_malformed_certificate() {
     let (local, other) = (fixture(), fixture());
     let unscoped = context_json(json!(null));
-    let ours = [(CONTEXT_OID, unscoped.as_str(), false)];
-    let elsewhere = Cluster {
+    let extensions = [(CONTEXT_OID, unscoped.as_str(), false)];
+    let other_cluster = Cluster {
         id: "two".into(),
         ..fixture().cluster
     };
-    let good = signed_token(&local, &local.cluster, &ours);
-    let mut with_country = certificate(&local.cluster, &ours);
+    let good = signed_token(&local, &local.cluster, &extensions);
+    let mut with_country = certificate(&local.cluster, &extensions);
     with_country.distinguished_name.push(DnType::CountryName, "NL");
     for (text, case) in [
         (
-            signed_token(&other, &local.cluster, &ours),
+            signed_token(&other, &local.cluster, &extensions),
             "another CA signed it",
         ),
         (
-            signed_token(&local, &elsewhere, &ours),
+            signed_token(&local, &other_cluster, &extensions),
             "it is for another cluster",
         ),
         (
@@ -160,7 +169,7 @@ fn rejects_foreign_or_malformed_certificate() {
             signed_token(
                 &local,
                 &local.cluster,
-                &[ours[0], (&[1, 3, 6, 1, 4, 1, 32473, 9], "x", true)],
+                &[extensions[0], (&[1, 3, 6, 1, 4, 1, 32473, 9], "x", true)],
             ),
             "it has an unknown critical extension",
         ),
@@ -197,7 +206,7 @@ fn unsigned_bytes_cannot_change_credential_id() {
             .authenticate_token(&BASE64URL_NOPAD.encode(der))
             .is_ok()
     };
-    // If the signature's last bit is 0, an attacker can also declare it unused.
+    // Use a signature whose last bit is 0. DER allows such a bit to be marked as unused, which gives an attacker another encoding to try.
     let good = std::iter::repeat_with(|| {
         signed_token(
             &local,
@@ -231,9 +240,9 @@ fn trusts_previous_signer_until_it_expires() {
         &local.cluster,
         &[(CONTEXT_OID, &context_json(json!(null)), false)],
     );
-    let read = local.cluster.authenticate_token(&text).expect("a credential");
+    let credential = local.cluster.authenticate_token(&text).expect("a credential");
     assert_eq!(
-        [9, 10].map(|later| read.check(Some(&read.key), NOW + later)),
+        [9, 10].map(|later| credential.check(Some(&credential.key), NOW + later)),
         [Ok(()), Err(CredentialError::RetiredSigner)]
     );
 }

@@ -43,7 +43,7 @@ type Strings<'a> = Option<Vec<Cow<'a, str>>>;
 pub enum ReviewError {
     #[error("the body is not a SubjectAccessReview")]
     Malformed,
-    #[error("this is not a SubjectAccessReview of authorization.k8s.io/v1")]
+    #[error("the body must have kind SubjectAccessReview and apiVersion authorization.k8s.io/v1")]
     Kind,
 }
 
@@ -69,7 +69,8 @@ impl<'a> SubjectAccessReview<'a> {
             values.into_iter().flatten().map(|value| &**value)
         };
         let groups = groups.iter().flatten().map(|group| &**group);
-        // The gateway adds a role's group, which the session marker does not cover. In a certificate, such a group is forged.
+        // Ignore sudo role groups in requests from the gateway, which adds them outside the session marker's MAC. In other requests they
+        // are kept, so that a certificate with such a group is denied as forged.
         let is_from_gateway = extra(EXTRA_SESSION).next().is_some();
         let groups = groups.filter(|group| !(is_from_gateway && group.starts_with(ROLE_GROUP_PREFIX)));
         UserInfo {
@@ -89,7 +90,7 @@ pub struct ReviewResponse {
     status: Status,
 }
 
-/// `allowed` is always false. Only a denial has a reason, because the API server would append the reason for "no opinion" to every RBAC
+/// `allowed` is always false. Only a denial has a reason: if a "no opinion" response had one, the API server would append it to every RBAC
 /// denial.
 #[derive(Debug, Serialize)]
 struct Status {

@@ -67,19 +67,19 @@ impl Event<'_> {
 }
 
 /// The maximum size of an event. An API server accepts 1 MiB of headers, and escaping can turn each byte into six. Audit policies that
-/// include bodies can produce larger events, which are not analyzed; nor is the rest of their list.
+/// include bodies can produce larger events. Analysis of a list stops at the first such event.
 const MAX_EVENT: usize = 32 * 1024 * 1024;
 /// The JSON nesting depth inside the `items` array.
-const EVENTS: usize = 2;
+const ITEMS_DEPTH: usize = 2;
 
 /// Why an event list is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventListError {
     #[error("the body is not an EventList")]
     Malformed,
-    #[error("this is not an EventList of audit.k8s.io/v1")]
+    #[error("the body must have kind EventList and apiVersion audit.k8s.io/v1")]
     Kind,
-    #[error("an event is longer than 32 MiB")]
+    #[error("an audit event is larger than 32 MiB; use the level Metadata in the API server's audit policy")]
     TooLong,
 }
 
@@ -93,7 +93,7 @@ pub struct EventList {
     frame: Vec<u8>,
     /// The part of the current event that has arrived.
     event: Vec<u8>,
-    is_among_events: bool,
+    is_in_items: bool,
     count: usize,
 }
 
@@ -116,10 +116,10 @@ impl EventList {
                 return;
             }
             let token = self.scanner.step(*byte);
-            let ends = self.is_among_events
+            let ends = self.is_in_items
                 && match token {
-                    Some(b',') => self.scanner.depth == EVENTS,
-                    Some(b']') => self.scanner.depth < EVENTS,
+                    Some(b',') => self.scanner.depth == ITEMS_DEPTH,
+                    Some(b']') => self.scanner.depth < ITEMS_DEPTH,
                     _ => false,
                 };
             if ends && !self.event.trim_ascii().is_empty() {
@@ -128,16 +128,16 @@ impl EventList {
                 self.event.clear();
                 self.frame.push(b'0');
             }
-            if self.is_among_events && !ends {
+            if self.is_in_items && !ends {
                 self.event.push(*byte);
             } else {
                 self.frame.push(*byte);
             }
             match token {
-                Some(b'[') if self.scanner.depth == EVENTS && self.scanner.string == b"items" => {
-                    self.is_among_events = true
+                Some(b'[') if self.scanner.depth == ITEMS_DEPTH && self.scanner.string == b"items" => {
+                    self.is_in_items = true
                 }
-                Some(b']') if ends => self.is_among_events = false,
+                Some(b']') if ends => self.is_in_items = false,
                 _ => {}
             }
         }

@@ -32,9 +32,13 @@ impl Default for DetectionRules {
 }
 
 impl DetectionRules {
-    /// Certificates of the control plane and of `more` need no session marker. `usernames` and `groups` match the names that Gatepass
-    /// issues; `None` matches every name that is not reserved.
-    pub fn new(more: Vec<AllowedUser>, usernames: Option<Patterns>, groups: Option<Patterns>) -> Self {
+    /// Creates the rules. The control plane and the users in `allowed_users` may have certificates that Gatepass did not issue. `usernames`
+    /// and `groups` match the names that Gatepass issues; `None` matches every name that is not reserved.
+    pub fn new(
+        allowed_users: Vec<AllowedUser>,
+        usernames: Option<Patterns>,
+        groups: Option<Patterns>,
+    ) -> Self {
         let pattern = |text: &&str| Pattern::new(text).expect("the built-in pattern is valid");
         let mut allowed: Vec<AllowedUser> = CONTROL_PLANE
             .iter()
@@ -43,7 +47,7 @@ impl DetectionRules {
                 groups: Patterns::new(groups.iter().map(pattern).collect()),
             })
             .collect();
-        allowed.extend(more);
+        allowed.extend(allowed_users);
         Self {
             allowed_groups: allowed,
             usernames,
@@ -51,7 +55,7 @@ impl DetectionRules {
         }
     }
 
-    /// The configuration keys that are unset, and therefore treat every name as expected.
+    /// The `audit.expected` keys that are not set. Without them, every name that is not reserved is treated as expected.
     pub fn unset_keys(&self) -> Vec<&'static str> {
         [
             ("audit.expected.usernames", &self.usernames),
@@ -62,7 +66,7 @@ impl DetectionRules {
         .collect()
     }
 
-    /// The groups that a certificate with this username may have without a marker; `None` if the username needs one.
+    /// The groups that this user may have in a certificate that Gatepass did not issue; `None` if the user may not have such a certificate.
     pub(super) fn allowed_groups(&self, username: &str) -> Option<Vec<&Patterns>> {
         let groups: Vec<_> = self
             .allowed_groups

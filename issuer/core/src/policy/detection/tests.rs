@@ -105,7 +105,7 @@ fn analyzed(event: &Value, rules: &DetectionRules) -> Option<(Option<String>, Ve
 }
 
 #[track_caller]
-fn finds(user: &str, groups: &[&str], expected: &[Finding]) {
+fn assert_findings(user: &str, groups: &[&str], expected: &[Finding]) {
     let (_, found) = analyzed(&event(user, groups, CREDENTIAL), &rules()).unwrap();
     assert_eq!(found, expected, "{user} {groups:?}");
 }
@@ -113,11 +113,11 @@ fn finds(user: &str, groups: &[&str], expected: &[Finding]) {
 #[test]
 fn gatepass_certificate_has_no_findings() {
     let marker = marker();
-    finds("idp:alice", &["dev", "sre", &marker, "system:authenticated"], &[]);
-    // Created with a key that is about to become the first one.
+    assert_findings("idp:alice", &["dev", "sre", &marker, "system:authenticated"], &[]);
+    // A marker from the second key is also valid, as happens during a key rotation.
     let second = MarkerKeys::new(vec![MarkerKey::new(&[8; 32]).unwrap()]).unwrap();
     let marker = second.create("c1", "idp:alice", [], SESSION, NOW, NOW + 600);
-    finds("idp:alice", &[&marker, "system:authenticated"], &[]);
+    assert_findings("idp:alice", &[&marker, "system:authenticated"], &[]);
     let (session, _) = analyzed(&event("idp:alice", &[&marker], CREDENTIAL), &rules()).unwrap();
     assert_eq!(session.as_deref(), Some(SESSION));
 }
@@ -128,7 +128,7 @@ fn ignores_users_without_certificate() {
     assert_eq!(analyzed(&token, &rules()), None);
     token["user"].as_object_mut().unwrap().remove("extra");
     assert_eq!(analyzed(&token, &rules()), None);
-    // Authentication failed.
+    // The user is empty if authentication failed.
     token["user"] = json!({});
     assert_eq!(analyzed(&token, &rules()), None);
     // A token user who impersonates a user with a certificate's credential ID.
@@ -150,14 +150,14 @@ fn control_plane_has_no_findings() {
             "system:node:ip-10-0-0-1.eu.internal",
             &["system:nodes", "system:authenticated"],
         ),
-        // Added by the configuration, for a new username and for a built-in one.
+        // The configuration allows the group `proxies`, both for a new username and for a built-in one.
         ("monitoring", &["proxies", "system:authenticated"]),
         (
             "system:kube-proxy",
             &["proxies", "system:node-proxier", "system:authenticated"],
         ),
     ] {
-        finds(user, groups, &[]);
+        assert_findings(user, groups, &[]);
     }
 }
 
@@ -170,10 +170,10 @@ fn reports_extra_control_plane_group() {
         ("system:node:worker-1", "xsystem:nodes"),
         ("system:kube-proxy", "system:nodes"),
         ("monitoring", "system:node-proxier"),
-        // One is added by the API server; a second one was in the certificate.
+        // The API server adds `system:authenticated` once, so a second occurrence came from the certificate.
         ("system:kube-scheduler", "system:authenticated"),
     ] {
-        finds(user, &[group, "system:authenticated"], &[UnexpectedGroup]);
+        assert_findings(user, &[group, "system:authenticated"], &[UnexpectedGroup]);
     }
 }
 
@@ -192,25 +192,25 @@ fn reports_control_plane_lookalike() {
         "gatepass:x",
         "break-glass:alice",
     ] {
-        finds(
+        assert_findings(
             user,
             &["system:authenticated"],
             &[UnexpectedUsername, ForeignCertificate],
         );
     }
     let long = format!("system:node:{}", "a".repeat(2000));
-    finds(&long, &[], &[UnexpectedUsername, ForeignCertificate]);
+    assert_findings(&long, &[], &[UnexpectedUsername, ForeignCertificate]);
 }
 
 #[test]
 fn gatepass_group_voids_control_plane_exemption() {
     let marker = marker();
-    finds(
+    assert_findings(
         "system:kube-scheduler",
         &[&marker, "system:authenticated"],
         &[UnexpectedUsername, ForeignCertificate],
     );
-    finds(
+    assert_findings(
         "system:kube-scheduler",
         &["gatepass:break-glass", "system:authenticated"],
         &[UnexpectedUsername, BreakGlassUsed],
@@ -219,13 +219,13 @@ fn gatepass_group_voids_control_plane_exemption() {
 
 #[test]
 fn certificate_without_marker_is_foreign() {
-    finds(
+    assert_findings(
         "idp:alice",
         &["dev", "sre", "system:authenticated"],
         &[ForeignCertificate],
     );
     // kubeadm's admin is a human user, not part of the control plane.
-    finds(
+    assert_findings(
         "kubernetes-admin",
         &["kubeadm:cluster-admins", "system:authenticated"],
         &[UnexpectedUsername, UnexpectedGroup, ForeignCertificate],
@@ -242,7 +242,7 @@ fn mismatched_marker_is_foreign() {
         ("idp:alice", &["dev", "sre", "dev2", &marker]),
         ("idp:alice", &["dev", "sre", &wrong_tag]),
     ] {
-        finds(user, groups, &[ForeignCertificate]);
+        assert_findings(user, groups, &[ForeignCertificate]);
     }
     for groups in [
         &["dev", "sre", &marker, &marker][..],
@@ -250,7 +250,7 @@ fn mismatched_marker_is_foreign() {
         &["dev", "sre", "gatepass:session:x"],
         &["dev", "sre", "system:masters", &marker],
     ] {
-        finds("idp:alice", groups, &[UnexpectedGroup, ForeignCertificate]);
+        assert_findings("idp:alice", groups, &[UnexpectedGroup, ForeignCertificate]);
     }
 }
 
@@ -294,7 +294,7 @@ fn reports_unexpected_group_if_configured() {
 fn always_reports_reserved_names() {
     let anything = || Some(patterns(&[".*"]));
     let rules = DetectionRules::new(Vec::new(), anything(), anything());
-    // Created with the issuer's own keys, so either an attacker has them or the mapping is broken.
+    // This marker is valid, so either an attacker has the issuer's keys or the claim mapping is broken.
     let marker = keys().create("c1", "system:x", ["system:masters"], SESSION, NOW, NOW + 600);
     let groups = ["system:masters", &marker, "system:authenticated"];
     let event = event("system:x", &groups, CREDENTIAL);
@@ -320,23 +320,23 @@ fn reports_revoked_credential_for_any_user() {
 
 #[test]
 fn reports_break_glass_use() {
-    finds(
+    assert_findings(
         "break-glass:bob",
         &["gatepass:break-glass", "system:authenticated"],
         &[BreakGlassUsed],
     );
-    // No quorum signs these.
-    finds(
+    // A genuine break-glass certificate never has these usernames or groups.
+    assert_findings(
         "idp:alice",
         &["gatepass:break-glass"],
         &[UnexpectedUsername, BreakGlassUsed],
     );
-    finds(
+    assert_findings(
         "break-glass:",
         &["gatepass:break-glass"],
         &[UnexpectedUsername, BreakGlassUsed],
     );
-    finds(
+    assert_findings(
         "break-glass:bob",
         &["gatepass:break-glass", "sre"],
         &[UnexpectedGroup, BreakGlassUsed],

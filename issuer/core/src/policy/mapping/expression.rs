@@ -1,8 +1,8 @@
 //! The Common Expression Language (CEL) expressions of the API server's AuthenticationConfiguration, evaluated by the `cel` crate.
 //!
-//! An expression must have the same meaning as in the API server, and must finish quickly. The crate has different functions, some with
-//! different results, and no cost limit. So [`compile`] rejects anything that the API server could interpret differently, and
-//! [`functions`] implements the rest as the API server does and tracks the cost.
+//! An expression must have the same meaning as in the API server, and must finish quickly. However, the `cel` crate has a different set of
+//! functions, returns different results for some of them, and has no cost limit. So [`compile`] rejects anything that the API server could
+//! interpret differently, and [`functions`] implements the rest as the API server does and tracks the cost.
 
 mod case;
 mod compile;
@@ -20,15 +20,15 @@ pub use compile::CompileError;
 use compile::Compiled;
 
 /// The maximum length of an expression, in bytes.
-const MAX_TEXT: usize = 4096;
+const MAX_SOURCE_LEN: usize = 4096;
 /// A stack size that is enough to parse any expression. Only the part that is used takes memory.
-const STACK: usize = 256 * 1024 * 1024;
+const PARSER_STACK_SIZE: usize = 256 * 1024 * 1024;
 
 /// A compiled expression.
 #[derive(Clone)]
 pub struct Expression {
     source: String,
-    read: Arc<Compiled>,
+    compiled: Arc<Compiled>,
 }
 
 /// The variable that an expression reads, `claims` or `user`, with its value.
@@ -50,26 +50,26 @@ pub enum EvalError {
 impl Expression {
     /// Compiles an expression over `variable`.
     pub fn new(text: &str, variable: &'static str) -> Result<Self, CompileError> {
-        if text.len() > MAX_TEXT {
+        if text.len() > MAX_SOURCE_LEN {
             return Err(CompileError::TooLong);
         }
         // Parsing needs more stack than most threads have.
-        let read = thread::scope(|scope| {
-            let reader = thread::Builder::new().stack_size(STACK);
-            let reader = reader.spawn_scoped(scope, || compile::compile(text, variable));
-            let read = reader
+        let compiled = thread::scope(|scope| {
+            let parser = thread::Builder::new().stack_size(PARSER_STACK_SIZE);
+            let parser = parser.spawn_scoped(scope, || compile::compile(text, variable));
+            let joined = parser
                 .map_err(|error| CompileError::Thread(error.to_string()))?
                 .join();
-            read.unwrap_or(Err(CompileError::Panicked))
+            joined.unwrap_or(Err(CompileError::Panicked))
         })?;
         Ok(Self {
             source: text.to_owned(),
-            read: Arc::new(read),
+            compiled: Arc::new(compiled),
         })
     }
 
     pub fn evaluate(&self, variable: &Variable) -> Result<Value, EvalError> {
-        let value = functions::within_budget(|| variable.0.resolve(&self.read.tree));
+        let value = functions::within_budget(|| variable.0.resolve(&self.compiled.tree));
         value
             .ok_or(EvalError::TooExpensive)?
             .map_err(|error| match error {
@@ -85,12 +85,13 @@ impl Expression {
 
     /// The names of all claims that the expression reads.
     pub fn claims(&self) -> impl Iterator<Item = &str> {
-        self.read.claims.iter().map(String::as_str)
+        self.compiled.claims.iter().map(String::as_str)
     }
 
-    /// The prefix of every name that the expression yields, as far as it is known statically; `None` if it yields no names.
+    /// The constant prefix that all of the expression's results share, as far as static analysis can determine it. `None` if the expression
+    /// never returns a string.
     pub fn static_prefix(&self) -> Option<&str> {
-        self.read.static_prefix.as_deref()
+        self.compiled.static_prefix.as_deref()
     }
 }
 

@@ -5,8 +5,9 @@ use gatepass_escape::plainly;
 /// These prefixes are reserved by Kubernetes, kubeadm or Gatepass. No claim may map to a name that has one.
 const RESERVED: [&str; 4] = ["system:", "kubeadm:", "gatepass:", "break-glass:"];
 const MAX_USERNAME: usize = 253;
-/// Far longer than any real name. Every request carries the certificate, so one claim must not fill it.
-const MAX_OTHER: usize = 1024;
+/// The maximum length of a group name or UID, in bytes. It is far longer than any real name, and prevents a single claim from bloating the
+/// credential that every request carries.
+const MAX_GROUP_OR_UID: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameKind {
@@ -52,7 +53,7 @@ pub(crate) enum Violation {
     OtherProvider,
 }
 
-/// A name that is never issued. The message does not quote the name, which could be crafted to deceive the reader.
+/// A mapped name that must not appear in a certificate. The message does not quote the name, which could be crafted to deceive the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {violation}", .kind.noun())]
 pub struct ForbiddenName {
@@ -95,7 +96,7 @@ pub(super) fn validate_name(
     let limit = if kind == NameKind::Username {
         MAX_USERNAME
     } else {
-        MAX_OTHER
+        MAX_GROUP_OR_UID
     };
     let name = format!("{prefix}{value}");
     // Check the value itself: with a prefix, an empty value would map to the bare prefix.

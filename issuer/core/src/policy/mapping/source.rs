@@ -1,4 +1,4 @@
-//! The source of a name: a claim, or an expression over all claims.
+//! The source of a username, group or UID: a claim, or an expression over all claims.
 
 use std::cell::OnceCell;
 
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::expression::{EvalError, Expression, Variable};
 use super::{Error, NameKind, standard_scope};
 
-const WRONG_TYPE: &str = "has the wrong type";
+const WRONG_TYPE: &str = "has the wrong type: it must be a string (or, for groups, a list of strings)";
 /// The hint for nested claims, which Keycloak uses for roles.
 const NESTED: &str = "contains nested claims, but `claim` supports only top-level claims. Select the nested claim with an `expression` \
                       such as `claims.realm_access.roles`, or configure the identity provider to send the values in a top-level claim";
@@ -28,7 +28,7 @@ pub enum NameSource {
 }
 
 impl NameSource {
-    /// The prefix of all names from this source; `None` if it yields no names.
+    /// The prefix that all names from this source share; `None` if the source never returns a name.
     pub fn prefix(&self) -> Option<&str> {
         match self {
             Self::Claim(claim) => Some(&claim.prefix),
@@ -147,7 +147,8 @@ impl<'a> TokenClaims<'a> {
 
     /// Advice on how to get a missing claim into the token.
     pub(super) fn hint(&self, claim: &str) -> String {
-        // OpenID Connect Core section 5.6.2. Entra ID does this above 200 groups.
+        // The token has a reference to the claim instead of its values (a distributed claim, OpenID Connect Core section 5.6.2). Entra ID
+        // does this for users with more than 200 groups.
         if self
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some())

@@ -1,4 +1,4 @@
-//! Expressions and rules. Plain claims are tested through the router, in `issuer/src/routes/tests/exchange/names.rs`.
+//! Tests of expressions and validation rules. Plain claims are tested through the router, in `issuer/src/routes/tests/exchange/names.rs`.
 
 use super::*;
 
@@ -69,7 +69,7 @@ fn extra_values_share_the_size_limit_with_groups() {
     let office = json!("x".repeat(30_000));
     assert!(with_extra(office.clone(), &[]).is_ok());
     assert_eq!(with_extra(office, &groups), Err(Error::ExtraTooLarge));
-    // Each of these takes two bytes in a token.
+    // Each quotation mark takes two bytes in a token, because JSON escapes it.
     assert_eq!(
         with_extra(json!("\"".repeat(30_000)), &[]),
         Err(Error::ExtraTooLarge)

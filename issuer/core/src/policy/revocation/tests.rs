@@ -100,7 +100,7 @@ fn allows_later_login_unless_blocked() {
     for always in [blocked, spec(Target::Session(session.clone()))] {
         assert!(view(&[always]).denies(&at(NOW + 9999), NOW).is_some());
     }
-    // Without a marker there is no login time.
+    // A credential that Gatepass did not issue has no login time, so it is always denied.
     assert!(plain.denies(&principal(None), NOW + 9999).is_some());
 }
 
@@ -264,7 +264,7 @@ fn clock_rollback_does_not_refresh_view() {
     assert_eq!(
         revocations.query(NOW - 10, RevocationView::len),
         Ok(0),
-        "clocks are corrected"
+        "a small clock correction is tolerated"
     );
     assert_eq!(
         revocations.query(NOW - 3600, RevocationView::len),

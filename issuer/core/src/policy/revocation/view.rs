@@ -44,7 +44,7 @@ impl Rule {
                 _ => Logins::UpTo(revocation.logged_in_before.saturating_add(LOGIN_LEEWAY)),
             },
             expires_at: revocation.expires_at.unwrap_or(i64::MAX),
-            // An empty reason would end the message with a colon.
+            // Treat an empty reason as absent, so that the denial message does not end with a colon.
             reason: spec
                 .reason
                 .as_deref()
@@ -89,12 +89,12 @@ pub struct Denial {
     pub reason: Option<String>,
 }
 
-/// Why a login gets no certificate.
+/// The reason for refusing to issue a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuanceDenial {
     /// The reason of the strictest revocation.
     pub reason: Option<String>,
-    /// A login after this time, in Unix seconds, gets a certificate; `None` if new logins are also refused.
+    /// The time after which a new login is accepted, in Unix seconds; `None` if new logins are also refused.
     pub login_after: Option<i64>,
 }
 
@@ -112,7 +112,7 @@ impl RevocationView {
         let target = &revocation.spec.target;
         self.remove(name, target);
         let rules = self.rules.entry(target.kind()).or_default();
-        let rules = rules.entry(text(target)).or_default();
+        let rules = rules.entry(index_key(target)).or_default();
         // Saves memory: nearly every target has one revocation.
         rules.reserve_exact(1);
         rules.push(Rule::new(name, revocation));
@@ -121,17 +121,17 @@ impl RevocationView {
 
     /// Removes the revocation with this name and target.
     pub fn remove(&mut self, name: &str, target: &Target) {
-        let (Some(kind), text) = (self.rules.get_mut(target.kind()), text(target)) else {
+        let (Some(kind), key) = (self.rules.get_mut(target.kind()), index_key(target)) else {
             return;
         };
-        let Some(rules) = kind.get_mut(&text) else {
+        let Some(rules) = kind.get_mut(&key) else {
             return;
         };
         let before = rules.len();
         rules.retain(|rule| *rule.name != *name);
         self.count -= before - rules.len();
         if rules.is_empty() {
-            kind.remove(&text);
+            kind.remove(&key);
         }
     }
 
@@ -158,7 +158,8 @@ impl RevocationView {
             .map(|rule| denial("credentialId", rule))
     }
 
-    /// Whether a credential of this principal is denied. Call [`RevocationView::denies_credential`] for its credential ID.
+    /// Whether a credential of this principal is denied. This does not check the credential ID, so also call
+    /// [`RevocationView::denies_credential`].
     pub fn denies(&self, principal: &Principal<'_>, now: i64) -> Option<Denial> {
         let login = principal.login.map(|login| login.time);
         self.targeting(principal, now)
@@ -180,7 +181,7 @@ impl RevocationView {
                     Logins::All => None,
                 },
             })
-            // A new login must be late enough for every revocation.
+            // Report the latest `login_after`, because a new login must satisfy every revocation.
             .max_by_key(|refused| refused.login_after.unwrap_or(i64::MAX))
     }
 
@@ -215,7 +216,7 @@ fn denial(kind: &'static str, rule: &Rule) -> Denial {
 }
 
 /// The key under which a target is indexed.
-fn text(target: &Target) -> Box<str> {
+fn index_key(target: &Target) -> Box<str> {
     match target {
         Target::User(text)
         | Target::Uid(text)

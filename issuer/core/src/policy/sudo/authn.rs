@@ -1,5 +1,5 @@
-//! How a user authenticated when they made or approved a request. The request keeps this, because the role's login rule may change
-//! before the role is granted.
+//! How a user authenticated when they made or approved a request. This is stored in the role request, so that it can be checked again if
+//! the role's `login` rule changes before the role is granted.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -9,25 +9,26 @@ use crate::policy::user::UserSession;
 use crate::token::id_token::Claims;
 use crate::token::id_token::claims::numeric_date;
 
-/// The context is stored as a group with this prefix, like the session marker. There the request's MAC covers it, and replicas of
-/// earlier releases, which reject unknown fields, preserve it. No claim can produce a `gatepass:` group.
+/// An [`AuthnContext`] is stored as one of the user's groups, with this prefix. A new field would not work, because older replicas reject
+/// unknown fields, whereas they preserve groups. The request's MAC covers the groups, and no claim can map to a `gatepass:` group.
 const GROUP_PREFIX: &str = "gatepass:authn:";
 
-/// What an ID token says about the login behind it.
+/// The strength and age of a login, according to its ID token.
 #[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct AuthnContext {
     /// The identity provider's issuer URL.
     provider: String,
     /// The values of `acr`, `acrs` and `amr`.
     pub(super) acr: Vec<String>,
-    /// Seconds between `auth_time` and the confirmation; `None` without a valid `auth_time`.
+    /// The age of the login in seconds when the issuer received the ID token; `None` without a valid `auth_time`.
     pub(super) age: Option<i64>,
 }
 
 impl AuthnContext {
     pub(crate) fn from_token(token: &Claims, now: i64) -> Self {
         let claims = token.all();
-        // Entra ID has a list `acrs`. authentik, Authelia and Zitadel only list methods, such as `mfa`.
+        // Entra ID reports authentication contexts in the list `acrs`. authentik, Authelia and Zitadel report only methods, such as `mfa`,
+        // in `amr`.
         let listed = ["acrs", "amr"]
             .into_iter()
             .filter_map(|list| claims.get(list)?.as_array())

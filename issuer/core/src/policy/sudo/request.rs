@@ -19,7 +19,7 @@ const PENDING_TIMEOUT: i64 = 3600;
 /// The length of a request ID, in letters and digits.
 const ID_LEN: usize = 8;
 
-/// A request that an issuer of this cluster created.
+/// A role request that is known to have been created by an issuer of this cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleRequest(Spec);
 
@@ -32,7 +32,7 @@ struct Spec {
     terms: Terms,
     /// The requester. The field name is part of the stored format.
     asker: UserSession,
-    /// Unix seconds, as is `until`.
+    /// When the request was made, in Unix seconds. `until` has the same unit.
     asked: i64,
     approvals: Vec<UserSession>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,7 +47,8 @@ pub fn is_request_id(text: &str) -> bool {
 }
 
 impl RoleRequest {
-    /// Creates a request, which is a draft until it has a `login`. It is granted immediately if the role needs no approval.
+    /// Creates a request. Without a `login`, it is only a draft for the user to confirm. It is granted immediately if the role needs no
+    /// approval.
     pub(crate) fn new(
         cluster_id: &str,
         terms: Terms,
@@ -68,7 +69,8 @@ impl RoleRequest {
         }))
     }
 
-    /// The fields of the Kubernetes object. Users with a role may be able to write such objects, but cannot compute the MAC in `seal`.
+    /// The fields of the Kubernetes object. A user with an elevated role may be able to write such objects, but cannot forge one without
+    /// the MAC in the `seal` field.
     pub fn to_object(&self, keys: &MarkerKeys) -> Value {
         json!({"spec": self.0, "seal": keys.mac(MacDomain::SudoRequest, &self.0.cluster, &self.text())})
     }
@@ -129,7 +131,7 @@ impl RoleRequest {
         }
     }
 
-    fn must_be(&self, expected: State, view: &RevocationView, now: i64) -> Result<(), Error> {
+    fn require_state(&self, expected: State, view: &RevocationView, now: i64) -> Result<(), Error> {
         let state = self.state(view, now);
         (state == expected).then_some(()).ok_or(Error::WrongState(state))
     }
@@ -186,7 +188,7 @@ impl RoleRequest {
         view: &RevocationView,
         now: i64,
     ) -> Result<(), Error> {
-        self.must_be(State::Waiting, view, now)?;
+        self.require_state(State::Waiting, view, now)?;
         self.0.approvals.retain(|earlier| !earlier.is_same_user(user));
         self.0.approvals.push(with_login(user.clone(), login));
         let valid: Vec<_> = self.valid_approvals(role, policy, view, now).cloned().collect();
@@ -208,13 +210,13 @@ impl RoleRequest {
         if !self.is_visible_to(user, roles) {
             return Err(Error::NotAnApprover);
         }
-        self.must_be(State::Waiting, view, now)?;
+        self.require_state(State::Waiting, view, now)?;
         self.0.denied_by = Some(user.with_groups_limited_to(&[]));
         Ok(())
     }
 
-    /// The elevation for the token with this session ID. Everything is checked again, because rules and groups may have changed while the
-    /// request was pending.
+    /// The granted role, for the token with this session ID. Eligibility and approvals are checked again, because rules and groups may have
+    /// changed while the request was pending.
     pub(crate) fn elevation(
         &self,
         user: &UserSession,
@@ -227,7 +229,7 @@ impl RoleRequest {
         if terms.session != session || terms.user != user.user {
             return Err(Error::OtherSession);
         }
-        self.must_be(State::Granted, view, now)?;
+        self.require_state(State::Granted, view, now)?;
         let role = policy.roles.select(Some(&terms.role), user)?;
         role.check_terms(terms)?;
         if !role.login.was_met_by(&self.0.asker) {
@@ -253,7 +255,7 @@ impl RoleRequest {
     pub fn to_api(&self, policy: &SudoPolicy<'_>, view: &RevocationView, now: i64) -> SudoRequest {
         let (role, state) = (policy.roles.get(&self.0.terms.role), self.state(view, now));
         let approval = role.map(|role| &role.approval);
-        // A pending request shows the approvals that are still valid. Any other shows what happened.
+        // A pending request lists only the approvals that are still valid. In any other state, all recorded approvals are listed.
         let approvals: Vec<_> = match role {
             Some(role) if state == State::Waiting => self.valid_approvals(role, policy, view, now).collect(),
             _ => self.0.approvals.iter().collect(),

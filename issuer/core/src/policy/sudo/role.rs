@@ -51,15 +51,15 @@ impl Roles {
         self.0.iter().find(|role| role.name == name)
     }
 
-    /// Selects from the roles that the user may request: the named one or, without a name, the only one.
+    /// Selects the named role among those that the user may request. The name may be omitted if there is only one such role.
     pub(crate) fn select(&self, name: Option<&str>, user: &UserSession) -> Result<&Role, Error> {
-        let open: Vec<_> = self.available_to(&user.groups).collect();
-        let chosen = match (name, open.as_slice()) {
+        let available: Vec<_> = self.available_to(&user.groups).collect();
+        let chosen = match (name, available.as_slice()) {
             (_, []) => return Err(Error::NotEligible),
             (None, [only]) => Some(only),
-            _ => open.iter().find(|role| Some(&*role.name) == name),
+            _ => available.iter().find(|role| Some(&*role.name) == name),
         };
-        let names = || open.iter().map(|role| role.name.clone()).collect();
+        let names = || available.iter().map(|role| role.name.clone()).collect();
         chosen.copied().ok_or_else(|| Error::AmbiguousRole(names()))
     }
 }
@@ -70,7 +70,7 @@ impl Role {
         if terms.seconds > self.max_seconds {
             return Err(Error::TooLong(self.max_seconds));
         }
-        // An approver reads the reason in a terminal.
+        // Approvers read the reason in a terminal, so it must be short and must not contain control characters.
         if terms.reason.len() > MAX_REASON || !is_one_line(&terms.reason) {
             return Err(Error::InvalidReason);
         }

@@ -12,8 +12,8 @@ use crate::encoding::escape::sanitize;
 use crate::policy::user::UserSession;
 use crate::token::id_token;
 
-/// Seconds allowed between `auth_time` and the token's arrival here, in addition to `max_age`. Entra ID sets `auth_time` when the
-/// password is typed, so this must cover the second factor, as well as a pasted address and clock skew.
+/// The number of seconds by which a login may exceed `max_age`. Entra ID sets `auth_time` when the password is entered, so this must allow
+/// time for the second factor, for pasting the redirect URL into a terminal, and for clock skew.
 const GRACE_PERIOD: i64 = 300;
 /// The smallest `max_age` to request. authentik ignores 0, and with a small value GitLab prompts in a loop.
 const MIN_REQUESTED_AGE: u32 = 120;
@@ -23,8 +23,8 @@ const MAX_DISPLAY_BYTES: usize = 200;
 /// A role's requirements for the confirming login.
 #[derive(Clone, Debug)]
 pub struct StepUpRule {
-    /// The provider's names for sufficient logins, such as one with a second factor. The first is requested, and any is accepted. If
-    /// there are none, every login is sufficient.
+    /// The accepted authentication levels (`acr` values), such as one that requires a second factor. The first is requested, and any of
+    /// them is accepted. If the list is empty, every login is accepted.
     pub acr: Vec<String>,
     /// The maximum number of seconds since the provider authenticated the user; `None` for no limit.
     pub max_age: Option<u32>,
@@ -33,11 +33,13 @@ pub struct StepUpRule {
 /// Why a confirming login is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepUpError {
-    #[error("the confirming login is invalid: {0}")]
+    #[error("the ID token from your sudo confirmation login is invalid: {0}")]
     Token(#[from] id_token::Error),
-    #[error("the confirming login used another account: use the account that you are logged in with")]
+    #[error(
+        "you confirmed the sudo request with a different account: try again with the account that you use for kubectl"
+    )]
     OtherAccount,
-    #[error("the confirming login was not made for this request")]
+    #[error("the ID token from your sudo confirmation login belongs to a different request: try again")]
     NonceMismatch,
     #[error(
         "the identity provider did not confirm the authentication level `{}` (it reported {}): use your second factor, or ask your \
@@ -55,7 +57,7 @@ pub enum StepUpError {
     )]
     MissingAuthTime,
     #[error(
-        "you last authenticated {0} s ago, which is too long ago: log out at the identity provider and try again"
+        "this role requires a recent login, but you last authenticated {0} s ago: log out at the identity provider and try again"
     )]
     TooOld(i64),
 }
@@ -88,7 +90,8 @@ impl StepUpRule {
         all.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
-    /// The rule for an approver. An earlier login is not enough, because a link could reuse it without the approver noticing.
+    /// The rule for an approver. If the role limits the age of a login, the approver must authenticate again. Otherwise, opening a crafted
+    /// link could reuse an earlier login and approve a request unnoticed.
     pub(crate) fn for_approver(&self) -> Self {
         Self {
             acr: self.acr.clone(),
@@ -117,8 +120,8 @@ impl StepUpRule {
     pub(super) fn was_met_by(&self, user: &UserSession) -> bool {
         match AuthnContext::recorded(user) {
             Some(login) => self.check(&login).is_ok(),
-            // An earlier release recorded nothing. A second factor is never assumed. A recent login is, because nearly every role limits
-            // the age, and all requests would otherwise fail during an upgrade.
+            // Older releases do not record the login. Assume that it was recent enough, because nearly every role limits the age and all
+            // requests would otherwise fail during an upgrade. Never assume that it used a second factor.
             None => self.acr.is_empty(),
         }
     }

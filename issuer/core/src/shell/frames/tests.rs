@@ -6,7 +6,7 @@ use tungstenite::protocol::frame::coding::Control;
 
 use super::*;
 
-/// A frame, with lengths that cover all three encodings.
+/// A frame, with payload lengths that cover all three WebSocket length encodings.
 fn frame() -> impl Strategy<Value = (FrameHeader, Vec<u8>)> {
     let opcodes = vec![
         OpCode::Data(Data::Binary),
@@ -46,7 +46,8 @@ proptest! {
             Frame::from_payload(header, payload.into()).format(&mut wire).unwrap();
             boundaries.push(wire.len());
         }
-        // Cut both anywhere and shortly after the start of a frame, because headers are a small part of the stream.
+        // Split the stream at random positions, and also just after the start of frames, because random positions rarely fall inside a
+        // header.
         let cuts = cuts.iter().flat_map(|(at, offset)| [at.index(wire.len() + 1), wire.len().min(at.get(&boundaries) + offset)]);
         let mut cuts: Vec<_> = cuts.chain([0, wire.len()]).collect();
         cuts.sort_unstable();

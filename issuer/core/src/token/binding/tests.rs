@@ -1,4 +1,5 @@
-//! Cases that the route cannot distinguish, because it refuses the last minute of a session with the same code.
+//! The exact expiry of a session cannot be tested through the HTTP route, which returns the same error code during the session's last
+//! minute.
 
 use fakes::{ClientSession, Idp};
 use serde_json::json;

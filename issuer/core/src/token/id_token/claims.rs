@@ -39,9 +39,9 @@ impl Claims {
         if !audiences.iter().any(|audience| idp.audience(audience).is_some()) {
             return Err(Error::WrongAudience);
         }
-        let to = match (party, audiences.as_slice()) {
+        let audience = match (party, audiences.as_slice()) {
             (None, [only]) => *only,
-            // Some platforms put the workload's own identity in `azp`.
+            // Ignore `azp` for workloads, because some platforms put the workload's own identity there.
             (_, [only])
                 if idp
                     .audience(only)
@@ -53,8 +53,8 @@ impl Claims {
             (None, _) => return Err(Error::WrongParty),
         };
         let (client, nonce) = idp
-            .audience(to)
-            .filter(|_| audiences.contains(&to))
+            .audience(audience)
+            .filter(|_| audiences.contains(&audience))
             .ok_or(Error::WrongParty)?;
         let subject = string_claim(&all, "sub")?
             .filter(|subject| !subject.is_empty())
@@ -111,12 +111,12 @@ impl Claims {
         self.issued_at
     }
 
-    /// The nonce embedded in the audience, or else the `nonce` claim.
+    /// The nonce from a workload's audience (`<client id>/<nonce>`), or else the `nonce` claim.
     pub fn nonce(&self) -> Option<&str> {
         self.nonce.as_deref()
     }
 
-    /// Distinguishes the token from others of the same subject: `jti`, or else `iat`.
+    /// An ID that distinguishes the token from the subject's other tokens: `jti`, or `iat` if there is no `jti`.
     pub fn id(&self) -> String {
         let id = self.all.get("jti").and_then(Value::as_str);
         id.map_or_else(|| self.issued_at.to_string(), str::to_owned)
@@ -133,7 +133,7 @@ impl Claims {
 }
 
 impl fmt::Debug for Claims {
-    /// Shows the issuer only: claims are personal data.
+    /// Shows only `iss`, because the other claims are personal data.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Claims")
             .field("issuer", &self.issuer)

@@ -9,10 +9,11 @@ use serde_json::{Map, Value};
 use crate::encoding::strict_json;
 use crate::token::jws;
 
-/// The maximum number of keys tried for one token. Anyone can trigger these attempts, and each one takes time.
+/// The maximum number of keys tried for one token. It limits the CPU time that an unauthenticated request can consume.
 const MAX_TRIED: usize = 16;
 
-/// The accepted signature algorithms of ID tokens: those of API servers, and EdDSA. All are asymmetric; `none` is not among them.
+/// The accepted signature algorithms of ID tokens: the algorithms that the Kubernetes API server accepts, and EdDSA. All are asymmetric;
+/// `none` is not among them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     Rs256,
@@ -101,7 +102,8 @@ impl KeySet {
         self.keys.is_empty()
     }
 
-    /// The keys that may have signed a token with this algorithm and `kid`. Without a `kid`, as with ADFS, any key may have.
+    /// The keys that may have signed a token with this algorithm and `kid`. If the token has no `kid`, as is the case with ADFS, every key
+    /// for the algorithm is a candidate.
     pub(crate) fn candidates(&self, algorithm: Algorithm, kid: Option<&str>) -> Vec<&Key> {
         let fits = |key: &&Key| key.algorithm == algorithm && (kid.is_none() || key.kid.as_deref() == kid);
         self.keys.iter().filter(fits).take(MAX_TRIED).collect()
@@ -140,7 +142,7 @@ fn usable(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
     }) {
         return None;
     }
-    // Anyone could sign with a published private key.
+    // Reject a JWK that includes its private key, because anyone could sign tokens with it.
     if jws::is_private(jwk) {
         return None;
     }

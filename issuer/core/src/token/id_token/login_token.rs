@@ -1,12 +1,12 @@
 use super::{Claims, Error, KeySet, TokenUse, UnverifiedToken, verify};
 use crate::token::idp::IdentityProvider;
 
-/// Why a login token does not belong to an ID token.
+/// Why the login token, which is the session's first ID token, is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginTokenError {
-    #[error("the login token is invalid: {0}")]
+    #[error("the session's first ID token is invalid: {0}")]
     Token(#[from] Error),
-    #[error("the login token and the ID token have different `{0}` claims")]
+    #[error("the session's first ID token and its current ID token have different `{0}` claims")]
     Mismatch(&'static str),
 }
 
@@ -30,9 +30,9 @@ pub fn verify_login_token(
     if login.client_id() != id_token.client_id() {
         return Err(LoginTokenError::Mismatch("azp"));
     }
-    // Some providers send a session ID. A different `sid` means a different login, which has its own login token.
-    if let (Some(theirs), Some(ours)) = (login.all().get("sid"), id_token.all().get("sid"))
-        && theirs != ours
+    // Some providers send a session ID. If the `sid` claims differ, the two tokens come from different logins.
+    if let (Some(login_sid), Some(current_sid)) = (login.all().get("sid"), id_token.all().get("sid"))
+        && login_sid != current_sid
     {
         return Err(LoginTokenError::Mismatch("sid"));
     }

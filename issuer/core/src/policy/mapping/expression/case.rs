@@ -1,4 +1,4 @@
-//! Case-insensitive patterns. Go ignores the case of all letters, but `regex-lite` only that of ASCII letters.
+//! Case-insensitive patterns. Go ignores the case of all letters, but `regex-lite` does so only for ASCII letters.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -15,7 +15,8 @@ static CODE_POINT: LazyLock<Regex> = LazyLock::new(|| regex(r"\\[xuU]"));
 /// Constructs that make it unsafe to fold the pattern's own letters: a flag that is turned off, or a range with a non-ASCII end.
 static UNFOLDABLE: LazyLock<Regex> = LazyLock::new(|| regex(r"\(\?[a-zA-Z]*-|\[.*-[^\x00-\x7f]"));
 
-/// A pattern and a string that match in `regex-lite` exactly if the given ones match in Go; `None` if that cannot be guaranteed.
+/// Case-folds `pattern` and `text` so that `regex-lite` gives the same result as Go gives for the originals. Returns `None` if the same
+/// result cannot be guaranteed.
 pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'a, str>, Cow<'a, str>)> {
     let unchanged = Some((pattern.into(), text.into()));
     if !IGNORES_CASE.is_match(pattern) || pattern.is_ascii() && text.is_ascii() {
@@ -36,7 +37,7 @@ pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'
     })
 }
 
-/// Maps all cases of a non-ASCII letter to one of them.
+/// Maps the uppercase and lowercase forms of a non-ASCII letter to the same character.
 fn fold(letter: char) -> char {
     fn single(mut mapped: impl ExactSizeIterator<Item = char>) -> Option<char> {
         let is_single = mapped.len() == 1;

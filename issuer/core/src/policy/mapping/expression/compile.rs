@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use cel::common::ast::{CallExpr, EntryExpr, Expr, IdedExpr, LiteralValue, operators as op};
 
 use super::functions::{self, pattern};
-use super::{ENV, MAX_TEXT};
+use super::{ENV, MAX_SOURCE_LEN};
 
 /// The maximum nesting depth. Each level uses stack during evaluation.
 const MAX_DEPTH: usize = 64;
@@ -54,13 +54,13 @@ const FUNCTIONS: [&[&str]; 3] = [
     ],
     &[op::CONDITIONAL, "replace", "substring"],
 ];
-/// These operators do not inspect all of their arguments, so the arguments are not charged to the budget.
+/// These operators do not inspect all of their arguments, so the arguments are not charged to the evaluation's cost budget.
 const LOGIC: [&str; 4] = [op::CONDITIONAL, op::LOGICAL_AND, op::LOGICAL_OR, op::LOGICAL_NOT];
 
 /// Why an expression is rejected when the configuration loads.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
-    #[error("it is longer than {MAX_TEXT} bytes")]
+    #[error("it is longer than {MAX_SOURCE_LEN} bytes")]
     TooLong,
     #[error("line {line}, column {column}: {problem}")]
     Syntax {
@@ -232,13 +232,13 @@ impl Rewriter {
             let key = called.args.remove(1);
             return self.member(name, called.args.remove(0), key);
         }
-        // Macros such as `map` generate these calls, for values that were already charged.
+        // Macros such as `map` generate these calls, on values that were already charged to the cost budget.
         let is_generated = |arg: &IdedExpr| matches!(&arg.expr, Expr::Ident(name) if name.starts_with('@'));
         let is_free = LOGIC.contains(&name) || called.args.iter().any(is_generated);
-        let counted = |part| if is_free { part } else { spend(part) };
-        called.args = self.parts(called.args)?.into_iter().map(counted).collect();
+        let charge = |part| if is_free { part } else { spend(part) };
+        called.args = self.parts(called.args)?.into_iter().map(charge).collect();
         if let Some(target) = called.target.take() {
-            called.target = Some(Box::new(counted(self.part(*target)?)));
+            called.target = Some(Box::new(charge(self.part(*target)?)));
         }
         if ["hasValue", "or", "orValue"].contains(&name) && !called.target.as_deref().is_some_and(is_optional)
         {
@@ -294,7 +294,7 @@ fn spend(part: IdedExpr) -> IdedExpr {
     }
 }
 
-/// Whether a rewritten subexpression yields an optional.
+/// Whether a rewritten subexpression returns a CEL optional value.
 fn is_optional(part: &IdedExpr) -> bool {
     match &part.expr {
         Expr::Call(call) if call.func_name == functions::SPEND => is_optional(&call.args[0]),
@@ -303,7 +303,7 @@ fn is_optional(part: &IdedExpr) -> bool {
     }
 }
 
-/// The common prefix of all names that a subexpression yields; `None` if it yields no names.
+/// The constant prefix that all of a subexpression's results share; `None` if it never returns a string.
 fn static_prefix(part: &IdedExpr) -> Option<String> {
     match &part.expr {
         Expr::Literal(LiteralValue::String(text)) => Some(text.inner().to_owned()),

@@ -9,12 +9,12 @@ use regex_lite::{Regex, RegexBuilder};
 
 use super::case;
 
-/// The cost limit of one evaluation. Spending all of it takes a tenth of a second.
+/// The cost limit of one evaluation. An evaluation that reaches the limit runs for about 0.1 s.
 const BUDGET: usize = 20_000_000;
 /// The cost of each value, in addition to its bytes.
-const VALUE: usize = 30;
+const VALUE_COST: usize = 30;
 /// The cost of each byte that is matched against a pattern.
-const MATCHED: usize = 100;
+const MATCH_COST_PER_BYTE: usize = 100;
 /// The maximum size of a compiled pattern, in bytes.
 const MAX_PATTERN: usize = 50_000;
 
@@ -29,7 +29,7 @@ pub(super) const STRING: &str = "@string";
 
 type Result<T> = std::result::Result<T, ExecutionError>;
 
-/// Registers these functions. Their names cannot be written in an expression.
+/// Registers the replacement functions. Their names start with `@`, so an expression cannot call them directly.
 pub(super) fn add(env: &mut Env) -> std::result::Result<(), DeclarationError> {
     env.add_overload(SPEND, SPEND, vec![DYN_TYPE], spend)?;
     env.add_overload(STRING, STRING, vec![DYN_TYPE], string)?;
@@ -58,7 +58,7 @@ pub(super) fn within_budget<T>(evaluate: impl FnOnce() -> T) -> Option<T> {
     (REMAINING.get() > 0).then_some(value)
 }
 
-fn take(cost: usize) -> Result<()> {
+fn charge(cost: usize) -> Result<()> {
     REMAINING.set(REMAINING.get().saturating_sub(cost));
     match REMAINING.get() {
         0 => Err(error("the cost limit was exceeded")),
@@ -73,19 +73,22 @@ fn error(problem: &str) -> ExecutionError {
 /// Charges the argument to the budget and returns it.
 fn spend<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let value = args.remove(0);
-    count(value.as_ref()).map(|()| value)
+    charge_value(value.as_ref()).map(|()| value)
 }
 
-fn count(value: &dyn Val) -> Result<()> {
-    take(VALUE)?;
+fn charge_value(value: &dyn Val) -> Result<()> {
+    charge(VALUE_COST)?;
     match value.as_builtin() {
-        BuiltinRef::String(text) => take(text.len()),
-        BuiltinRef::List(list) => list.inner().iter().try_for_each(|value| count(value.as_ref())),
+        BuiltinRef::String(text) => charge(text.len()),
+        BuiltinRef::List(list) => list
+            .inner()
+            .iter()
+            .try_for_each(|value| charge_value(value.as_ref())),
         BuiltinRef::Map(map) => map.inner().iter().try_for_each(|(key, value)| {
-            count(key.inner())?;
-            count(value.as_ref())
+            charge_value(key.inner())?;
+            charge_value(value.as_ref())
         }),
-        BuiltinRef::Optional(optional) => optional.option().map_or(Ok(()), count),
+        BuiltinRef::Optional(optional) => optional.option().map_or(Ok(()), charge_value),
         _ => Ok(()),
     }
 }
@@ -94,7 +97,7 @@ fn count(value: &dyn Val) -> Result<()> {
 fn member<'v>(of: &(dyn Val + 'v), name: &CelString<'v>) -> Result<Option<Box<dyn Val + 'v>>> {
     match of.as_builtin() {
         BuiltinRef::Map(map) => match map.inner().get(&CelMapKey::String(name.clone())) {
-            Some(value) => count(value.as_ref()).map(|()| Some(value.clone_as_boxed())),
+            Some(value) => charge_value(value.as_ref()).map(|()| Some(value.clone_as_boxed())),
             None => Ok(None),
         },
         BuiltinRef::List(_) => Err(error("a list has no named fields")),
@@ -154,14 +157,14 @@ fn string<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
         Value::String(text) => text.to_string(),
         Value::Bool(boolean) => boolean.to_string(),
         Value::Int(number) => number.to_string(),
-        Value::Float(number) => go(number),
+        Value::Float(number) => format_like_go(number),
         _ => return Err(error("`string` needs a string, a number or a boolean")),
     };
     Ok(CowVal::owned(CelString::from(text)))
 }
 
 /// Formats like Go's `%g` verb: 100000, but 1e+06.
-fn go(number: f64) -> String {
+fn format_like_go(number: f64) -> String {
     let scientific = format!("{number:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     match exponent.parse::<i32>() {
@@ -183,18 +186,19 @@ fn text<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {
     arg.downcast_ref::<CelString>().map_or("", |text| text.inner())
 }
 
-/// `x.replace(from, to)`, charged in advance because it could expand some claims to gigabytes.
+/// `x.replace(from, to)`. The cost is charged before the replacement, because the result could be gigabytes long.
 fn replace<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let (input, from, to) = (text(&args[0]), text(&args[1]), text(&args[2]));
-    take(input.len().saturating_mul(to.len()))?;
+    charge(input.len().saturating_mul(to.len()))?;
     Ok(CowVal::owned(CelString::from(input.replace(from, to))))
 }
 
 fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let (text, regex) = (text(&args[0]), text(&args[1]));
-    take(text.len().saturating_mul(MATCHED))?;
-    let (regex, text) = case::fold_like_go(regex, text)
-        .ok_or_else(|| error("this case-insensitive pattern cannot be applied to non-ASCII characters"))?;
+    charge(text.len().saturating_mul(MATCH_COST_PER_BYTE))?;
+    let (regex, text) = case::fold_like_go(regex, text).ok_or_else(|| {
+        error("case-insensitive matching is not supported for this pattern and non-ASCII text")
+    })?;
     Ok(CowVal::owned(CelBool::from(
         pattern(&regex)
             .map_err(|problem| error(&problem))?

@@ -205,7 +205,8 @@ fn stops_expensive_expressions() {
     assert_eq!(evaluate(few, &claims), Ok(Value::Bool(true)));
 }
 
-/// The replacement for `+` would copy the whole list for each element, which the budget does not account for.
+/// `map` and `filter` must not use Gatepass's implementation of `+`. It would copy the whole list for each element, and the cost budget
+/// does not account for that.
 #[test]
 fn list_macros_append_in_place() {
     let copies =
