@@ -30,7 +30,7 @@ struct Request {
     proof: String,
 }
 
-/// The same claim mappings written as expressions, plus a validation rule.
+/// Claim mappings that are equivalent to the ones from `init`, written as CEL expressions, plus a validation rule.
 const EXPRESSIONS: &str = "    claimValidationRules: [{expression: claims.exp - claims.iat <= 86400}]
     claimMappings:
       username: {expression: claims.preferred_username}

@@ -1,5 +1,5 @@
-//! Compares the authorization webhook, holding a million revocations, with the same server returning a constant. Also measures the memory
-//! that the revocations use, and the lookup time at three sizes.
+//! Compares the throughput of the authorization webhook, with a million revocations, to that of the same server returning a constant. Also
+//! measures the memory that the revocations use, and the lookup time for three numbers of revocations.
 //!
 //! One thread serves and another sends requests, over persistent mutual TLS connections. Rounds are interleaved, and only the ratio is
 //! meaningful.

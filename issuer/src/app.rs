@@ -18,9 +18,8 @@ use crate::telemetry::metrics::Metrics;
 /// The state that all handlers share.
 #[derive(Clone)]
 pub struct App {
-    /// The active configuration.
     pub config: SharedConfig,
-    /// This replica's cached view of the revocations.
+    /// This replica's cache of the revocations.
     pub revocations: Arc<RevocationCache>,
     /// Stores revocations and sudo requests in the cluster.
     pub store: Arc<Store>,
@@ -36,7 +35,7 @@ pub struct App {
 }
 
 impl App {
-    /// Reports the new findings among `analysis`, and notifies the webhook of break-glass use.
+    /// Reports the findings in `analysis` that are new, and sends a notification if one of them is the use of a break-glass certificate.
     pub(crate) fn report_findings(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) {
         if self
             .findings

@@ -5,9 +5,9 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `credential_source`, `cookie` | where a request carries its credential |
-//! | `access` | whether an authenticated user still has access |
-//! | `delegation`, `impersonation` | the limits of `lend`; `kubectl --as` |
+//! | `credential_source`, `cookie` | reads the credential from a request |
+//! | `access` | checks that an authenticated user still has access |
+//! | `delegation`, `impersonation` | enforces the limits of `lend`; handles `kubectl --as` |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `streams` | tracks, limits and closes open requests |
 //! | `open_request`, `break_glass` | audit records, metrics and findings |
@@ -62,8 +62,8 @@ use streams::Streams;
 
 /// Timeout for access reviews that the gateway sends to the API server.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of short requests with a dedicated connection to the API server. Further reads are multiplexed, because each dedicated
-/// connection uses an outbound port.
+/// Maximum number of short (not long-running) requests that each have a dedicated connection to the API server. Further reads share HTTP/2
+/// connections, because each dedicated connection uses an outbound port.
 const MAX_DEDICATED: usize = 64;
 /// How often open requests are reauthorized.
 const REAUTHORIZE_INTERVAL: Duration = Duration::from_millis(250);
@@ -75,11 +75,11 @@ pub struct Gateway {
     app: App,
     api_server: ApiServer,
     streams: Streams,
-    /// Permits for authenticated connections. They have their own limit so that they do not use up the connections for logins.
+    /// Permits for authenticated connections. These have a separate limit, so that they cannot use up the connections that logins need.
     slots: Arc<Semaphore>,
     /// The first [`MAX_DEDICATED`] short requests each hold a permit until their response is complete.
     pub(crate) dedicated_slots: Arc<Semaphore>,
-    /// The memory of recorded shells.
+    /// Limits the memory that recorded shells use.
     pub(crate) recording_budget: recording::Budget,
 }
 
@@ -102,8 +102,8 @@ impl Gateway {
         })
     }
 
-    /// Whether a request should be proxied. The issuer itself serves `/v1/…` and `/ui`, which Kubernetes does not use, and the landing page
-    /// that browsers see at `/`.
+    /// Whether a request should be proxied to the API server. The issuer itself serves `/v1/…` and `/ui`, which Kubernetes does not use. It
+    /// also serves a landing page at `/` if the request has no credential.
     pub(crate) fn is_for_api_server(request: &Request) -> bool {
         let path = request.uri().path();
         let is_own = path.starts_with("/v1/")
@@ -183,7 +183,8 @@ impl Gateway {
                     false => headers::for_impersonation(&other.user, &other.uid, &other.groups, credential)?,
                 };
                 with_review_timeout(other.authorize(&self.api_server, credential, &request_info)).await?;
-                // Each impersonated name required an access review. Authenticate again in case the user was revoked in the meantime.
+                // The access reviews, one for each impersonated name, take time. Authenticate again in case the user was revoked during
+                // them.
                 self.authenticate(request.headers(), request.extensions(), source)?;
                 if is_review {
                     self.app.metrics.gateway_response(None);
@@ -224,11 +225,12 @@ impl Gateway {
         *request.version_mut() = Version::HTTP_11;
         let result = self.api_server.send(request).await;
         let mut response = result.map_err(|error| upstream_failure(&*error, is_safe))?;
-        // Forwarding a 401 caused by the issuer's own token would make client-go rerun the plugin repeatedly. A 401 from a pod, a kubelet
-        // or another API is meant for the client.
+        // If the API server rejected the issuer's own token, forwarding the 401 would make client-go rerun the plugin repeatedly. Any other
+        // 401 comes from a pod, a kubelet or an aggregated API, and is forwarded to the client.
         if response.status() == StatusCode::UNAUTHORIZED && self.api_server.rejects_credentials().await {
             tracing::error!(
-                "the API server rejected the issuer's own credentials, so all gateway requests fail"
+                "the API server rejected the issuer's own credentials, so all gateway requests fail; check its service account or \
+                 kubeconfig"
             );
             return Err(Rejection::issuer_unauthorized());
         }
@@ -262,7 +264,8 @@ impl Gateway {
         if credential.emergency.is_some() {
             break_glass::report_use(&self.app, &credential, headers, from, now);
         }
-        // An API server that has just started may accept new revocations and serve users before it can list revocations.
+        // Reject requests while revocations cannot be listed, because the cache could be missing one. An API server that has just started
+        // may store new revocations and serve users before it can list revocations.
         if let Some(reason) = self.app.revocations.disconnect_reason(now) {
             return Err(Rejection::revocations_unknown(reason));
         }
@@ -330,7 +333,9 @@ async fn with_review_timeout<T>(review: impl Future<Output = Result<T, Rejection
 
 fn peer(extensions: &Extensions) -> Result<(Connection, RemoteAddr), Rejection> {
     let peer = extensions.get().cloned().zip(extensions.get().copied());
-    peer.ok_or_else(|| Rejection::bad_request("the request has no connection"))
+    peer.ok_or_else(|| {
+        Rejection::bad_request("internal error: the gateway cannot identify the request's connection")
+    })
 }
 
 fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
@@ -409,7 +414,7 @@ mod tests {
         assert_eq!(authorize_login(NOW - 12 * 3600 + 1), Ok(()));
         assert_eq!(
             authorize_login(NOW - 12 * 3600),
-            Err(Rejection::unauthorized("the session has expired"))
+            Err(Rejection::unauthorized("your session has expired; log in again"))
         );
         let mut lent = credential(NOW);
         let purpose = json!({"by": "claude", "until": NOW + 60});
@@ -429,7 +434,7 @@ mod tests {
         assert_eq!(
             authorize(&elsewhere, &cluster, &app.revocations, NOW),
             Err(Rejection::unauthorized(
-                "the identity provider that you logged in with is no longer trusted"
+                "the identity provider that you logged in with is no longer trusted; log in again"
             ))
         );
     }
@@ -451,7 +456,9 @@ mod tests {
         };
         let (_stream, refused) = add().ok().unwrap();
         streams.reauthorize(NOW + 60, |_| Ok(()));
-        let expected = Rejection::unauthorized("the request was open for longer than gateway.streams.maxAge");
+        let expected = Rejection::unauthorized(
+            "the request was open for longer than gateway.streams.maxAge allows; retry it",
+        );
         assert_eq!(refused.rejection().now_or_never(), Some(expected));
         for _ in 1..1000 {
             assert!(add().is_ok());

@@ -26,7 +26,7 @@ pub(crate) enum ClientError {
 pub(crate) fn proxy() -> Proxy {
     #[expect(
         clippy::disallowed_methods,
-        reason = "HTTP clients read these variables themselves, with other rules"
+        reason = "reqwest would otherwise read these variables itself, and interpret them differently"
     )]
     Proxy::new(|name| std::env::var(name).ok())
 }

@@ -1,14 +1,14 @@
-//! Tells a webhook about role requests and break-glass use.
+//! Sends notifications about role requests and break-glass use to a webhook.
 //!
 //! Request handlers only put a message into a bounded queue, so a failing webhook cannot delay or block access.
 //!
-//! Replicas send each message once. For a role request, the sender is the replica whose write to the API server succeeded. Every replica
-//! may see the same break-glass certificate, so they first claim its message in the cluster.
+//! Only one replica sends each message. For a role request, it is the replica whose write to the API server succeeded. Several replicas may
+//! see the same break-glass certificate, so each first tries to claim the message by creating a Kubernetes Event.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `message` | what happened |
-//! | `format` | the request bodies, and how untrusted strings are kept from becoming markup |
+//! | `message` | the contents of a notification, independent of its format |
+//! | `format` | builds request bodies, and neutralizes markup in untrusted strings |
 //! | `webhook` | one delivery attempt |
 //! | `delivery` | the queue, the rate limit and retries |
 
@@ -33,13 +33,13 @@ use message::Message;
 /// The capacity of each of the two queues.
 const QUEUE_SIZE: usize = 256;
 
-/// Queues notifications. It never waits, and does nothing unless a webhook is configured.
+/// Queues notifications without blocking. Does nothing unless a webhook is configured.
 #[derive(Clone)]
 pub struct Notifier {
     config: SharedConfig,
     metrics: Arc<Metrics>,
     roles: mpsc::Sender<(Instant, Message)>,
-    /// A separate queue, so that a flood of role requests cannot displace these messages.
+    /// Break-glass messages have a separate queue, so that a flood of role requests cannot displace them.
     break_glass: mpsc::Sender<(Instant, Message)>,
 }
 
@@ -63,7 +63,7 @@ impl Notifier {
         (notifier, outbox)
     }
 
-    /// Reports a request that this replica has just stored, if that requested, granted or denied a role.
+    /// Queues a notification for a role request that this replica has just stored as new, granted or denied. Other changes are ignored.
     pub(crate) fn role_request_stored(&self, request: &SudoRequest, now: i64) {
         self.enqueue(&self.roles, |cluster| Message::for_role(request, cluster, now));
     }
@@ -90,7 +90,7 @@ impl Notifier {
             tracing::error!(
                 notification = message.kind.name(),
                 id = message.id,
-                "dropped a notification because the queue is full"
+                "dropped a notification because the queue is full; check that the webhook is responding"
             );
         }
     }

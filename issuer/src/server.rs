@@ -41,7 +41,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 pub struct Limits {
     /// Maximum number of open connections. Further connections wait in the kernel's accept queue.
     pub max_connections: usize,
-    /// Whether a new connection evicts the oldest unauthenticated one at the limit, instead of waiting.
+    /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when `max_connections` is reached.
     pub evicts_unauthenticated: bool,
     /// Timeout for the TLS handshake.
     pub handshake_timeout: Duration,
@@ -81,7 +81,7 @@ impl Readiness {
 pub struct ListenerConfig {
     /// TLS settings for all peers except `terminating`.
     pub tls: Arc<ServerConfig>,
-    /// The peers that may send a PROXY protocol header. The address in it then takes the peer's place.
+    /// The peers that may send a PROXY protocol header. The address in the header is then used instead of the peer's address.
     pub proxy_protocol: TrustedProxies,
     pub terminating: Option<TerminatingProxies>,
 }
@@ -95,7 +95,7 @@ impl ListenerConfig {
         })
     }
 
-    /// Returns the terminating proxies if `peer` is one of them.
+    /// Returns the settings for TLS-terminating proxies if `peer` is such a proxy.
     fn terminating_proxy(&self, peer: SocketAddr) -> Option<&TerminatingProxies> {
         self.terminating
             .as_ref()
@@ -116,7 +116,7 @@ pub async fn serve(
     shutdown: impl Future<Output = ()>,
 ) {
     let (stop, stopping) = watch::channel(false);
-    let mut accepting = Accepting {
+    let mut acceptor = Acceptor {
         serving: ConnectionHandler {
             tls,
             body_slots: BodySlots::default(),
@@ -130,20 +130,20 @@ pub async fn serve(
     };
     tokio::select! {
         () = shutdown => {}
-        () = accepting.run(&listener) => {}
+        () = acceptor.run(&listener) => {}
     }
     // Drain the kernel's accept queue first. Closing the listener would reset the connections in it.
     while let Ok(Ok((stream, remote))) =
         tokio::time::timeout(Duration::from_millis(1), listener.accept()).await
     {
-        let Ok(slot) = Arc::clone(&accepting.slots).try_acquire_owned() else {
+        let Ok(slot) = Arc::clone(&acceptor.slots).try_acquire_owned() else {
             break;
         };
-        accepting.start(stream, remote, slot);
+        acceptor.start(stream, remote, slot);
     }
     drop(listener);
     stop.send_replace(true);
-    let finished = async { while accepting.connections.join_next().await.is_some() {} };
+    let finished = async { while acceptor.connections.join_next().await.is_some() {} };
     if tokio::time::timeout(limits.shutdown_timeout, finished)
         .await
         .is_err()
@@ -152,7 +152,7 @@ pub async fn serve(
     }
 }
 
-struct Accepting {
+struct Acceptor {
     serving: ConnectionHandler,
     slots: Arc<Semaphore>,
     connections: JoinSet<()>,
@@ -160,7 +160,7 @@ struct Accepting {
     eviction_queue: VecDeque<(Instant, CancelHandle)>,
 }
 
-impl Accepting {
+impl Acceptor {
     async fn run(&mut self, listener: &TcpListener) {
         loop {
             let mut slot = pin!(Arc::clone(&self.slots).acquire_owned());
@@ -213,7 +213,7 @@ impl Accepting {
     }
 }
 
-/// Waits until the value is true.
+/// Waits until `stopping` is true or its sender is dropped.
 pub(crate) async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
     // An error means that the sender was dropped, so the server has stopped too.
     let _guard_is_not_kept = stopping.wait_for(|stop| *stop).await.is_ok();

@@ -1,4 +1,4 @@
-//! What the issuer reports to operators.
+//! Audit records, metrics and other information for operators.
 //!
 //! - [`audit`] writes the audit log. A certificate is released only after its record is stored.
 //! - [`metrics`] exposes Prometheus metrics.

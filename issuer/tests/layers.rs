@@ -1,21 +1,21 @@
 //! Checks that modules have no import cycles, at every directory level. A module is a file together with the directory of the same name.
 //! Cargo already rules out cycles between crates.
 
-#![expect(clippy::unwrap_used, reason = "a test's functions are tests too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// A module path from the crate root, such as `gateway`, `streams`.
-type Place = Vec<String>;
+/// A module path from the crate root, such as `["gateway", "streams"]`.
+type ModulePath = Vec<String>;
 
 /// Reads the code under a directory, excluding tests.
-fn read(dir: &Path, place: &Place, modules: &mut BTreeMap<Place, String>) {
+fn read(dir: &Path, module: &ModulePath, modules: &mut BTreeMap<ModulePath, String>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
-        let mut own = place.clone();
+        let mut own = module.clone();
         match name {
             "tests" => continue,
             "lib" | "main" => {}
@@ -32,13 +32,18 @@ fn read(dir: &Path, place: &Place, modules: &mut BTreeMap<Place, String>) {
     }
 }
 
-/// Resolves a path relative to `place` and adds the results to `named`: `crate::a::{b, c::D}` yields two. Returns the remaining code.
-fn follow<'a>(mut code: &'a str, mut place: Place, named: &mut BTreeSet<Place>) -> &'a str {
+/// Parses the path at the start of `code`, resolves it against the current module, and adds the result to `referenced`. For example,
+/// `crate::a::{b, c::D}` adds two paths. Returns the remaining code.
+fn resolve_path<'a>(
+    mut code: &'a str,
+    mut module: ModulePath,
+    referenced: &mut BTreeSet<ModulePath>,
+) -> &'a str {
     loop {
         code = code.trim_start();
         if code.starts_with('{') {
             while !code.starts_with('}') {
-                code = follow(&code[1..], place.clone(), named);
+                code = resolve_path(&code[1..], module.clone(), referenced);
                 code = &code[code.find([',', '}']).unwrap()..];
             }
             return &code[1..];
@@ -46,13 +51,13 @@ fn follow<'a>(mut code: &'a str, mut place: Place, named: &mut BTreeSet<Place>) 
         let end = code.find(|c: char| !c.is_alphanumeric() && c != '_');
         let (name, rest) = code.split_at(end.unwrap_or(code.len()));
         match name {
-            "crate" => place.clear(),
-            "super" => drop(place.pop()),
+            "crate" => module.clear(),
+            "super" => drop(module.pop()),
             "self" => {}
-            _ => place.push(name.to_owned()),
+            _ => module.push(name.to_owned()),
         }
         let Some(rest) = rest.strip_prefix("::") else {
-            named.insert(place);
+            referenced.insert(module);
             return rest;
         };
         code = rest;
@@ -60,14 +65,14 @@ fn follow<'a>(mut code: &'a str, mut place: Place, named: &mut BTreeSet<Place>) 
 }
 
 /// Returns the paths that a module refers to.
-fn named(place: &Place, code: &str) -> BTreeSet<Place> {
-    let mut named = BTreeSet::new();
+fn referenced_paths(module: &ModulePath, code: &str) -> BTreeSet<ModulePath> {
+    let mut referenced = BTreeSet::new();
     for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
         if !code[..at].ends_with("::") {
-            follow(&code[at..], place.clone(), &mut named);
+            resolve_path(&code[at..], module.clone(), &mut referenced);
         }
     }
-    named
+    referenced
 }
 
 #[test]
@@ -79,11 +84,11 @@ fn modules_have_no_import_cycles() {
     let mut cycles = Vec::new();
     for member in members {
         let mut modules = BTreeMap::new();
-        read(&root.join(member).join("src"), &Place::new(), &mut modules);
+        read(&root.join(member).join("src"), &ModulePath::new(), &mut modules);
         // For each directory, collect the imports between its modules.
         let mut dirs = BTreeMap::<_, BTreeMap<_, BTreeSet<_>>>::new();
         for (own, code) in &modules {
-            for other in named(own, code) {
+            for other in referenced_paths(own, code) {
                 let shared = own
                     .iter()
                     .zip(&other)
@@ -98,22 +103,22 @@ fn modules_have_no_import_cycles() {
                 }
             }
         }
-        for (dir, mut left) in dirs {
+        for (dir, mut remaining) in dirs {
             // A module is not in a cycle if it imports no remaining module, or no remaining module imports it.
-            while let Some(free) = left.keys().find(|name| {
-                !left[*name].iter().any(|other| left.contains_key(other))
-                    || !left.values().any(|of| of.contains(*name))
+            while let Some(free) = remaining.keys().find(|name| {
+                !remaining[*name].iter().any(|other| remaining.contains_key(other))
+                    || !remaining.values().any(|of| of.contains(*name))
             }) {
-                left.remove(&free.clone());
+                remaining.remove(&free.clone());
             }
-            if !left.is_empty() {
-                cycles.push(format!("{member}/src/{dir}: {:?}", left.keys()));
+            if !remaining.is_empty() {
+                cycles.push(format!("{member}/src/{dir}: {:?}", remaining.keys()));
             }
         }
     }
     assert!(
         cycles.is_empty(),
-        "these modules import each other in a circle. Move what they share into a module below them, or hand it over as an argument: \
+        "these modules import each other in a cycle. Move the shared code into a lower-level module, or pass it as an argument: \
          {cycles:#?}"
     );
 }

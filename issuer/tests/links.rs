@@ -1,6 +1,6 @@
-//! Checks that links in Markdown files, and pages of the manual that other files cite, point to existing files and headings.
+//! Checks that Markdown links, and references to documentation pages in any other file, point to existing files and headings.
 
-#![expect(clippy::unwrap_used, reason = "a test's functions are tests too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -88,7 +88,7 @@ fn markdown_links_resolve() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
-/// Comments, error messages and the chart cite pages by their path from the repository's root.
+/// Comments, error messages and the chart refer to documentation pages by their path from the repository root.
 #[test]
 fn cited_pages_exist() {
     let citation =

@@ -1,6 +1,6 @@
 //! Tests the issuer binary: commands, exit codes, startup and signal handling.
 
-#![expect(clippy::unwrap_used, reason = "a test's functions are tests too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -67,7 +67,7 @@ fn init_outside_of_a_pod(dir: &Path) -> String {
 /// Starts a fake API server that returns empty lists and closes every watch after one second.
 #[expect(
     clippy::disallowed_methods,
-    reason = "as long as an API server leaves a watch open"
+    reason = "the sleep keeps a watch open, as an API server does"
 )]
 fn api_server() -> std::net::SocketAddr {
     const LIST: &str = r#"{"kind":"RevocationList","apiVersion":"gatepass.dev/v1alpha1","metadata":{"resourceVersion":"1"},"items":[]}"#;

@@ -1,5 +1,5 @@
-//! Pins the wording of the issuer's refusals, so that other tests can assert on codes. To accept a change, run this test with
-//! `INSTA_UPDATE=always` and review the diff of `snapshots/`.
+//! Snapshots the issuer's error messages, so that other tests can assert on error codes instead of wording. To accept a change, run this
+//! test with `INSTA_UPDATE=always` and review the diff of `snapshots/`.
 
 use gatepass_api::sudo::State;
 use gatepass_core::encoding::{request_body, strict_json};
@@ -189,7 +189,7 @@ fn revocations_and_limits() {
     assert_snapshot!(render(refusals));
 }
 
-/// kubectl prints these as the gateway or the API server returns them, without a hint from the plugin.
+/// kubectl prints these messages exactly as the gateway or the API server returns them, without a hint from the plugin.
 #[test]
 fn gateway_credentials() {
     use CredentialError::*;

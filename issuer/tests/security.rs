@@ -28,7 +28,7 @@ fn read(root: &Path, name: &str) -> Option<String> {
 #[test]
 fn attack_table_references_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let document = fs::read_to_string(root.join("tests/attacks.md")).expect("it is there");
+    let document = fs::read_to_string(root.join("tests/attacks.md")).expect("tests/attacks.md is readable");
     let mut all = String::new();
     for dir in ["issuer", "plugin", "tests"] {
         add(&root.join(dir), &mut all);

@@ -64,7 +64,7 @@ pub(crate) fn generate(
     // The name must be unique: an API server advertises the client CAs that it trusts by name only.
     let user_ca = pki::generate_ca(&unique_name("gatepass", random)?, &[ClientAuth], now)?;
     let serving = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
-    // Its key is dropped here, so it can never sign another certificate.
+    // This CA's private key is never stored, so the CA can sign only the two certificates below.
     let webhooks = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
     let dates = pki::ten_years(now);
     let hosts = [WEBHOOKS, "localhost"];
@@ -95,7 +95,7 @@ kind: Config
 clusters:
 - name: gatepass-issuer
   cluster:
-    # Any address that leads to the port of `webhooks` in issuer.yaml.
+    # Any address at which the API server can reach the `webhooks` port in issuer.yaml.
     server: {url}
     tls-server-name: {WEBHOOKS}
     certificate-authority-data: {}

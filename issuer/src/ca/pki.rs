@@ -63,7 +63,7 @@ pub(crate) fn ten_years(now: i64) -> (i64, i64) {
     (now - 300, now + 3650 * 24 * 3600)
 }
 
-/// The prefix of the comment line that precedes a key service's certificate in the CA file.
+/// The prefix of a key header: a comment line in the CA file that names the external signing key of the certificate that follows it.
 pub(crate) const KEY_HEADER_PREFIX: &str = "# gatepass signer: ";
 
 /// Like [`extract_certificates`], but returns the whole file if it contains key headers.
@@ -140,7 +140,7 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
     Ok(issue_certificate(&ca, "gatepass-issuer", &hosts, usage, dates)?)
 }
 
-/// Returns a DNS name of the first certificate in `pem`, unless that certificate is valid for `host`.
+/// If the first certificate in `pem` is not valid for `host`, returns a DNS name that it is valid for.
 pub(crate) fn other_dns_name(pem: &str, host: &str) -> Option<String> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
     let parsed = ParsedCertificate::try_from(&der).ok()?;
@@ -150,7 +150,7 @@ pub(crate) fn other_dns_name(pem: &str, host: &str) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
     let names = &certificate.subject_alternative_name().ok()??.value.general_names;
     names.iter().find_map(|name| match name {
-        // Any label matches a wildcard.
+        // Turn a wildcard into a concrete name. Any label would match.
         GeneralName::DNSName(name) => Some(name.replace('*', "replica")),
         _ => None,
     })

@@ -1,8 +1,8 @@
 //! Signs PodCertificateRequests. The kubelet generates the key and renews the certificate, and the API server checks that a request
 //! names the pod's own service account.
 //!
-//! Every replica signs, and the API server keeps the first result. Requests are never marked as failed or denied, because both states
-//! are final.
+//! Every replica signs every request, and the API server keeps the first certificate that is written. A request is never marked as failed
+//! or denied, because both states are final and would prevent a retry.
 
 mod pod_ca;
 
@@ -32,7 +32,7 @@ const BUNDLE: &str = "gatepass.dev:service:1";
 /// The certificate lifetime in seconds, which is the minimum that Kubernetes allows. It includes `BACKDATE` seconds for clock skew.
 const LIFETIME: i64 = 3600;
 const BACKDATE: i64 = 120;
-/// Seconds until the kubelet renews a certificate. This tolerates an issuer outage of 40 minutes.
+/// Seconds until the kubelet renews a certificate. The remaining 40 minutes of its lifetime let pods survive an issuer outage.
 const RENEW_AFTER: i64 = 1200;
 /// Seconds between full lists, which also retry requests that are still pending.
 const RELIST_INTERVAL: u32 = 60;
@@ -47,7 +47,7 @@ pub(crate) struct PodSigner {
 }
 
 impl PodSigner {
-    /// Never returns.
+    /// Publishes the trust bundle and signs pending requests. Never returns.
     pub(crate) async fn run(self) {
         loop {
             let round = tokio::time::timeout(2 * Duration::from_secs(RELIST_INTERVAL.into()), self.round());

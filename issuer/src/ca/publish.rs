@@ -1,7 +1,7 @@
 //! Publishes the CA of the serving certificate, so that an ingress controller can verify the issuer.
 //!
-//! The chart cannot do this, because the issuer generates its CA when it first starts. The Secret with the keys is no substitute: a
-//! controller would take its `ca.crt`, which is the users' CA, and would have to read the private keys.
+//! The chart cannot publish the CA, because the issuer generates it when it first starts. Controllers cannot use the Secret that holds the
+//! issuer's keys either: its `ca.crt` is the CA for user certificates, and access to that Secret would expose the private keys.
 
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use crate::kubernetes::store::error_message;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const KEY: &str = "ca.crt";
-/// Where HAProxy's ingress controller looks for a CA.
+/// The key under which HAProxy's ingress controller looks for a CA in a Secret.
 const HAPROXY_KEY: &str = "tls.crt";
 
 /// Errors from publishing the CA.
@@ -47,12 +47,12 @@ pub(crate) struct CaPublisher {
     config_maps: Api<ConfigMap>,
     name: String,
     file: PathBuf,
-    /// What this replica last published.
+    /// The PEM certificates that this replica last published.
     published: String,
 }
 
 impl CaPublisher {
-    /// `name` names both objects in the pod's namespace.
+    /// `name` is the name of both the Secret and the ConfigMap, in the pod's namespace.
     pub(crate) fn new(name: String, file: Option<PathBuf>) -> Result<Self, PublishError> {
         let file = file.ok_or(PublishError::NoCertificate)?;
         let client = Client::try_from(Config::incluster()?)?;
@@ -72,15 +72,15 @@ impl CaPublisher {
             if let Err(error) = &result
                 && !is_logged
             {
-                tracing::warn!(%error, "failed to publish the serving CA, which proxies need; retrying");
+                tracing::warn!(%error, "failed to publish the CA that ingress controllers use to verify the issuer; retrying");
             }
             is_logged = result.is_err();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Writes the CA at startup, when the file has changed, and when an object has been emptied. Otherwise it leaves another CA in place,
-    /// so that old replicas do not undo what a new one publishes during a rollout.
+    /// Writes the CA at startup, when the file has changed, and when the Secret or ConfigMap has been emptied. In all other cases, a
+    /// different CA in those objects is left in place, so that old replicas do not overwrite a new replica's CA during a rollout.
     async fn publish(&mut self) -> Result<(), PublishError> {
         // The file may also contain the CA's private key.
         let pem = pki::extract_certificates(&fs::read(&self.file)?).ok_or(PublishError::NoCertificate)?;
@@ -104,7 +104,7 @@ impl CaPublisher {
     }
 }
 
-/// Writes the object only if `change` changes it.
+/// Applies `change` to the object, and writes the object only if it was modified.
 async fn update<K>(objects: &Api<K>, name: &str, change: impl FnOnce(&mut K)) -> kube::Result<()>
 where
     K: Clone + Debug + PartialEq + Serialize + DeserializeOwned,
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use crate::kubernetes::store::fake::FakeApiServer;
 
-    /// The fake stores objects by name alone, so each kind has its own.
+    /// The fake API server stores objects by name alone, so Secrets and ConfigMaps each need their own server.
     #[derive(Default)]
     struct Objects {
         secrets: FakeApiServer,

@@ -1,4 +1,4 @@
-//! Signs approved certificates.
+//! Signs the client certificates that the issuer has approved.
 //!
 //! The CA key is either in a file or in a service that does not export it. Each service implements [`KeyService`] in its own module,
 //! which also defines its configuration section.
@@ -85,7 +85,7 @@ impl Signer {
         match &self.key {
             Key::File(key) => match key.sign(&SystemRandom::new(), message) {
                 Ok(signature) => Ok(signature.as_ref().to_vec()),
-                Err(_) => Err(SignError("signing with the key failed".into()).into()),
+                Err(_) => Err(SignError("the ECDSA signing operation with the CA key failed".into()).into()),
             },
             Key::Service(service) => verified_signature(&**service, self.ca.public_key(), message).await,
         }

@@ -1,4 +1,4 @@
-//! Whether an authenticated user still has access. This is checked for every request, and repeatedly while a request is open.
+//! Checks that an authenticated user still has access. The check runs for every request, and repeatedly while a request is open.
 
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{AuthMethod, GatewayCredential};
@@ -6,7 +6,7 @@ use gatepass_core::policy::revocation::RevocationCache;
 
 use super::rejection::Rejection;
 
-/// Maximum age of the revocation cache, in seconds. Beyond it, the gateway closes open requests and rejects new ones.
+/// Maximum age of the revocation cache, in seconds. If the cache is older, the gateway closes open requests and rejects new ones.
 const MAX_CACHE_AGE: i64 = 30;
 
 /// Checks that the user is not revoked, their identity provider is still trusted, and their session has not expired.
@@ -16,7 +16,7 @@ pub(super) fn authorize(
     revocations: &RevocationCache,
     now: i64,
 ) -> Result<(), Rejection> {
-    // In `best-effort` mode, `query` would use a stale cache indefinitely.
+    // Check the cache's age here, because in `best-effort` mode `query` would use a stale cache indefinitely.
     let is_recent = revocations.age(now).is_some_and(|age| age <= MAX_CACHE_AGE);
     let denied = revocations.query(now, |view| {
         let reason = credential.deny_reason(view, now)?;
@@ -33,7 +33,8 @@ pub(super) fn authorize(
         && !cluster.bearer_tokens.allows(credential.scope.is_some())
     {
         return Err(Rejection::unauthorized(
-            "gateway.bearerTokens no longer allows this bearer token; run `kubectl gatepass login`, then restart the program",
+            "the issuer's gateway.bearerTokens setting no longer allows this bearer token; run `kubectl gatepass login`, then \
+             restart the program",
         ));
     }
     credential.check_scope(now).map_err(Rejection::unauthorized)?;
@@ -44,20 +45,22 @@ pub(super) fn authorize(
             .all(|role| role.name != elevation.role)
     {
         return Err(Rejection::unauthorized(
-            "this role is no longer available to your groups",
+            "your groups are no longer eligible for this sudo role; run the command without sudo",
         ));
     }
     if credential.is_for_browser() && cluster.browser_auth.is_none() {
-        return Err(Rejection::unauthorized("browser access has been disabled"));
+        return Err(Rejection::unauthorized(
+            "browser access has been disabled; use kubectl instead",
+        ));
     }
     if cluster.idps().all(|idp| idp.issuer != credential.provider) {
         return Err(Rejection::unauthorized(
-            "the identity provider that you logged in with is no longer trusted",
+            "the identity provider that you logged in with is no longer trusted; log in again",
         ));
     }
     let max_age = i64::try_from(cluster.lifetimes.session.as_secs()).unwrap_or(i64::MAX);
     match credential.parsed_marker() {
         Some(session) if now < session.login_time.saturating_add(max_age) => Ok(()),
-        _ => Err(Rejection::unauthorized("the session has expired")),
+        _ => Err(Rejection::unauthorized("your session has expired; log in again")),
     }
 }

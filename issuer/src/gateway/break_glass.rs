@@ -1,4 +1,5 @@
-//! Reports the use of break-glass certificates. The API server sees only the issuer's account, so its audit events cannot reveal it.
+//! Reports the use of break-glass certificates at the gateway. The API server never sees these certificates, because the gateway
+//! authenticates with the issuer's account, so its audit events cannot reveal their use.
 
 use std::net::SocketAddr;
 
@@ -9,7 +10,8 @@ use gatepass_core::policy::detection::{Analysis, Event, Finding};
 
 use crate::app::App;
 
-/// Raises `break-glass-used`, and `known-bad-credential` if the certificate is revoked; each once per certificate.
+/// Reports the finding `break-glass-used`, and also `known-bad-credential` if the certificate is revoked. Each finding is reported once per
+/// certificate.
 pub(super) fn report_use(
     app: &App,
     credential: &GatewayCredential,

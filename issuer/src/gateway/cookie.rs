@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, HeaderValue};
 const PREFIX: &str = "__Host-gatepass-";
 /// Maximum token bytes per cookie. Browsers silently drop cookies larger than 4096 bytes.
 const MAX_PART_LEN: usize = 4000;
-/// Replaces the token after a logout, so that the next page does not log the user in again automatically.
+/// The value that replaces the gateway token after a logout, so that the next page does not log the user in again automatically.
 pub(crate) const LOGGED_OUT: &str = "out";
 /// Name of the cookie that is set when the last logout failed to revoke its session.
 pub(crate) const NOT_REVOKED: &str = "not-revoked";
@@ -21,7 +21,7 @@ pub(crate) fn get<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a str> {
     pairs.find_map(|pair| pair.strip_prefix(PREFIX)?.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Without `seconds`, the cookie lasts until the browser is closed.
+/// Sets a cookie that expires after `seconds`, or when the browser is closed if `seconds` is `None`.
 pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, seconds: Option<i64>) {
     let age = seconds.map_or(String::new(), |seconds| format!("; Max-Age={seconds}"));
     // With `SameSite=Strict`, the browser would omit the cookie after the identity provider's redirect.
@@ -32,7 +32,8 @@ pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, seconds: Op
     );
 }
 
-/// Reassembles the gateway token from its cookies. A dot terminates it, because parts of an earlier, longer token may remain.
+/// Reassembles the gateway token from its numbered cookies. A dot marks the end of the token, because the browser may still have cookies
+/// from an earlier, longer token.
 pub(crate) fn token(request: &HeaderMap) -> Option<String> {
     let parts: String = (0..20)
         .map_while(|number| get(request, &number.to_string()))

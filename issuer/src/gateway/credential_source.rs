@@ -1,4 +1,5 @@
-//! Where a request carries its credential. A credential issued for one source is not valid in the other.
+//! Reads a request's credential from its `Authorization` header, client certificate or cookie. Credentials for browsers are valid only in a
+//! cookie, and no other credential is valid in a cookie.
 
 use std::sync::Arc;
 

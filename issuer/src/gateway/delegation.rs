@@ -25,13 +25,14 @@ pub(super) fn authorize(delegation: &Loan, request: &Request) -> Result<(), Reje
         && !is_impersonating(request.headers());
     is_allowed.then_some(()).ok_or_else(|| {
         Rejection::forbidden(format!(
-            "Gatepass: this access was lent to {}: no Secrets, no shells, no changes",
+            "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make changes",
             delegation::describe(delegation)
         ))
     })
 }
 
-/// Whether the client is querying its own permissions. A client that is wrongly told "allowed" fails later.
+/// Whether the client is querying its own permissions. The response must reflect the delegation's limits, or the client would attempt
+/// requests that the gateway then denies.
 pub(super) fn is_access_review(request: &Request) -> bool {
     request.method() == Method::POST
         && [SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS].contains(&request.uri().path())
@@ -50,7 +51,7 @@ pub(super) async fn review_access(
     if status.is_success() && is_list {
         review["status"]["incomplete"] = true.into();
         review["status"]["evaluationError"] =
-            format!("{reason}, so it allows less than this list shows").into();
+            format!("{reason}, so some of the listed permissions do not apply").into();
     } else if status.is_success() && !delegation::allows_review(delegation, &review["spec"]) {
         review["status"] = json!({"allowed": false, "reason": reason});
     }

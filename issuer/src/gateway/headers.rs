@@ -25,7 +25,7 @@ pub(super) const UID: HeaderName = HeaderName::from_static("impersonate-uid");
 pub(super) const IMPERSONATE: &str = "impersonate-";
 /// Key in the user's `extra` that names the real user behind `--as`.
 const IMPERSONATOR: &str = "gatepass.dev/impersonator";
-/// Key in `extra` that names the delegate and what it was given access to. The chart's admission policy reads it.
+/// Key in `extra` that names the program that received a delegation, and the delegation's scope. The chart's admission policy reads it.
 const LENT: &str = "gatepass.dev/lent";
 /// Key in `extra` that records the user's sudo role and the reason for it.
 const SUDO: &str = "gatepass.dev/sudo";
@@ -65,7 +65,8 @@ pub(super) fn rewrite(headers: &mut HeaderMap, path: &str, identity: HeaderMap, 
     headers.extend(identity);
 }
 
-/// Rejects a WebSocket or SPDY handshake that has lost its `Upgrade` header. The API server's own error would not mention the proxy.
+/// Rejects a WebSocket or SPDY handshake whose `Upgrade` header a proxy has removed. The API server would reject it too, but with an error
+/// that does not mention the proxy.
 pub(super) fn check_upgrade(headers: &HeaderMap) -> Result<(), Rejection> {
     let is_handshake =
         headers.contains_key(SEC_WEBSOCKET_KEY) || headers.contains_key("x-stream-protocol-version");
@@ -85,7 +86,8 @@ pub(crate) fn websocket_accept(request: &HeaderMap) -> Option<HeaderValue> {
     Some(BASE64.encode(hash.as_ref()).try_into().expect("base64 is ASCII"))
 }
 
-/// Whether the path is served by a pod rather than the API server, a kubelet or another API. Users open such pages with `kubectl proxy`.
+/// Whether the path is proxied to a pod or Service, as for a web page that a user opens through `kubectl proxy`. Cookies are forwarded only
+/// for these paths.
 fn is_web_page(path: &str) -> bool {
     let parts = path
         .strip_prefix("/api/v1/namespaces/")
@@ -181,7 +183,8 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
     Ok(headers)
 }
 
-/// The only way for reserved names to reach the API server: [`names`] refuses them for every other credential, and for `--as`.
+/// Returns the headers that impersonate a break-glass user. This is the only function that allows a reserved username: [`names`] rejects
+/// reserved names for every other credential, and for `--as`.
 fn break_glass(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
     let user = HeaderValue::try_from(&credential.username).expect("break-glass names are printable ASCII");
     Ok(HeaderMap::from_iter([
@@ -249,8 +252,8 @@ fn names(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMap, Rejectio
     Ok(headers)
 }
 
-/// Converts a name to a header value. HTTP strips leading and trailing whitespace, which would change the name. With an empty username, the
-/// request would run with the permissions of the issuer's own account.
+/// Converts a username, UID or group to a header value. Rejects leading and trailing whitespace, because HTTP would strip it and so change
+/// the name. Also rejects an empty name, because without a username the request would run with the issuer's own permissions.
 fn name(name: &str) -> Result<HeaderValue, Rejection> {
     if let Some(prefix) = reserved_prefix(name) {
         return Err(Rejection::reserved_name(prefix));

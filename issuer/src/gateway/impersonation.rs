@@ -19,7 +19,7 @@ const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 pub(super) const SELF_RULES_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
-/// The identity that a request's impersonation headers name.
+/// The identity that a client requests in its impersonation headers.
 pub(super) struct Impersonation {
     pub(super) user: String,
     pub(super) groups: Vec<String>,
@@ -60,26 +60,26 @@ impl Impersonation {
         }))
     }
 
-    /// Namespace and name, if this is a service account.
+    /// Returns the namespace and name if the impersonated user is a service account.
     fn account(&self) -> Option<(&str, &str)> {
         let account = self.user.strip_prefix("system:serviceaccount:")?.split_once(':');
         account.filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains(':'))
     }
 
-    /// Whether this is `kubectl auth can-i` for a service account. [`Impersonation::review_service_account`] handles that without
-    /// impersonating the account.
+    /// Whether the request is `kubectl auth can-i --as` for a service account. [`Impersonation::review_service_account`] handles such a
+    /// request without impersonating the account.
     pub(super) fn is_service_account_review(&self, request: &Request) -> Result<bool, Rejection> {
         let is_account = self.account().is_some() && request.method() == Method::POST;
         match request.uri().path() {
             SELF_RULES_REVIEWS if is_account => Err(Rejection::bad_request(
-                "the gateway does not support `--list` for service accounts; check a single permission, as in `kubectl auth can-i list \
-                 pods`, or use the API server's own address",
+                "the gateway does not support `can-i --list` for service accounts; check a single permission, as in `kubectl auth can-i \
+                 list pods`, or use the API server's own address",
             )),
             path => Ok(is_account && path == SELF_ACCESS_REVIEWS),
         }
     }
 
-    /// Whether this is API discovery, which kubectl runs before it checks a service account's permissions.
+    /// Whether the request is API discovery as a service account, which kubectl runs before it checks that account's permissions.
     pub(super) fn is_service_account_discovery(&self, request_info: &RequestInfo) -> bool {
         self.account().is_some() && request_info.is_discovery()
     }
@@ -105,14 +105,14 @@ impl Impersonation {
         let Some(denied) = first_denied(self.names("", "impersonate")).await? else {
             return Ok(());
         };
-        let (mode, is_known) = match self.account() {
+        let (mode, is_supported) = match self.account() {
             None => ("user-info", true),
-            // In this mode the API server derives a service account's groups itself and accepts no others.
+            // With constrained impersonation, the API server derives a service account's groups itself and accepts no others.
             Some(_) => ("serviceaccount", self.groups.is_empty() && self.uid.is_empty()),
         };
         let mut queries = self.names(AUTHENTICATION, &format!("impersonate:{mode}"));
         queries.push(request_info.impersonation_review(mode));
-        if is_known && first_denied(queries).await?.is_none() {
+        if is_supported && first_denied(queries).await?.is_none() {
             return Ok(());
         }
         let text = |key: &str| denied["resourceAttributes"][key].as_str().unwrap_or_default();
@@ -196,7 +196,8 @@ async fn create_review(
     send(api_server, path, headers, Body::from(review.to_string())).await
 }
 
-/// Forwards a client's access review as its user. kubectl sends protobuf, which the API server decodes and echoes as JSON in its response.
+/// Forwards a client's access review, impersonating the client's user. kubectl sends protobuf, which the gateway does not need to decode,
+/// because the API server's JSON response repeats the review's `spec`.
 pub(super) async fn forward_review(
     api_server: &ApiServer,
     credential: &GatewayCredential,

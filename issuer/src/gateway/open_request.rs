@@ -77,7 +77,7 @@ pub(super) struct OpenRequest {
     gateway: Arc<Gateway>,
     stream: Arc<Stream>,
     facts: RequestFacts,
-    /// Whether it was sent to the API server. Requests that the gateway refuses or handles itself have no record.
+    /// Whether the request was sent to the API server. Except under break-glass, other requests get no `gateway.passed` record.
     is_forwarded: bool,
     /// The username from `--as`.
     acting_as: Option<String>,
@@ -85,7 +85,7 @@ pub(super) struct OpenRequest {
     audit_id: String,
     /// The API server's response status, once it has responded.
     status: Option<StatusCode>,
-    /// Present for an `exec` over WebSocket. The status of `attach` does not report the exit code.
+    /// Extracts the exit code of an `exec` over WebSocket. `None` for `attach`, whose status message has no exit code.
     exit: Option<Box<ExitStatus>>,
     recording: Option<RecordingId>,
 }
@@ -116,12 +116,13 @@ impl OpenRequest {
         (self.is_forwarded, self.acting_as) = (true, acting_as);
     }
 
-    /// Links the request to its recording, whose first audit record has already named the request's ID.
+    /// Links the request to its recording, and adopts the request ID that the recording's audit records already use.
     pub(super) fn mark_recorded(&mut self, recording: &RecordingId, audit_id: &str) {
         (self.recording, self.audit_id) = (Some(recording.clone()), audit_id.to_owned());
     }
 
-    /// Chooses the audit ID of a protocol upgrade, because the API server does not report its own choice in a 101 response.
+    /// Sets the `Audit-ID` header of an upgrade request. The gateway chooses the ID, because the API server does not return a generated ID
+    /// in a 101 response.
     pub(super) fn set_audit_id(&mut self, request: &mut HeaderMap) {
         if request.contains_key(UPGRADE) {
             if self.audit_id.is_empty() {
@@ -163,7 +164,7 @@ impl OpenRequest {
         self.exit.as_ref()?.code()
     }
 
-    /// What the request connects to in a pod, if anything.
+    /// The target of an `exec`, `attach` or `port-forward` request. `None` for other requests.
     pub(super) fn target(&self) -> Option<&Target> {
         self.facts.target.as_deref()
     }
@@ -224,7 +225,7 @@ impl Drop for OpenRequest {
         self.gateway.streams.remove(&self.stream);
         app.metrics.add_in_flight(-1);
         let credential = &self.stream.credential;
-        // Under sudo, reads are recorded too, because they may be of Secrets.
+        // Under sudo, reads are recorded too, because the role may allow reading Secrets.
         let is_recorded = self.is_forwarded && (self.facts.is_recorded() || credential.elevation().is_some());
         // Every break-glass request is recorded, even one that the gateway refused or handled itself.
         if !is_recorded && credential.emergency.is_none() {

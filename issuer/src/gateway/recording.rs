@@ -1,12 +1,12 @@
-//! Records `exec` and `attach`. The gateway calls [`start`] before it forwards a request, and leaves the response to the [`Session`] that it
-//! may return.
+//! Records `exec` and `attach`. The gateway calls [`start`] before it forwards a request. If `start` returns a [`Session`], that session
+//! handles the response.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `budget` | limits the memory of all recorded shells |
-//! | `handshake` | allows only protocols that can be decoded; the gateway's own requests to the API server |
+//! | `handshake` | restricts the handshake to protocols that can be decoded, and sends preflight requests to the API server |
 //! | `relay` | copies the stream in both directions, and passes each byte to the recorder first |
-//! | `recorder` | stores segments, and decides what happens if that fails |
+//! | `recorder` | stores segments, and handles storage failures |
 //! | `transcript` | turns channel data into asciicast events |
 //! | `report` | audit records and metrics |
 
@@ -54,13 +54,14 @@ pub(super) struct Caller<'a> {
 /// A shell whose recording has begun.
 pub(super) struct Session {
     recorder: Recorder,
-    /// Tells a user with a terminal that the session is recorded.
+    /// The message that notifies the user of the recording. `None` if there is no terminal to show it in.
     notice: Option<String>,
     /// See [`handshake::accept_key`].
     accept_key: Option<HeaderValue>,
 }
 
-/// Begins a recording if the request needs one, and refuses a request that would avoid it. Returns `None` for all other requests.
+/// Starts a recording if the configuration requires one for this request, and refuses such a request if it cannot be recorded. Returns
+/// `None` for all other requests.
 pub(super) async fn start(
     gateway: &Gateway,
     caller: Caller<'_>,
@@ -81,7 +82,7 @@ pub(super) async fn start(
     let Some(shell) = shell else {
         return Err(reporter.refuse(Failure::IndirectShell));
     };
-    // Boxed, because this future would otherwise enlarge that of every request.
+    // Box this future, because it would otherwise increase the size of every request's future.
     let session = Box::pin(Session::start(
         gateway, settings, reporter, &caller, shell, request,
     ))
@@ -109,12 +110,12 @@ impl Session {
             caller,
         );
         if !with_review_timeout(preflight).await? {
-            // Let the client have the API server's own refusal. Without this header, the request cannot open a shell.
+            // Forward the request, so that the client receives the API server's own error. Without `Upgrade`, it cannot open a shell.
             request.headers_mut().remove(UPGRADE);
             return Ok(None);
         }
-        // The limits also refuse `bestEffort` shells, because a user could otherwise reach one on purpose and not be recorded. They come
-        // before the protocol, so that kubectl's fallback to SPDY gets the same reason.
+        // The limits also apply in `bestEffort` mode, because a user could otherwise reach a limit on purpose to avoid being recorded. They
+        // are checked before the protocol, so that kubectl's retry with SPDY fails with the same error.
         let credential = caller.credential;
         let reservation = (credential.emergency.is_none())
             .then(|| gateway.recording_budget.reserve(&credential.username))
@@ -122,7 +123,8 @@ impl Session {
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
         let (mode, now) = (settings.mode(credential), (app.clock)());
         if !handshake::restrict(request) {
-            // kubectl falls back to SPDY after any refusal and shows only the second error, which must therefore repeat the first.
+            // kubectl retries with SPDY after any refusal, and shows only the second error. If a storage failure caused the first refusal,
+            // report that failure again instead of the unsupported protocol.
             let storage = match mode {
                 RecordingMode::Required => settings.storage.probe(now).await,
                 RecordingMode::BestEffort => Ok(()),
@@ -140,7 +142,8 @@ impl Session {
             cluster: app.config.load().cluster.id.clone(),
             request_id: reporter.request_id.clone(),
             tty,
-            // What is typed into a terminal includes passwords, and the rest of it is echoed. Without stdout, the echo never gets here.
+            // Do not record terminal input: it includes passwords, and everything else appears in the output as an echo. If the client did
+            // not request stdout, the gateway sees no echo, so it records the input.
             input_recorded: !(tty && shell.stdout),
             ..describe(caller, shell)
         };

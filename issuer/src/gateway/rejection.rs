@@ -16,7 +16,7 @@ pub(crate) struct Rejection {
     pub(crate) message: String,
     /// Whether the request has had no effect and may succeed shortly. client-go then retries up to ten times.
     is_retryable: bool,
-    /// Whether an authenticated user was denied, which `who` reports.
+    /// Whether an authenticated user was denied. `kubectl gatepass who` lists such requests.
     pub(super) is_denial: bool,
 }
 
@@ -46,7 +46,8 @@ impl Rejection {
         }
     }
 
-    /// The credential is revoked. client-go runs the plugin again only after a 401, so that is the status if another credential can help.
+    /// The credential is revoked. The status is 401 if the plugin could obtain a working credential, because client-go reruns the plugin
+    /// only after a 401. Otherwise the status is 403.
     pub(super) fn revoked(detail: &DenyReason, is_replaceable: bool) -> Self {
         match is_replaceable {
             true => Self {
@@ -82,7 +83,7 @@ impl Rejection {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail)
     }
 
-    /// The issuer has no current view of the revocations.
+    /// The issuer's cache of revocations is missing or stale.
     pub(super) fn revocations_unknown(detail: &str) -> Self {
         let detail = format!("the issuer cannot read revocations, so it rejects all requests: {detail}");
         Self::unavailable(&detail).retryable()
@@ -138,7 +139,8 @@ impl Rejection {
         response
     }
 
-    /// During discovery, client-go replaces the message of a 401 with its own. kubectl still prints warnings with the code 299.
+    /// Repeats the message of a 401 in a `Warning` header. During discovery, client-go replaces the message with its own, but kubectl still
+    /// prints warnings with code 299.
     fn warning(&self) -> Option<HeaderValue> {
         if self.status != StatusCode::UNAUTHORIZED {
             return None;

@@ -1,4 +1,4 @@
-//! Tracks open requests and closes them when their user loses access, long before the API server would.
+//! Tracks open requests and closes them when their user loses access. The API server authorizes a request only when it starts.
 
 use std::collections::{HashMap, HashSet};
 use std::future::pending;
@@ -12,12 +12,12 @@ use super::rejection::Rejection;
 use crate::server::CancelHandle;
 use crate::telemetry::activity::OpenPaths;
 
-/// Maximum number of open requests per user, and also of connections. An IDE keeps about a hundred open.
+/// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE keeps about a hundred requests open.
 const MAX_OPEN: usize = 1000;
 
 /// All open requests, by user.
 pub(super) struct Streams {
-    /// In seconds.
+    /// The maximum time that a request may stay open, in seconds.
     max_age: i64,
     /// Each user's requests are sorted by credential.
     by_user: Mutex<HashMap<String, Vec<Arc<Stream>>>>,
@@ -31,9 +31,9 @@ pub(super) struct Stream {
     connection: CancelHandle,
     /// The path of a watch, log or shell.
     stream_path: Option<String>,
-    /// Unix seconds.
+    /// When the request started, in Unix seconds.
     opened: i64,
-    /// Delivers a rejection. Present only until the API server responds.
+    /// Sends a rejection to the request's handler. `None` once the API server has responded or a rejection has been sent.
     waiting: Mutex<Option<oneshot::Sender<Rejection>>>,
 }
 
@@ -87,7 +87,9 @@ impl Streams {
         let outdated =
             by_credential(open).filter(|old| has_lost_permissions(&old[0].credential, &credential));
         for old in outdated.flatten() {
-            old.end(Rejection::unauthorized("your groups have changed"));
+            old.end(Rejection::unauthorized(
+                "your groups or username have changed; retry the request",
+            ));
         }
         let place =
             open.partition_point(|other| credential_key(&other.credential) <= credential_key(&credential));
@@ -127,7 +129,8 @@ impl Streams {
                 match &outcome {
                     Err(rejection) => stream.end(rejection.clone()),
                     Ok(()) if now - stream.opened >= self.max_age => {
-                        let reason = "the request was open for longer than gateway.streams.maxAge";
+                        let reason =
+                            "the request was open for longer than gateway.streams.maxAge allows; retry it";
                         stream.end(Rejection::unauthorized(reason));
                     }
                     Ok(()) => stream.connection.mark_used(),
@@ -140,7 +143,7 @@ impl Streams {
 impl Stream {
     /// Records that the API server has responded. From now on, the request can be stopped only by closing its connection.
     pub(super) fn mark_responded(&self) {
-        // A rejection that raced with the response was never received, so close the connection instead.
+        // If a rejection was sent just as the response arrived, the handler will not receive it, so close the connection instead.
         if lock(&self.waiting).take().is_none() {
             self.connection.cancel();
         }
@@ -163,18 +166,19 @@ impl PendingRejection {
     }
 }
 
-/// Groups a user's requests by credential. Authorizing a credential with many groups is slow, and an IDE opens many watches with the same
-/// one.
+/// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
+/// slow, and an IDE opens many watches with the same credential.
 fn by_credential(open: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
     open.chunk_by(|one, next| credential_key(&one.credential) == credential_key(&next.credential))
 }
 
-/// A certificate shares its credential ID with its tokens, but a bearer token can be refused while the others are not.
+/// Identifies a credential by its ID and auth method. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow
+/// the bearer token while the certificate and the gateway token remain valid.
 fn credential_key(credential: &GatewayCredential) -> (&str, AuthMethod) {
     (&credential.credential_id, credential.method)
 }
 
-/// Returns an ID that is stable across a user's logins. Each break-glass certificate has its own.
+/// Returns a user ID that is stable across logins. Each break-glass certificate counts as a separate user.
 fn id(credential: &GatewayCredential) -> String {
     credential
         .parsed_marker()
@@ -182,8 +186,8 @@ fn id(credential: &GatewayCredential) -> String {
         .to_owned()
 }
 
-/// Whether `new` was issued after `old` and has lost a group or changed its username. Jobs can share a subject and username but have
-/// different groups, so two workload credentials belong to the same job only if they have the same key.
+/// Whether `new` was issued after `old` to the same user or CI job, and has lost a group or changed its username. CI jobs can share a
+/// subject and username but have different groups, so two workload credentials belong to the same job only if they have the same key.
 fn has_lost_permissions(old: &GatewayCredential, new: &GatewayCredential) -> bool {
     let (Some(before), Some(now)) = (old.parsed_marker(), new.parsed_marker()) else {
         return false;
@@ -203,7 +207,8 @@ fn has_lost_permissions(old: &GatewayCredential, new: &GatewayCredential) -> boo
     };
     is_same
         && is_newer
-        // The provider may report different groups to the browser client, so a browser loses a group only when it logs in again.
+        // Compare browser credentials only with each other, because the identity provider may report different groups for the browser's
+        // OIDC client.
         && old.is_for_browser() == new.is_for_browser()
         && (old.username != new.username || old.groups != new.groups && lacks_a_group())
 }

@@ -45,7 +45,8 @@ use read_ahead::ReadAhead;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of response bytes buffered for a slow reader. The response headers must fit.
 const MAX_BUFFER: usize = 64 * 1024;
-/// Maximum number of response headers. The API server sends one per warning, and limits only their total text, to 4,096 characters.
+/// Maximum number of response headers. The API server sends one header per warning. It limits the total length of the warnings to 4,096
+/// characters, but not their number.
 const MAX_HEADERS: usize = 2000;
 /// The idle time before TCP keepalive probes start. Firewalls drop connections that are idle for minutes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -71,7 +72,7 @@ impl ApiServer {
         let mut connector = TimeoutConnector::new(connector);
         connector.set_connect_timeout(config.connect_timeout);
         connector.set_read_timeout(config.read_timeout);
-        // Without this, the time that a connection was idle would count towards the next timeout.
+        // Restart the read timeout for each request. Otherwise, the time that a pooled connection was idle would count toward it.
         connector.set_reset_reader_on_write(true);
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
@@ -155,7 +156,7 @@ fn effective_minor(version: &Info) -> u32 {
 /// kube's TLS configuration, extended to accept a pinned self-signed certificate as kubectl does.
 pub(crate) fn tls_config(config: &Config) -> Result<ClientConfig, kube::Error> {
     let mut tls = config.rustls_client_config()?;
-    // In a pod, kube installs a verifier that reloads the cluster's CA file. Keep that one.
+    // In a pod, kube installs a verifier that reloads the cluster's CA file. Do not replace that verifier.
     if let Some(roots) = &config.root_cert
         && config.root_cert_file.is_none()
         && !config.accept_invalid_certs
@@ -178,7 +179,7 @@ fn host(config: &Config) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// Timeout for a new connection. It is shorter if there is no name to look up, as in a pod.
+/// Timeout for a new connection. It is shorter if no DNS lookup is needed, as in a pod, where the API server's URL has an IP address.
 pub(crate) fn connect_timeout(config: &Config) -> Duration {
     match config.proxy_url.is_none() && host(config).parse::<IpAddr>().is_ok() {
         true => HANDSHAKE_TIMEOUT,
@@ -232,7 +233,7 @@ pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&Cluster> {
 pub(crate) async fn config_from_kubeconfig(kubeconfig: Kubeconfig) -> Result<Config, KubeconfigError> {
     let proxy = current_cluster(&kubeconfig).and_then(|cluster| cluster.proxy_url.clone());
     let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
-    // kube honors the proxy environment variables, but not `NO_PROXY`.
+    // Choose the proxy here, because kube honors the proxy environment variables but ignores `NO_PROXY`.
     if proxy.is_none_or(|proxy| proxy.is_empty()) {
         let url = &config.cluster_url;
         let proxy = https::proxy().to(url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));

@@ -1,8 +1,8 @@
 //! Reads and writes `Revocation` objects. Every replica watches them, and creates one when a user logs out. `sudo_requests.rs` stores
 //! `SudoRequest` objects, and `resource.rs` has the client for both kinds.
 //!
-//! A watch without events is indistinguishable from a dead connection, so the issuer must prove that its view is up to date. The proof
-//! has two parts:
+//! A watch without events is indistinguishable from a dead connection. The issuer therefore considers its revocation cache up to date only
+//! after it has confirmed two conditions:
 //!
 //! - *The watch ended cleanly.* The API server closes each watch after a few seconds. If the connection was interrupted, the body ends
 //!   with an error instead.
@@ -49,10 +49,10 @@ pub use write::WriteError;
 
 /// The server-side timeout of each watch, in seconds.
 const WATCH_TIMEOUT: u32 = 2;
-/// The timeout for the consistent read. After 3 s, the API server may respond even though its watches lag behind. Within 3 s, two
-/// watches are enough for a proof, so the view is never older than 10 s.
+/// The timeout for the consistent read. After 3 s, the API server may respond even though its watches lag behind etcd. A read within this
+/// limit spans at most two watches, so the cache is confirmed before it is 10 s old.
 const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long events that precede the consistent read may take to arrive on the watch, measured from the read's response.
+/// How long to keep watching after the consistent read returns, so that all earlier events can arrive on the watch.
 const LAG: Duration = Duration::from_millis(500);
 /// The read timeout. It is longer than [`WATCH_TIMEOUT`], because a watch may have no events.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,8 +69,8 @@ const LOG_DELAY: Duration = Duration::from_secs(5);
 pub(crate) const MAX_WRITE_ATTEMPTS: usize = 5;
 /// The maximum number of queued status updates. If an update is dropped, it is queued again when its object is next read.
 const STATUS_QUEUE_SIZE: usize = 1024;
-/// Staggers status updates. Replicas that know the revoked name write immediately. Those that know a similar name wait this long, and
-/// all others wait twice as long.
+/// The delay that staggers status updates across replicas. A replica that has issued a certificate for the revoked name writes immediately.
+/// A replica that has issued one for a similar name waits this long, and all others wait twice as long.
 const HEAD_START: Duration = Duration::from_secs(1);
 
 /// Gatepass's objects in the cluster.
@@ -128,7 +128,7 @@ pub async fn client_config(kubeconfig: Option<&Path>) -> Result<Config, ConnectE
 }
 
 impl Store {
-    /// Does not connect yet. [`Store::watch_forever`] makes the first connection and keeps `revocations` up to date.
+    /// Creates the store without connecting. [`Store::watch_forever`] makes the first connection and keeps `revocations` up to date.
     pub fn new(
         mut config: Config,
         revocations: Arc<RevocationCache>,
@@ -153,8 +153,8 @@ impl Store {
 
     /// Checks that the issuer can list revocations. The error includes a remedy.
     pub async fn check(&self) -> Result<(), String> {
-        let tried = self.resource.api.list(&ListParams::default().limit(1)).await;
-        tried
+        let result = self.resource.api.list(&ListParams::default().limit(1)).await;
+        result
             .map(drop)
             .map_err(|error| format!("{}; {}", error_message(&error), remedy(&error)))
     }
@@ -163,7 +163,8 @@ impl Store {
         self.pending_writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the view up to date and deletes expired revocations. Never returns. The old view stays in effect during a relist.
+    /// Keeps the revocation cache up to date and deletes expired revocations. Never returns. The cached revocations stay in effect during a
+    /// relist.
     pub async fn watch_forever(self: Arc<Self>) {
         let (statuses, waiting) = mpsc::channel(STATUS_QUEUE_SIZE);
         let follow = async {
@@ -174,12 +175,12 @@ impl Store {
                 newest: 0,
             };
             loop {
-                if let Err(error) = self.follow_until_lost(&statuses, &mut retry).await {
+                if let Err(error) = self.list_and_watch(&statuses, &mut retry).await {
                     self.revocations.mark_disconnected(cause(&error));
                     retry.log_once(&error);
                     // Add jitter, because all replicas lose the API server at the same time.
-                    let part = HasherRng::new().next_f64().midpoint(1.0);
-                    tokio::time::sleep(retry.pause.mul_f64(part)).await;
+                    let jitter = HasherRng::new().next_f64().midpoint(1.0);
+                    tokio::time::sleep(retry.pause.mul_f64(jitter)).await;
                 }
             }
         };
@@ -187,11 +188,7 @@ impl Store {
     }
 
     /// Lists, then watches. Returns `Ok` if an immediate relist is needed.
-    async fn follow_until_lost(
-        &self,
-        statuses: &Statuses,
-        retry: &mut RetryState,
-    ) -> Result<(), kube::Error> {
+    async fn list_and_watch(&self, statuses: &Statuses, retry: &mut RetryState) -> Result<(), kube::Error> {
         let (mut version, mut ignored) = self.read_all(statuses).await?;
         let read = number(&version);
         if read < retry.newest {
@@ -219,7 +216,8 @@ impl Store {
                 }
             };
             match read {
-                // The resource version went backwards, so the watch would miss all events until it catches up.
+                // The resource version went backwards, as after an etcd restore. Relist, because the watch would miss all events until etcd
+                // reaches the old version again.
                 Ok(now) if now < retry.newest => return Ok(()),
                 Ok(now) => {
                     retry.newest = now;
@@ -227,7 +225,7 @@ impl Store {
                     retry.error = None;
                     self.revocations.mark_synced(started);
                     if retry.logged.take().is_some() {
-                        tracing::info!("the revocations can be read again");
+                        tracing::info!("the revocations can be read from the API server again");
                     }
                 }
                 Err(error) => retry.log_once(&error),
@@ -235,26 +233,26 @@ impl Store {
         }
     }
 
-    /// Lists all revocations into a new view. Returns the resource version and the names of the invalid revocations.
+    /// Lists all revocations and replaces the cache's contents. Returns the resource version and the names of the invalid revocations.
     async fn read_all(&self, statuses: &Statuses) -> Result<(String, HashSet<String>), kube::Error> {
         let began = (self.clock)();
         *self.pending_writes() = Some(Vec::new());
         let (mut view, mut ignored) = (RevocationView::default(), HashSet::new());
         let listed = self.resource.list(ListParams::default(), |object| {
             let document = RevocationObject::new(object);
-            note(&document, &mut view, &mut ignored);
+            apply_to_view(&document, &mut view, &mut ignored);
             queue_status(document, statuses);
         });
         let version = listed.await?;
-        // Writes also take this lock, so none of them can end up in the old view only.
+        // Writes also take this lock, so a concurrent write cannot be lost when the cache's contents are replaced.
         let mut pending = self.pending_writes();
         for document in pending.take().unwrap_or_default() {
             // Older writes are already in the list, unless they have since been deleted.
             if number(&document.version) > number(&version) {
-                note(&document, &mut view, &mut ignored);
+                apply_to_view(&document, &mut view, &mut ignored);
             }
         }
-        // Swaps, so that the old view is dropped after the lock is released.
+        // Swap instead of assigning, so that the old contents are dropped after the cache's lock is released.
         self.revocations.update(|old| std::mem::swap(old, &mut view));
         self.revocations.set_invalid_count(ignored.len());
         self.revocations.mark_synced(began);
@@ -282,10 +280,11 @@ impl Store {
             let document = RevocationObject::new(object);
             document.version.clone_into(version);
             if exists {
-                self.revocations.update(|view| note(&document, view, ignored));
+                self.revocations
+                    .update(|view| apply_to_view(&document, view, ignored));
                 queue_status(document, statuses);
             } else {
-                self.revocations.update(|view| forget(&document, view));
+                self.revocations.update(|view| remove_from_view(&document, view));
                 ignored.remove(&document.name);
             }
             self.revocations.set_invalid_count(ignored.len());
@@ -296,15 +295,17 @@ impl Store {
     /// Performs a consistent read from etcd and returns its resource version.
     async fn read_newest(&self) -> Result<u64, kube::Error> {
         // No object can have this name.
-        let nothing = ListParams::default().fields("metadata.name=-");
-        let late = |_| kube::Error::Service("timed out waiting for the API server to read from etcd".into());
-        let response = tokio::time::timeout(CONSISTENT_READ_TIMEOUT, self.resource.api.list(&nothing)).await;
-        let version = response.map_err(late)??.metadata.resource_version;
+        let no_objects = ListParams::default().fields("metadata.name=-");
+        let timed_out =
+            |_| kube::Error::Service("timed out waiting for the API server to read from etcd".into());
+        let response =
+            tokio::time::timeout(CONSISTENT_READ_TIMEOUT, self.resource.api.list(&no_objects)).await;
+        let version = response.map_err(timed_out)??.metadata.resource_version;
         tokio::time::sleep(LAG).await;
         Ok(number(&version.unwrap_or_default()))
     }
 
-    /// Updates the status of each queued revocation to say whether it is in effect and, if not, why. The watch does not wait for these
+    /// Updates the status of each queued revocation to show whether it is in effect and, if not, why. The watch does not wait for these
     /// updates.
     async fn write_statuses(&self, mut waiting: mpsc::Receiver<(Instant, RevocationObject)>) {
         let mut is_logged = false;
@@ -316,7 +317,7 @@ impl Store {
             if let Err(problem) = document.validate() {
                 tracing::error!(name, %problem, "ignoring an invalid revocation");
             }
-            // If another replica writes first, this patch fails.
+            // Let replicas that have issued a certificate for the target write first. If one does, this patch fails with a conflict.
             let distance = document.target().map_or(0, |target| self.names.distance(target));
             tokio::time::sleep_until(read + HEAD_START * distance).await;
             let written = self
@@ -352,18 +353,19 @@ fn queue_status(document: RevocationObject, statuses: &Statuses) {
     }
 }
 
-/// Adds a revocation to the view, or replaces the one with its name. The old one is found by its target, which never changes.
-fn note(document: &RevocationObject, view: &mut RevocationView, ignored: &mut HashSet<String>) {
+/// Adds a revocation to `view`, replacing any earlier version, or records its name in `ignored` if it is invalid. The earlier version is
+/// looked up by target, which is immutable.
+fn apply_to_view(document: &RevocationObject, view: &mut RevocationView, ignored: &mut HashSet<String>) {
     if let Ok(checked) = document.validate() {
         view.insert(&document.name, &checked);
         ignored.remove(&document.name);
     } else {
-        forget(document, view);
+        remove_from_view(document, view);
         ignored.insert(document.name.clone());
     }
 }
 
-fn forget(document: &RevocationObject, view: &mut RevocationView) {
+fn remove_from_view(document: &RevocationObject, view: &mut RevocationView) {
     if let Some(target) = document.target() {
         view.remove(&document.name, target);
     }
@@ -380,13 +382,13 @@ impl RetryState {
             tracing::error!(
                 error = error_message(error),
                 next,
-                "the revocations cannot be read, so new ones may have no effect"
+                "the revocations cannot be read from the API server, so new revocations may not be enforced"
             );
         }
     }
 }
 
-/// What the operator should do about an error.
+/// Returns the operator's next step for an error.
 fn remedy(error: &kube::Error) -> &'static str {
     let code = match error {
         kube::Error::Api(status) => status.code,

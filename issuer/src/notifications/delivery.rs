@@ -18,9 +18,9 @@ const SEND_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// With the intervals above, the attempts span six minutes.
 const MAX_ATTEMPTS: u32 = 12;
-/// A message that could not be sent within this time is dropped, so that a backlog does not delay current requests.
+/// A message that could not be sent within this time is dropped, so that a backlog does not delay newer messages.
 const MAX_MESSAGE_AGE: Duration = Duration::from_mins(15);
-/// How long a break-glass message waits for the API server before it is sent without a claim.
+/// Timeout for claiming a break-glass message at the API server. After the timeout, the message is sent without a claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The receiving end of a [`super::Notifier`].
@@ -79,7 +79,8 @@ impl Outbox {
     }
 }
 
-/// When in doubt, this replica sends the message: a duplicate is better than silence.
+/// Tries to claim a break-glass message. Returns `false` if the claim fails with an error, because a duplicate notification is better than
+/// a missing one.
 async fn is_sent_by_other_replica(store: &Store, message: &Message) -> bool {
     let error = match timeout(CLAIM_TIMEOUT, store.claim_break_glass_notification(&message.id)).await {
         Ok(Ok(claim)) => return claim == Claim::Taken,
@@ -88,7 +89,7 @@ async fn is_sent_by_other_replica(store: &Store, message: &Message) -> bool {
     };
     tracing::warn!(
         error,
-        "failed to create the Event for a break-glass notification, so other replicas may repeat it"
+        "failed to create the Kubernetes Event that deduplicates a break-glass notification, so several replicas may send it"
     );
     false
 }
@@ -99,11 +100,14 @@ enum Undelivered {
     Rejected(Failure),
     #[error("gave up after {MAX_ATTEMPTS} attempts: {0}")]
     TooManyAttempts(Failure),
-    #[error("the message expired while the webhook was failing or rate-limiting")]
+    #[error(
+        "the notification expired in the queue, because the webhook was failing or limiting the request rate"
+    )]
     Expired,
 }
 
-/// When the receiver may be called next. It carries over between messages, because rate limits apply to the webhook as a whole.
+/// The earliest time for the next call to the webhook. It carries over between messages, because rate limits apply to the webhook as a
+/// whole.
 struct Schedule {
     next_attempt: Instant,
 }

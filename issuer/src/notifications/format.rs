@@ -1,4 +1,4 @@
-//! The request body of each format.
+//! Builds the webhook's request body in the Slack, Teams or JSON format.
 
 mod inert;
 
@@ -20,7 +20,7 @@ pub(super) fn body(message: &Message, format: NotificationFormat) -> String {
     body.to_string()
 }
 
-/// What the chat formats show.
+/// The contents of a Slack or Teams message.
 struct ChatMessage<'a> {
     title: &'static str,
     fields: Vec<(&'static str, Inert)>,
@@ -67,7 +67,7 @@ impl<'a> ChatMessage<'a> {
                 add("Denied by", denied_by.as_deref());
                 add("Expires", until.as_deref());
                 add("To review, run", approve_command.as_deref());
-                // After the role, so that a truncated preview on a phone still shows who requests what.
+                // Place the reason after the role and duration, so that a truncated preview on a phone still shows the user and role.
                 fields.insert(4, ("Reason", Inert::text(reason)));
                 approve_url.as_deref()
             }
@@ -89,8 +89,8 @@ impl<'a> ChatMessage<'a> {
     }
 }
 
-/// Uses only `text`, because compatible services such as Mattermost ignore blocks. They also parse Markdown unconditionally, so values
-/// are code spans. See <https://docs.slack.dev/messaging/formatting-message-text>.
+/// Builds a Slack message. It uses only `text`, because Slack-compatible services such as Mattermost ignore blocks. Those services also
+/// always parse Markdown, so each value is in a code span. See <https://docs.slack.dev/messaging/formatting-message-text>.
 fn slack(message: &ChatMessage<'_>) -> Value {
     let mut lines = vec![format!("*{}*", message.title)];
     for (label, value) in &message.fields {
@@ -101,7 +101,7 @@ fn slack(message: &ChatMessage<'_>) -> Value {
     json!({"text": lines.join("\n"), "unfurl_links": false, "unfurl_media": false})
 }
 
-/// Values are `TextRun`s, which, unlike a `TextBlock` or `FactSet`, are not parsed as Markdown. See
+/// Builds a Teams card. Each value is a `TextRun`, because Teams would parse a `TextBlock` or `FactSet` as Markdown. See
 /// <https://learn.microsoft.com/adaptive-cards/authoring-cards/text-features>.
 fn teams(message: &ChatMessage<'_>) -> Value {
     let title = json!({"type": "TextBlock", "text": message.title, "size": "Medium", "weight": "Bolder"});

@@ -9,7 +9,7 @@ use gatepass_core::policy::detection::Event;
 use gatepass_core::token::marker::MacDomain;
 use serde::Serialize;
 
-/// The maximum number of bytes taken from each string in an audit event.
+/// The maximum length, in bytes, of each string that is copied from an audit event.
 const MAX_EVENT_FIELD_LEN: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The `type` in the format `json`.
+    /// The value of `type` when `notifications.format` is `json`.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Requested => "sudo.requested",
@@ -35,14 +35,15 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub(super) struct Message {
     pub(super) kind: Kind,
-    /// The same on every replica. It is a MAC, so that an attacker cannot suppress the message by claiming its ID in advance.
+    /// The message ID, which is the same on every replica. It is a MAC, so that an attacker cannot predict the ID and suppress the message
+    /// by claiming it in advance.
     pub(super) id: String,
     /// When the event happened, in RFC 3339 format.
     pub(super) time: String,
     pub(super) data: Data,
 }
 
-/// The `data` member in the format `json`.
+/// The value of `data` when `notifications.format` is `json`.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Data {
     pub(super) cluster: ClusterData,
@@ -81,7 +82,7 @@ pub(super) enum Details {
 }
 
 impl Message {
-    /// `None` for changes that are not reported: a withdrawal, or an approval that is not the last one.
+    /// Returns `None` for changes that are not reported: a withdrawal, an expiry, or an approval that does not yet grant the role.
     pub(super) fn for_role(request: &SudoRequest, cluster: &Cluster, now: i64) -> Option<Self> {
         let kind = match request.state {
             State::Waiting if request.approved_by.is_empty() => Kind::Requested,

@@ -1,4 +1,4 @@
-//! One delivery attempt.
+//! Makes one attempt to deliver a notification to the webhook.
 //!
 //! The URL is a secret. A [`Failure`] therefore holds neither the HTTP client's error, which quotes the URL, nor the response body, which
 //! may echo it.
@@ -38,7 +38,7 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    /// Whether a later attempt may succeed. That includes a Secret that the kubelet has not mounted yet.
+    /// Whether a later attempt may succeed. A configuration error is temporary, because the kubelet may not have mounted the Secret yet.
     pub(super) fn is_temporary(&self) -> bool {
         match self {
             Self::Misconfigured(_) | Self::NoResponse(_) => true,
@@ -57,7 +57,7 @@ impl Failure {
 /// Posts a message, with the client's timeout and without following redirects. `now` is in Unix seconds.
 pub(super) async fn post(webhook: Arc<Notifications>, message: &Message, now: i64) -> Result<(), Failure> {
     let format = webhook.format;
-    // Both steps read files.
+    // Loading the secrets and building the client both read files, so they run on a blocking thread.
     let prepared = tokio::task::spawn_blocking(move || {
         let secrets = webhook.read_secrets()?;
         Ok::<_, BoxError>((secrets, https::client(webhook.certificate_authority.as_deref())?))
@@ -88,7 +88,8 @@ fn signature(key: &hmac::Key, id: &str, now: i64, body: &str) -> String {
     format!("v1,{}", BASE64.encode(tag.as_ref()))
 }
 
-/// Also removes the hostname, which TLS errors quote. Some services put the secret there.
+/// Converts a connection error, and removes the webhook's hostname from it. TLS errors quote the hostname, and some services put the
+/// webhook's secret in the hostname.
 fn no_response(error: &(dyn Error + 'static), url: &str) -> Failure {
     let cause = root_cause(error).to_string();
     Failure::NoResponse(match Url::parse(url).ok().as_ref().and_then(Url::host_str) {

@@ -34,7 +34,7 @@ pub(crate) struct FlowState {
 /// Errors from obtaining an ID token.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FlowError {
-    #[error("the identity provider's metadata has no HTTPS URL in `{0}`")]
+    #[error("the identity provider's discovery document has no HTTPS URL in `{0}`")]
     Endpoint(&'static str),
     #[error("the identity provider returned no ID token: {0}")]
     Token(String),
@@ -104,7 +104,7 @@ impl CodeFlow<'_> {
     }
 }
 
-/// Response headers are dropped, so that JSON is accepted under any `Content-Type`.
+/// Sends a token request. Drops the response headers, so that the `oauth2` crate accepts JSON with any `Content-Type`.
 async fn send(client: reqwest::Client, request: HttpRequest) -> Result<HttpResponse, reqwest::Error> {
     let response = client.execute(request.try_into()?).await?;
     let status = response.status();

@@ -18,7 +18,8 @@ pub use fetch::{ClientError, FetchError, Fetcher};
 
 /// The minimum interval between fetches from one provider, including failed ones.
 const COOLDOWN: Duration = Duration::from_secs(10);
-/// How long a request waits for a fetch. The plugin must get the error before its own timeout; the fetch continues.
+/// How long a request waits for a fetch. It is short enough for the plugin to receive an error before its own timeout. The fetch itself
+/// continues in the background.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between background fetches. While fetches succeed, it bounds how long a withdrawn key is accepted.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The first line.
+/// The first line of a recording.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Header {
     pub(crate) version: u8,
@@ -16,7 +16,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// The real size of a terminal follows in a [`Kind::Resize`] event.
+    /// Uses a default size of 80x24. The terminal's actual size follows in a [`Kind::Resize`] event.
     pub(crate) fn new(timestamp: i64, metadata: Metadata) -> Self {
         Self {
             version: 2,
@@ -28,7 +28,7 @@ impl Header {
     }
 }
 
-/// Who opened which shell. Members have the same names as in the audit log.
+/// Identifies the user and the shell. Members have the same names as in the audit log.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Metadata {
@@ -65,7 +65,7 @@ pub(crate) struct Sudo {
     pub(crate) approved_by: Vec<String>,
 }
 
-/// Every further line: the seconds since the start, the type, and the data.
+/// A line after the header: the seconds since the start of the session, the event type, and the data.
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
 pub(crate) struct Event(pub(crate) f64, pub(crate) Kind, pub(crate) String);
 
@@ -82,13 +82,14 @@ pub(crate) enum Kind {
     /// A note for auditors, such as the start of a gap.
     #[serde(rename = "m")]
     Marker,
-    /// The exact bytes of the next event in base64, if they are not UTF-8. That event has U+FFFD in place of the invalid bytes.
+    /// The exact bytes of the next event, in base64. Written only if they are not valid UTF-8, in which case the next event has U+FFFD in
+    /// place of the invalid bytes.
     #[serde(rename = "b")]
     Bytes,
-    /// An [`End`] as JSON. It is missing while the session is open, and if the replica was killed.
+    /// An [`End`] as JSON. This event is missing if the session is still open or the replica was killed.
     #[serde(rename = "e")]
     End,
-    /// Written by a later version.
+    /// An event type that a later version of Gatepass has written.
     #[serde(other)]
     Unknown,
 }
@@ -102,7 +103,7 @@ pub(crate) struct End {
     /// Why the gateway closed the session, or why the session did not start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
-    /// The number of bytes in all gaps.
+    /// The total number of bytes in the recording's gaps.
     pub(crate) unrecorded_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Encrypts segments with age. The gateway has only public keys, so it cannot read what it wrote.
+//! Encrypts and decrypts segments with age. The gateway has only public keys, so it cannot read the recordings that it writes.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
@@ -30,7 +30,7 @@ pub(crate) fn encrypt(recipients: &[Recipient], plaintext: &[u8]) -> io::Result<
         Recipient::Ssh(key) => key,
     });
     let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
-    // Leave room for age's header and tags, so that the buffer does not double.
+    // Leave room for age's header and authentication tags, so that the buffer is not reallocated at twice the size.
     let mut writer = encryptor.wrap_output(Vec::with_capacity(plaintext.len() + 4096))?;
     writer.write_all(plaintext)?;
     writer.finish()
@@ -46,7 +46,7 @@ pub(crate) fn hash(ciphertext: &[u8]) -> String {
 pub(crate) struct Identities(Vec<Box<dyn age::Identity>>);
 
 impl Identities {
-    /// Adds the keys of an age identity file, or an SSH private key. No error quotes the file.
+    /// Adds the keys from an age identity file or an SSH private key file. Errors never include the file's contents.
     pub(crate) fn add_file(&mut self, path: &Path) -> io::Result<()> {
         let file = Zeroizing::new(std::fs::read(path)?);
         if let Ok(key @ ssh::Identity::Unencrypted(_)) = ssh::Identity::from_buffer(&file[..], None) {

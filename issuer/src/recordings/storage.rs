@@ -1,4 +1,4 @@
-//! Where recordings are kept: a directory or a bucket, with one object per segment at `DATE/ID/NUMBER.age`.
+//! Stores recordings in a directory or a bucket, with one object per segment at `DATE/ID/NUMBER.age`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,21 +22,25 @@ use url::Url;
 
 /// How long a write may take, including retries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A write to a directory occupies a thread until the file system responds, even after it has timed out. Without a limit, a hung mount would
-/// take all blocking threads, which DNS lookups need too.
+/// The maximum number of concurrent writes to a directory. Each write occupies a thread until the file system responds, even after it has
+/// timed out. Without a limit, a hung mount would use up all blocking threads, which DNS lookups also need.
 const MAX_FILE_WRITES: usize = 32;
-/// Far above the size of any segment that the gateway writes.
+/// The maximum size of a segment that is read, in bytes. The gateway writes much smaller segments.
 const MAX_SEGMENT_LEN: u64 = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    #[error(transparent)]
+    #[error(
+        "{0}; check that the storage location is correct and reachable, and that the credentials allow access to it"
+    )]
     Store(#[from] object_store::Error),
-    #[error(transparent)]
+    #[error("{0}; correct the path in the storage location")]
     Path(#[from] object_store::path::Error),
-    #[error("the storage did not respond within {} s", WRITE_TIMEOUT.as_secs())]
+    #[error("the storage did not respond within {} s; check that it is running and reachable", WRITE_TIMEOUT.as_secs())]
     Timeout,
-    #[error("the object is too large to be a segment")]
+    #[error(
+        "the object is larger than any segment that the gateway writes; check who else can write to the storage"
+    )]
     TooLarge,
 }
 
@@ -51,7 +55,7 @@ impl StorageError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     Directory(PathBuf),
-    /// An `s3`, `gs` or `az` URL. Its query holds options of the storage library.
+    /// An `s3`, `gs` or `az` URL. Its query parameters are options for the `object_store` crate.
     Bucket(Url),
 }
 
@@ -75,8 +79,8 @@ impl FromStr for Location {
         let has_user = !url.username().is_empty() || url.password().is_some();
         if has_user || url.query_pairs().any(|(name, _)| !options.contains(&&*name)) {
             return Err(
-                "an s3 URL may have only the parameters endpoint, region and checksum_algorithm, and an az URL only endpoint and \
-                 account_name; credentials come from the environment",
+                "the URL contains credentials or an unsupported parameter: s3 URLs support endpoint, region and checksum_algorithm, az \
+                 URLs support endpoint and account_name, and gs URLs support none. Pass credentials in environment variables",
             );
         }
         let is_http =
@@ -85,13 +89,13 @@ impl FromStr for Location {
             .query_pairs()
             .any(|(name, value)| name == "endpoint" && !is_http(&value))
         {
-            return Err("endpoint must be an https or http URL");
+            return Err("the `endpoint` parameter must be an https or http URL");
         }
         Ok(Self::Bucket(url))
     }
 }
 
-/// Names a recording, as in `2026-03-17T091500Z-5f2c81d0a7b3`. IDs sort by their start time.
+/// The ID of a recording, such as `2026-03-17T091500Z-5f2c81d0a7b3`. IDs sort by start time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordingId(String);
 
@@ -140,7 +144,7 @@ impl fmt::Display for RecordingId {
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
     pub(crate) numbers: BTreeSet<u32>,
-    /// When the newest one was stored, in Unix seconds.
+    /// When the newest segment was stored, in Unix seconds.
     pub(crate) modified: i64,
 }
 
@@ -151,7 +155,7 @@ pub(crate) struct Storage {
     file_writes: Option<Arc<Semaphore>>,
 }
 
-/// Shows nothing of the store, which holds credentials.
+/// Omits the store, which contains credentials.
 impl fmt::Debug for Storage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Storage")
@@ -173,7 +177,8 @@ impl Storage {
         }
     }
 
-    /// Sends no request, so that an issuer can start while its storage is down. A directory is relative to `base`.
+    /// Opens the storage without sending a request, so that the issuer can start during a storage outage. A relative directory is resolved
+    /// against `base`.
     pub(crate) fn open(location: &Location, base: &Path) -> Result<Self, StorageError> {
         Ok(match location {
             Location::Directory(path) => {
@@ -198,7 +203,8 @@ impl Storage {
         self.put(&id.segment(number), data).await
     }
 
-    /// Checks that the storage accepts writes. It leaves a small object, because the issuer should not be allowed to overwrite or delete.
+    /// Checks that the storage accepts writes. Each call leaves a small object behind, because the issuer should not have permission to
+    /// overwrite or delete objects.
     pub(crate) async fn probe(&self, now: i64) -> Result<(), StorageError> {
         let key = format!("probes/{}", RecordingId::new(now));
         self.put(&key.into(), "probe\n".into()).await
@@ -231,7 +237,7 @@ impl Storage {
         Ok(object.bytes().await?.into())
     }
 
-    /// Returns the recordings of the days whose first second, in Unix time, satisfies `is_wanted`.
+    /// Lists the recordings of each day that `is_wanted` accepts. `is_wanted` receives the start of the day in Unix seconds.
     pub(crate) async fn list(
         &self,
         is_wanted: impl Fn(i64) -> bool,
@@ -285,7 +291,7 @@ fn bucket(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error> {
             "allow_http".into(),
             endpoint.starts_with("http:").to_string().into(),
         ));
-        // The variable of this name would otherwise take precedence.
+        // Also set the S3-specific option, because the environment variable `AWS_ENDPOINT_URL_S3` would otherwise override `endpoint`.
         options.extend((url.scheme() == "s3").then(|| ("aws_endpoint_url_s3".into(), endpoint)));
     }
     // The builders have the same methods, but no common trait.

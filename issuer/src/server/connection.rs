@@ -1,4 +1,4 @@
-//! A connection, as request handlers see it.
+//! The per-connection state that request handlers use.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -33,14 +33,14 @@ pub enum BodyPermit<'a> {
     Client { _slot: BodySlot },
 }
 
-/// The configuration that verified a credential, its token (`None` for the certificate alone), and the result.
+/// The configuration that a credential was verified with, its token (`None` for a client certificate alone), and the verified credential.
 type CachedCredential = (Weak<Cluster>, Option<String>, Arc<GatewayCredential>);
 
 struct State {
     certificate: Option<ClientCertificate>,
     /// See [`Connection::credential`].
     credential: Mutex<Option<CachedCredential>>,
-    /// Holds this connection's place in the overall limit and in the per-user limit.
+    /// The connection's slots in the overall connection limit and in the per-user limit.
     slot: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
     tunnel: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Held while a request body is read into memory.
@@ -48,8 +48,8 @@ struct State {
     waiting: Semaphore,
 }
 
-/// Keeps a connection alive or closes it. The handle does not own the connection, because a tunnel that owned its connection would never be
-/// dropped.
+/// Keeps a connection alive or closes it. The handle does not own the connection: a connection owns its tunnel, which holds a handle, so
+/// ownership would create a reference cycle.
 #[derive(Clone, Default)]
 pub struct CancelHandle {
     is_authenticated: Arc<AtomicBool>,
@@ -126,7 +126,7 @@ impl Connection {
         }
     }
 
-    /// Returns the connection as one request from a terminating proxy sees it. Must be called in the request's own task.
+    /// Returns the connection state for one request from a TLS-terminating proxy. Must be called in the request's own task.
     pub(super) fn for_proxied_request(mut self, client: IpAddr, body_slots: BodySlots) -> Self {
         if let Some(reset) = stream_reset::handle() {
             self.cancel_handle.cancel = reset;
@@ -135,7 +135,8 @@ impl Connection {
         self
     }
 
-    /// Whether the peer is a terminating proxy, which sends many users' requests over one connection. It has no client certificate.
+    /// Whether the peer is a TLS-terminating proxy, which sends many users' requests over one connection. Such a connection has no client
+    /// certificate.
     pub fn is_shared(&self) -> bool {
         self.proxied.is_some()
     }
@@ -145,8 +146,8 @@ impl Connection {
         Some(&self.state.certificate.as_ref()?.key)
     }
 
-    /// Verifies a token, or the client certificate if there is no token. The last result is cached while `cluster` is active, so all
-    /// requests with that credential share one verification and one copy.
+    /// Verifies a token, or the client certificate if there is no token. The last result is cached until the configuration in `cluster` is
+    /// replaced, so consecutive requests with the same credential share one verification and one copy.
     pub fn credential(
         &self,
         cluster: &Arc<Cluster>,
@@ -157,8 +158,8 @@ impl Connection {
             .credential
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some((by, known, credential)) = &*last
-            && by.as_ptr() == Arc::as_ptr(cluster)
+        if let Some((verified_by, known, credential)) = &*last
+            && verified_by.as_ptr() == Arc::as_ptr(cluster)
             && is_same_token(known.as_deref(), token)
         {
             return Ok(Arc::clone(credential));
@@ -187,11 +188,11 @@ impl Connection {
         self.cancel_handle.is_authenticated.store(true, Ordering::Release);
     }
 
-    /// Makes a shared connection count against the user who sent its latest request, instead of the previous one. A proxy cannot reuse a
-    /// connection until its client has read the response, so one user could otherwise occupy all of them.
+    /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse a connection until its
+    /// client has read the response, so one user could otherwise occupy all of the proxy's connections.
     pub fn reassign<E>(&self, user_slot: impl FnOnce() -> Result<Arc<()>, E>) -> Result<(), E> {
         let mut slot = self.state.slot.lock().unwrap_or_else(PoisonError::into_inner);
-        // Release the previous slot first, because it may be the same user's last one.
+        // Release the previous slot first. It may belong to the same user, who could otherwise be rejected at the limit.
         slot.1 = Arc::default();
         slot.1 = user_slot()?;
         Ok(())

@@ -30,15 +30,18 @@ use super::stream_reset::StreamExecutor;
 use super::tls::{ClientCertificate, common_name};
 use super::{ClientName, Limits, ListenerConfig, ListenerTls, RemoteAddr, proxy_protocol, wait_for_stop};
 
-/// Maximum total size of a request's headers. The largest is a gateway token that holds [`gatepass_api::limit::NAMES`] in base64.
+/// Maximum total size of a request's headers. The largest header is a gateway token, which contains up to [`gatepass_api::limit::NAMES`]
+/// bytes of group names, encoded in base64.
 const MAX_HEADER: usize = 80 * 1024;
 const MAX_HEADERS: usize = 64;
-/// Extra headers allowed for cookies: as many as browsers keep. Over HTTP/2, each cookie of the parent domain is a separate header.
+/// The number of `Cookie` headers allowed in addition to `MAX_HEADERS`. Browsers keep at most this many cookies per domain. Over HTTP/2,
+/// each cookie is a separate header, including those of the parent domain.
 const MAX_COOKIES: usize = 180;
 /// Idle timeout for connections with a client certificate. It exceeds client-go's 90 s, because a request sent on a closing connection can
 /// be lost.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(100);
-/// Idle timeout for a terminating proxy's connections. For the same reason, it exceeds the 4000 s that AWS ALB can be set to.
+/// Idle timeout for a TLS-terminating proxy's connections. It exceeds AWS ALB's maximum idle timeout of 4000 s, so that the proxy never
+/// sends a request on a connection that the issuer is closing.
 const PROXY_IDLE_TIMEOUT: Duration = Duration::from_mins(70);
 /// Maximum number of concurrent HTTP/2 requests per connection. `WINDOW` limits the inbound bytes buffered for all of them together, and
 /// `SEND_BUFFER` the outbound bytes for each.
@@ -60,7 +63,7 @@ pub(super) struct ConnectionHandler {
 
 /// The other end of a connection.
 struct Peer {
-    /// The address from the PROXY protocol header, or else the socket's.
+    /// The address from the PROXY protocol header or, if there is none, the socket's peer address.
     address: SocketAddr,
     is_terminating_proxy: bool,
     name: Option<ClientName>,
@@ -104,7 +107,7 @@ impl ConnectionHandler {
             },
             () = cancel_handle.cancelled() => return,
         };
-        let certificate = presented(&stream).and_then(ClientCertificate::parse);
+        let certificate = client_certificate(&stream).and_then(ClientCertificate::parse);
         let connection = Connection::new(certificate, Some(slot), cancel_handle);
         self.accepted(peer, connection).serve_http(stream).await;
     }
@@ -142,13 +145,13 @@ async fn handshake(
     let peer = Peer {
         address: remote,
         is_terminating_proxy: proxy.is_some(),
-        name: presented(&stream).and_then(common_name).map(ClientName),
+        name: client_certificate(&stream).and_then(common_name).map(ClientName),
     };
     Some((Box::new(stream), peer))
 }
 
 /// Returns the client's certificate in DER.
-fn presented(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
+fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
     Some(stream.get_ref().1.peer_certificates()?.first()?)
 }
 
@@ -211,7 +214,8 @@ impl Served {
             .max_send_buf_size(SEND_BUFFER)
             .max_header_list_size(MAX_HEADER as u32);
         if is_shared {
-            // One user's stalled upload must not use up the connection's window, nor their cancelled requests close the connection.
+            // On a shared connection, one user's stalled upload must not exhaust the flow-control window, and one user's cancelled requests
+            // must not close the connection.
             http.http2()
                 .initial_connection_window_size(MAX_STREAMS * WINDOW)
                 .max_pending_accept_reset_streams(MAX_STREAMS as usize);
@@ -242,7 +246,8 @@ impl Served {
         self.handler.router.clone().oneshot(request).await
     }
 
-    /// Uses the current configuration, because a proxy's connection can stay open indefinitely.
+    /// Returns the address of the request's client. Uses the current list of trusted proxies, because a proxy's connection can stay open
+    /// across configuration reloads.
     fn client_address(&self, request: &Request<Incoming>) -> SocketAddr {
         let (config, peer) = (self.handler.tls.as_ref().map(|tls| tls.load()), self.peer.address);
         let proxy = config.as_ref().and_then(|config| config.terminating_proxy(peer));

@@ -27,8 +27,9 @@ impl TrustedProxies {
 
     /// Returns the client's address for a request from `peer`.
     ///
-    /// Each proxy appends its own peer to `X-Forwarded-For`, so the header is read from the right, and only while the entry's author is
-    /// trusted. The client may have written everything to the left of that. The port is 0 if the proxy does not report one.
+    /// Each proxy appends its own peer's address to `X-Forwarded-For`. The header is therefore read from the right, up to the first address
+    /// that is not a trusted proxy. The client may have forged all entries to the left of that address. The port is 0 if the proxy does not
+    /// report one.
     pub(super) fn client_address(&self, peer: SocketAddr, headers: &HeaderMap) -> SocketAddr {
         let lines = headers.get_all("x-forwarded-for").iter().rev();
         let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
@@ -42,7 +43,7 @@ impl TrustedProxies {
     }
 }
 
-/// Parses an `X-Forwarded-For` entry. Azure's Application Gateway includes the port, and AWS ALB can.
+/// Parses an `X-Forwarded-For` entry, with or without a port. Azure Application Gateway includes the port, and AWS ALB optionally does.
 fn parse_entry(entry: &[u8]) -> Option<SocketAddr> {
     let entry = str::from_utf8(entry.trim_ascii()).ok()?;
     let without_port = || Some(SocketAddr::new(entry.trim_matches(['[', ']']).parse().ok()?, 0));
@@ -65,8 +66,8 @@ impl TerminatingProxies {
     /// `tls` must not request a client certificate, which would identify the proxy rather than a user.
     pub fn new(trusted: TrustedProxies, tls: Arc<ServerConfig>) -> Self {
         let mut tls = Arc::unwrap_or_clone(tls);
-        // Without ALPN, a proxy uses HTTP/1.1 unless it is forced to use HTTP/2. Concurrent requests then share nothing, whereas HAProxy
-        // stops reading a whole HTTP/2 connection when one stream's client stops.
+        // Disable ALPN, so that a proxy uses HTTP/1.1 unless it is forced to use HTTP/2. Concurrent requests then have separate
+        // connections. Over HTTP/2, HAProxy stops reading the whole connection when the client of one stream stops reading.
         tls.alpn_protocols.clear();
         Self {
             trusted,
@@ -75,12 +76,12 @@ impl TerminatingProxies {
     }
 }
 
-/// Counts the request bodies that are being read for each client address. A limit on a shared connection would let one slow client delay
-/// every other user's login.
+/// Counts the request bodies that are being read for each client address. The limit is per address, because a limit per connection would
+/// let one slow client delay the logins of all users who share a proxy's connection.
 #[derive(Clone, Default)]
 pub(super) struct BodySlots(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
-/// Releases its place in [`BodySlots`] when dropped.
+/// Decrements a client's count in [`BodySlots`] when dropped.
 pub struct BodySlot(BodySlots, IpAddr);
 
 impl BodySlots {

@@ -26,8 +26,9 @@ pub(super) enum HeaderError {
     Version2(#[from] v2::ParseError),
 }
 
-/// Consumes the header, and nothing after it. Returns `None` if it names no client, as in a health check, or if there is no header: other
-/// replicas often share the proxy's network. A TLS handshake never starts like a header.
+/// Reads the client's address from the header, and consumes nothing after it. Returns `None` if the header has no address, as in a health
+/// check, or if there is no header. The header is optional because other replicas connect directly, often from the proxy's network. The
+/// first byte distinguishes a header from a TLS handshake.
 pub(super) async fn read_source(stream: &mut TcpStream) -> Result<Option<SocketAddr>, HeaderError> {
     let mut first = [0];
     stream.peek(&mut first).await?;
@@ -39,7 +40,8 @@ pub(super) async fn read_source(stream: &mut TcpStream) -> Result<Option<SocketA
     Ok(source.map(canonical))
 }
 
-/// Warns if a peer that may not send a header has sent one. Its handshake will fail, and if it is a load balancer, so will every user's.
+/// Logs a warning if an untrusted peer has sent a PROXY protocol header. The peer's TLS handshake will fail, so if the peer is a load
+/// balancer, no user can connect.
 pub(super) async fn warn_if_present(stream: &TcpStream, peer: SocketAddr) {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let mut start = [0; 6];
@@ -48,7 +50,7 @@ pub(super) async fn warn_if_present(stream: &TcpStream, peer: SocketAddr) {
     {
         return;
     }
-    // Anyone can cause this warning, so it becomes rarer each time.
+    // Any client can trigger this warning, so log it exponentially less often.
     let count = COUNT.fetch_add(1, Ordering::Relaxed) + 1;
     if count.is_power_of_two() {
         tracing::warn!(%peer, count, "refused a PROXY protocol header: if this peer is your load balancer, add it to listen.proxyProtocol.trustedProxies");

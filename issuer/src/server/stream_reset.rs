@@ -15,7 +15,7 @@ tokio::task_local! {
 /// Spawns the tasks of a connection's streams.
 #[derive(Clone, Copy)]
 pub(super) struct StreamExecutor {
-    /// Whether streams get a [`handle`].
+    /// Whether each stream can be reset through [`handle`].
     pub(super) is_resettable: bool,
 }
 

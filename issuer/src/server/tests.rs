@@ -24,7 +24,7 @@ use tokio_rustls::rustls::{
 
 use super::*;
 
-/// The value for whichever timeout a test waits for.
+/// The duration of the timeout that a test expects to expire.
 const SHORT: Duration = Duration::from_millis(300);
 
 fn limits() -> Limits {

@@ -27,7 +27,7 @@ pub enum TlsVersion {
     V1_3,
 }
 
-/// Why a serving certificate is not usable.
+/// Errors from building a listener's TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("invalid certificate: expected at least one PEM-encoded X.509 certificate")]
@@ -40,12 +40,12 @@ pub enum TlsError {
     Clients(#[from] VerifierBuilderError),
 }
 
-/// The CA that signs client certificates, for listeners that ask for one.
+/// The CA that signs client certificates, for listeners that require one.
 #[derive(Clone, Debug)]
 pub struct ClientCa(Vec<CertificateDer<'static>>);
 
 impl ClientCa {
-    /// Reads all certificates of a PEM text.
+    /// Parses all certificates in a PEM string.
     pub fn from_pem(pem: &str) -> Result<Self, TlsError> {
         let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
             .collect::<Result<_, _>>()
@@ -65,7 +65,7 @@ impl ClientCa {
     }
 }
 
-/// The last common name of a certificate in DER.
+/// Returns the last common name in the subject of a DER-encoded certificate.
 pub(super) fn common_name(certificate: &[u8]) -> Option<Arc<str>> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let name = certificate.subject().iter_common_name().last()?;
@@ -89,23 +89,23 @@ impl ClientCertificate {
     }
 }
 
-/// The client certificates that a listener asks for.
+/// How a listener authenticates clients in the TLS handshake.
 #[derive(Clone, Debug)]
 pub enum ClientAuthMode {
-    /// None.
+    /// No client certificate is requested.
     Disabled,
-    /// Every client needs one that this CA signed.
+    /// Every client must present a certificate that this CA has signed.
     SignedBy(ClientCa),
-    /// Any certificate, or none. The handshake only proves possession of the key, and the gateway verifies the rest. A strict check would
-    /// fail the handshake for an expired certificate, and client-go would not run the plugin again.
+    /// Clients may present any certificate, or none. The handshake only proves possession of the key, and the gateway verifies the
+    /// certificate later. An expired certificate must get a 401, because client-go does not rerun the plugin after a failed handshake.
     Any(AnyClientVerifier),
 }
 
-/// Accepts the key of any client certificate.
+/// Accepts any client certificate, provided that the client proves possession of its key.
 #[derive(Clone, Debug)]
 pub struct AnyClientVerifier {
-    /// The names of the CAs whose certificates users have. A browser without such a certificate then does not prompt for one, and
-    /// `break-glass drill` learns from them whether its kit is accepted.
+    /// The CA names that the server advertises in the handshake. A browser prompts for a certificate only if it has one from these CAs.
+    /// `break-glass drill` reads the names to check that the issuer trusts its break-glass CA.
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }

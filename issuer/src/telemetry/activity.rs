@@ -15,8 +15,8 @@ use gatepass_core::policy::delegation;
 const IDLE_TIMEOUT: i64 = 600;
 /// The maximum number of addresses kept per session. A second address can indicate a stolen credential.
 const MAX_ADDRESSES: usize = 4;
-/// The maximum number of rejections kept in total. `MAX_REFUSALS_PER_USER` is the limit per user, so that one user cannot evict the others'
-/// entries.
+/// The maximum number of rejections kept in total. `MAX_REFUSALS_PER_USER` is the limit per user, so that one user cannot evict other
+/// users' entries.
 const MAX_REFUSALS: usize = 100;
 const MAX_REFUSALS_PER_USER: usize = 3;
 

@@ -70,7 +70,7 @@ pub enum Event {
     /// The issuer rejected a sudo API call.
     #[serde(rename = "sudo.refused")]
     SudoRefused,
-    /// A gateway request completed that was mutating, long-running or made with a sudo role.
+    /// A request through the gateway has completed. Recorded for mutating and long-running requests, and under sudo or break-glass.
     #[serde(rename = "gateway.passed")]
     GatewayRequest,
     /// The API server accepted a long-running request: a watch, a followed log, a shell or a port-forward. Its `gateway.passed` record,
@@ -102,7 +102,7 @@ pub struct Record<'a> {
     /// Why the request was rejected.
     #[serde(flatten)]
     pub refusal: Option<RefusalDetails<'a>>,
-    /// What is known about the request.
+    /// Details that were collected while the request was processed.
     #[serde(flatten)]
     pub context: &'a AuditContext,
     /// The certificate that was signed.
@@ -134,8 +134,8 @@ impl<'a> RefusalDetails<'a> {
     }
 }
 
-/// The members of the gateway's records. Only `gateway.passed` has the request's members at the top level, so that a consumer that selects
-/// records by `path` or `credentialId` counts each request once.
+/// The members that are specific to the gateway's audit records. Only `gateway.passed` has the request's members at the top level. The
+/// other records nest them, so that a query by `path` or `credentialId` counts each request once.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub enum GatewayDetails<'a> {
@@ -199,13 +199,13 @@ pub struct GatewayRequest<'a> {
 pub struct PodAccess {
     pub namespace: String,
     pub pod: String,
-    /// Absent if the client named none, which selects the pod's only container.
+    /// Absent if the client did not specify a container, in which case the pod's only container is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
     /// The command of `exec`, with its arguments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<Vec<String>>,
-    /// Whether `exec` or `attach` asked for a terminal.
+    /// Whether `exec` or `attach` requested a terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tty: Option<bool>,
     /// The exit code of `exec`, if the command has exited and the client used WebSocket protocol 4 or 5.

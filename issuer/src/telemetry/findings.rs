@@ -14,7 +14,7 @@ use dedup::ReportedFindings;
 
 /// The maximum number of bytes logged of an untrusted string.
 const MAX_FIELD_LEN: usize = 256;
-/// The limit for usernames and paths.
+/// The maximum number of bytes logged of a username or path.
 const MAX_NAME_LEN: usize = 1024;
 /// The maximum number of groups, and of addresses, that are logged.
 const MAX_LIST_LEN: usize = 64;
@@ -27,7 +27,6 @@ pub struct FindingReporter {
 }
 
 impl FindingReporter {
-    /// Starts without any reported findings.
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self {
             seen: Mutex::default(),
@@ -35,7 +34,7 @@ impl FindingReporter {
         }
     }
 
-    /// Reports the new findings among `analysis`, and returns them. `now` is in Unix seconds.
+    /// Reports the findings in `analysis` that are new, and returns them. `now` is in Unix seconds.
     pub fn report(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) -> Vec<Finding> {
         let mut reported = Vec::new();
         for finding in &analysis.findings {
@@ -78,7 +77,7 @@ fn log(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) {
         request_uri = %sanitize(&event.request_uri, MAX_NAME_LEN),
         audit_id = short(&event.audit_id),
         first_seen = rfc3339(event.received_at().unwrap_or(now)),
-        "suspicious certificate use detected"
+        "suspicious certificate use detected; see docs/monitoring.md#respond-to-a-finding"
     );
 }
 

@@ -41,13 +41,13 @@ impl Counters {
     }
 }
 
-/// What happened to a notification.
+/// The result of an attempt to deliver a notification.
 #[derive(Clone, Copy, Debug)]
 pub enum NotificationOutcome {
     Delivered,
-    /// An attempt failed in a way that a later one may not.
+    /// The attempt failed with a temporary error, and will be retried.
     Retried,
-    /// The message is lost.
+    /// The notification was dropped.
     Failed,
 }
 
@@ -124,8 +124,8 @@ impl Metrics {
     }
 
     /// Adjusts the gateway's in-flight gauge.
-    pub fn add_in_flight(&self, more: i64) {
-        self.open.inc_by(more);
+    pub fn add_in_flight(&self, delta: i64) {
+        self.open.inc_by(delta);
     }
 
     /// Counts an API server response to a gateway request. `seconds` is its latency, or `None` for long-running requests such as
@@ -203,7 +203,8 @@ impl Metrics {
             "Session recordings that were started",
             self.recordings.clone(),
         );
-        let help = "Failures to record a shell because of the storage, the limit on shells per replica or recording.maxSize, by outcome: the shell was refused, closed, or continued";
+        let help = "Failures to record a shell, by outcome: the shell was refused, closed, or continued. Counts storage failures, the \
+                    limit on shells per replica, and recording.maxSize";
         all.register("recording_failures", help, self.recording_failures.family.clone());
         let count = ConstGauge::new(revocations.count() as i64);
         all.register("revocations", "Revocations in this replica's cache", count);
@@ -218,7 +219,7 @@ impl Metrics {
         all.register("build", "The version of the running issuer", version);
         let mut text = String::new();
         encode(&mut text, &all).expect("writing to a String cannot fail");
-        // Prometheus 2 compares these labels as strings, and has stored them without the decimal point.
+        // Prometheus 2 compares `le` labels as strings, and existing series have these bounds without a decimal point.
         text.replace(r#"le="2.0""#, r#"le="2""#)
             .replace(r#"le="10.0""#, r#"le="10""#)
     }

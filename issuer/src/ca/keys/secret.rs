@@ -26,7 +26,7 @@ const DIRECTORY: &str = "/run/gatepass";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a new replica waits for running replicas to restore an empty Secret before it generates new keys.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Placeholder for the issuer's address in the webhook kubeconfigs. An administrator replaces it.
+/// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
 const ADDRESS: &str = "ADDRESS";
 
 /// Errors from loading or creating the keys.
@@ -42,7 +42,7 @@ pub enum SecretError {
     #[error(transparent)]
     Generate(#[from] GenerateError),
     /// Files cannot be read or written.
-    #[error("{DIRECTORY}: {0}")]
+    #[error("failed to read or write the key files in {DIRECTORY}: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -89,7 +89,8 @@ impl KeySecret {
         Ok(are_new)
     }
 
-    /// Appends to files in the Secret, unless the Secret has changed since the last copy. Then refreshes the local copy.
+    /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends nothing if the Secret has changed since it
+    /// was last copied.
     pub(crate) async fn add(&self, additions: &[(PathBuf, String)]) -> Result<(), SecretError> {
         let (secret, mut files) = (self.secrets.get(&self.name).await?, self.read()?);
         if secret.data.as_ref() == Some(&files) {
@@ -103,7 +104,7 @@ impl KeySecret {
                     .0
                     .extend(text.bytes());
                 if name.ends_with("ca.crt") {
-                    // API servers in direct mode get only the newest CA.
+                    // `gatepass-ca.crt` is the file for API servers in direct mode. It contains only the newest CA.
                     files.insert("gatepass-ca.crt".into(), ByteString(text.clone().into()));
                 }
             }
@@ -121,7 +122,7 @@ impl KeySecret {
             if let Err(error) = &copied
                 && !is_logged
             {
-                tracing::warn!(%error, "failed to sync the key Secret; key changes will not be applied");
+                tracing::warn!(%error, "failed to sync the Secret that holds the keys; changes to it take effect once a retry succeeds");
             }
             is_logged = copied.is_err();
         }
@@ -134,7 +135,9 @@ impl KeySecret {
         match (remote.is_empty(), local.is_empty()) {
             (true, true) => return Ok(Some(secret)),
             (true, false) => {
-                tracing::warn!("the key Secret is empty; restoring it from this replica's copy");
+                tracing::warn!(
+                    "the Secret that holds the keys is empty; restoring it from this replica's copy"
+                );
                 self.fill(secret, local).await?;
             }
             _ if remote != local => self.write(&remote)?,
@@ -144,10 +147,10 @@ impl KeySecret {
     }
 
     /// Writes `files` to the Secret, unless another replica has updated it first.
-    async fn fill(&self, mut empty: Secret, files: Files) -> Result<(), SecretError> {
-        empty.data = Some(files);
+    async fn fill(&self, mut secret: Secret, files: Files) -> Result<(), SecretError> {
+        secret.data = Some(files);
         let parameters = PostParams::default();
-        match self.secrets.replace(&self.name, &parameters, &empty).await {
+        match self.secrets.replace(&self.name, &parameters, &secret).await {
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(()),
             filled => Ok(filled.map(drop)?),
         }

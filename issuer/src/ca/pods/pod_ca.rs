@@ -30,7 +30,7 @@ pub(crate) struct PodCa {
 }
 
 impl PodCa {
-    /// `url` is the issuer's URL. `user_ca` is the user CA, whose key must differ from the pod CA's.
+    /// `url` is the issuer's URL, whose host becomes the trust domain. Fails if `key` is also the key of `user_ca`.
     pub(crate) fn new(
         certificates: &str,
         key: &str,

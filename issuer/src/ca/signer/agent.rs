@@ -27,7 +27,7 @@ pub struct Agent {
 
 #[derive(Debug)]
 struct Client {
-    /// An agent signs one message at a time, and refuses connections when too many wait.
+    /// Locked during each call, because an agent signs one message at a time and refuses connections if too many are queued.
     socket: Mutex<PathBuf>,
     key: Option<String>,
 }
@@ -50,7 +50,7 @@ impl KeyService for Client {
         "the issuer's SSH agent"
     }
 
-    /// A local socket needs no DNS lookup, and the plugin has time for another attempt.
+    /// Shorter than the default, because a local socket needs no DNS lookup. This leaves the plugin time for another attempt.
     fn timeout(&self) -> Duration {
         Duration::from_secs(5)
     }

@@ -33,11 +33,11 @@ pub struct Aws {
     /// Path to a service account token with the audience sts.amazonaws.com. Required with `role`.
     #[serde(default)]
     token_file: PathBuf,
-    /// The HTTPS URL of KMS. Defaults to the endpoint in the key's region.
+    /// The HTTPS URL of AWS KMS. Defaults to the endpoint in the key's region.
     url: Option<String>,
-    /// The HTTPS URL of STS. Defaults to the endpoint in the key's region.
+    /// The HTTPS URL of AWS STS, which is used to assume `role`. Defaults to the endpoint in the key's region.
     sts_url: Option<String>,
-    /// Inline PEM CA certificates that verify KMS and STS. Defaults to the system's CAs.
+    /// Inline PEM CA certificates to trust for connections to KMS and STS. Defaults to the system's CAs.
     certificate_authority: Option<String>,
 }
 
@@ -72,7 +72,7 @@ impl Aws {
         let ["arn", partition, "kms", region, _, "key", _] =
             self.key.split([':', '/']).collect::<Vec<_>>()[..]
         else {
-            return Err("`key` must be arn:aws:kms:REGION:ACCOUNT:key/ID".into());
+            return Err("`key` must be a key ARN of the form arn:aws:kms:REGION:ACCOUNT:key/ID".into());
         };
         let domain = domain(partition);
         let url = |named: &Option<String>, service| {
@@ -116,7 +116,9 @@ impl Client {
             reason = "AWS passes these to a pod only through the environment"
         )]
         let variable = |name| {
-            std::env::var(name).map_err(|_| format!("signer.aws has no `role`, and {name} is not set"))
+            std::env::var(name).map_err(|_| {
+                format!("signer.aws has no `role`, and the environment variable {name} is not set; see docs/keys.md#aws-kms")
+            })
         };
         if let Some(role) = &self.aws.role {
             return self.assume(role).await;
@@ -173,7 +175,7 @@ impl Client {
         })
     }
 
-    /// A request with AWS's Signature Version 4.
+    /// Builds a KMS request and signs it with AWS Signature Version 4.
     fn request(&self, credentials: &Credentials, action: &str, body: String) -> RequestBuilder {
         let (time, target) = (
             rfc3339(clock::now()).replace(['-', ':'], ""),

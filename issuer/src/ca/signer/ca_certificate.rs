@@ -57,7 +57,7 @@ impl CaCertificate {
         };
         let intermediates = chain
             .iter()
-            // The API server has the root already.
+            // Omit the self-signed root, which the API server already has.
             .filter(|one| one.tbs_certificate().issuer() != one.tbs_certificate().subject())
             .map(|one| one.to_pem(LineEnding::LF))
             .collect::<Result<String, _>>()

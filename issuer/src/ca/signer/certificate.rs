@@ -34,7 +34,7 @@ pub(super) struct Draft<'a> {
     pub(super) to_be_signed: Vec<u8>,
 }
 
-/// TBSCertificate.
+/// The `TBSCertificate` structure of RFC 5280: the part of a certificate that is signed.
 #[derive(Debug, Sequence)]
 struct Content {
     #[asn1(context_specific = "0", tag_mode = "EXPLICIT")]
@@ -70,8 +70,9 @@ impl CaCertificate {
         self.draft_for(approved, subject(approved)?, context.transpose()?)
     }
 
-    /// Builds a certificate for the same key that identifies no user. Clients use it to prove possession of the key in TLS, where a
-    /// scoped certificate would be rejected. It is signed with a throwaway key, so it grants no access by itself.
+    /// Builds a certificate that has the key of `approved` but identifies no user. A client with a scoped credential presents it to prove
+    /// possession of the key, because TLS verifiers would reject the scoped certificate's critical extension. It is signed with a throwaway
+    /// key, so it grants no access by itself.
     pub fn placeholder_certificate(
         &self,
         approved: &ApprovedCertificate,
@@ -90,12 +91,12 @@ impl CaCertificate {
         &self,
         approved: &ApprovedCertificate,
         subject: RdnSequence,
-        more: Option<Extension>,
+        extra_extension: Option<Extension>,
     ) -> Result<Draft<'_>, SignError> {
         let mut serial = [0; 20];
         rand::fill(&mut serial)
             .map_err(|_| SignError("the system's random number generator failed".into()))?;
-        // 158 random bits; the first two keep the number positive and its length constant.
+        // Set the first two bits to 01, so that the serial number is positive and has a constant length. 158 random bits remain.
         serial[0] = serial[0] & 0x7f | 0x40;
         let key = approved.csr().key();
         let constraints = BasicConstraints {
@@ -113,7 +114,7 @@ impl CaCertificate {
             extension(false, &SubjectKeyIdentifier(key_id(key)?))?,
             extension(false, &authority_key_id)?,
         ];
-        extensions.extend(more);
+        extensions.extend(extra_extension);
         let content = Content {
             version: Version::V3,
             serial_number: SerialNumber::new(&serial)?,
@@ -156,8 +157,8 @@ impl Draft<'_> {
     }
 }
 
-/// Uses one RDN per value, in mapping order. DER would sort the values of a multi-valued RDN, and some parsers would read only one of
-/// them.
+/// Builds the subject with one RDN per value, in the order that the claim mapping produced. DER would sort the values of a multi-valued
+/// RDN, and some parsers would read only one of them.
 fn subject(approved: &ApprovedCertificate) -> der::Result<RdnSequence> {
     let identity = approved.identity();
     let mut subject = vec![rdn(COMMON_NAME, identity.username())?];

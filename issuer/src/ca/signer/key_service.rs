@@ -30,7 +30,8 @@ pub(crate) trait KeyService: Debug + Send + Sync {
     /// The name to show in messages.
     fn name(&self) -> &'static str;
 
-    /// Timeout for one operation, including DNS lookups and a login. It is shorter than the plugin's, so that users see the cause.
+    /// Timeout for one operation, including DNS lookups and a login. It is shorter than the plugin's request timeout, so that users see a
+    /// signer error instead of a generic timeout.
     fn timeout(&self) -> Duration {
         CONNECT_TIMEOUT
     }
@@ -52,10 +53,10 @@ pub(super) async fn verified_signature(
         let public = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
             .map_err(|_| "the key is not ECDSA with P-256")?;
         let signature = service.sign(point(key), message).await?;
-        // Otherwise a certificate signed with the wrong key would replace the user's working one.
+        // Verify the signature, because the plugin would otherwise replace a working certificate with one signed by the wrong key.
         public
             .verify_sig(message, &signature)
-            .map_err(|_| "its signing key does not match the CA certificate")?;
+            .map_err(|_| "the signing key does not match the CA certificate; check the key and certificate under `signer`")?;
         Ok(signature)
     })
     .await
@@ -93,7 +94,7 @@ pub(crate) async fn create_ca(
     name: String,
     now: i64,
 ) -> Result<String, BoxError> {
-    /// rcgen signs synchronously, so this must not be used on the runtime's worker threads.
+    /// Adapts a key service to rcgen. rcgen signs synchronously, so this type must not be used on the runtime's worker threads.
     struct Key(Arc<dyn KeyService>, Vec<u8>);
 
     impl rcgen::PublicKeyData for Key {
@@ -133,8 +134,8 @@ impl<T> Debug for CredentialCache<T> {
 }
 
 impl<T> CredentialCache<T> {
-    /// Sends a request, logging in first if necessary. After a 4xx response the credentials may have expired, so it logs in again and
-    /// retries once.
+    /// Sends a request, logging in first if necessary. A 4xx response may mean that the credentials have expired, so in that case this
+    /// method logs in again and retries once.
     pub(super) async fn send<F: Future<Output = Result<T, BoxError>>>(
         &self,
         log_in: impl Fn() -> F,
@@ -164,7 +165,7 @@ impl<T> CredentialCache<T> {
 pub(super) enum RequestError {
     #[error(transparent)]
     Http(#[from] reqwest::Error),
-    #[error("it returned {0}: {1}")]
+    #[error("the server returned {0}: {1}")]
     Status(StatusCode, String),
 }
 
@@ -180,7 +181,7 @@ pub(super) async fn response_body(request: RequestBuilder) -> Result<Zeroizing<S
     }
 }
 
-/// Call this for every login, because the kubelet rotates the token.
+/// Reads a token file. Call this for every login instead of caching the result, because the kubelet rotates the token.
 pub(super) fn read_token(file: &Path) -> Result<Zeroizing<String>, String> {
     let text =
         std::fs::read_to_string(file).map_err(|error| format!("failed to read the token file: {error}"))?;
@@ -191,5 +192,7 @@ pub(super) fn read_token(file: &Path) -> Result<Zeroizing<String>, String> {
 pub(super) fn json_string(response: &str, pointer: &str) -> Result<String, BoxError> {
     let response: serde_json::Value = serde_json::from_str(response)?;
     let found = response.pointer(pointer).and_then(|found| found.as_str());
-    Ok(found.ok_or(format!("the response has no {pointer}"))?.to_owned())
+    Ok(found
+        .ok_or(format!("the JSON response has no string at {pointer}"))?
+        .to_owned())
 }

@@ -24,9 +24,9 @@ use crate::https;
 pub struct Vault {
     /// Path to the PEM CA certificate. `serve` adds a certificate for this key if the file has none.
     pub(crate) certificate: PathBuf,
-    /// The server's HTTPS URL.
+    /// The HTTPS URL of the Vault server.
     url: String,
-    /// Inline PEM CA certificates that verify the server. Defaults to the system's CAs.
+    /// Inline PEM CA certificates to trust for connections to Vault. Defaults to the system's CAs.
     certificate_authority: Option<String>,
     /// The name of the transit key.
     key: String,

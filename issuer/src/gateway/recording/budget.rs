@@ -1,12 +1,12 @@
-//! Limits the memory of recorded shells, so that they cannot get a replica killed.
+//! Limits the memory that recorded shells use, so that they cannot cause a replica to be OOM-killed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What a shell with continuous output buffers, in bytes.
+/// The memory, in bytes, that a shell with continuous output needs for its buffers.
 const SHELL_LEN: usize = 2 << 20;
 const MAX_SHELLS_PER_USER: usize = 32;
-/// 400 MiB in all. The chart's default memory limit of 1 GiB also has to hold the connections.
+/// This many shells use 400 MiB. The rest of the chart's default memory limit of 1 GiB is needed for connections.
 const MAX_SHELLS: usize = 200;
 
 /// The limit that a new shell would exceed. Users see these messages.
@@ -24,11 +24,11 @@ pub(crate) enum Limit {
     Replica,
 }
 
-/// The reserved bytes of each user.
+/// The number of reserved bytes, by username.
 #[derive(Clone, Default)]
 pub(crate) struct Budget(Arc<Mutex<HashMap<String, usize>>>);
 
-/// The memory of one recording. Dropping it returns the memory to the budget.
+/// The memory that is reserved for one recording. Dropping the reservation returns the memory to the budget.
 pub(crate) struct Reservation {
     budget: Budget,
     username: String,
@@ -36,7 +36,7 @@ pub(crate) struct Reservation {
 }
 
 impl Budget {
-    /// Reserves the most that one shell can buffer.
+    /// Reserves the maximum amount of memory that one shell can use for buffers.
     pub(crate) fn reserve(&self, username: &str) -> Result<Reservation, Limit> {
         let mut by_user = self.lock();
         if by_user.get(username).copied().unwrap_or(0) + SHELL_LEN > MAX_SHELLS_PER_USER * SHELL_LEN {

@@ -1,4 +1,4 @@
-//! The HTTP side of a recorded shell.
+//! The WebSocket handshake of a recorded shell, and the requests that the gateway sends to the API server before it.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -19,16 +19,17 @@ use crate::gateway::rejection::Rejection;
 use crate::gateway::{headers, upstream_failure};
 use crate::kubernetes::api_server::ApiServer;
 
-/// The protocol of kubectl.
+/// `v5.channel.k8s.io`, the WebSocket subprotocol that kubectl uses.
 const V5: &str = PROTOCOLS[0];
 /// The maximum size of an object in etcd, with room for its larger JSON form.
 const MAX_POD_LEN: usize = 4 << 20;
 const MAX_ERROR_LEN: usize = 16 << 10;
 
-/// Whether the API server would allow the request. Asking first keeps users without permissions from filling the storage.
+/// Whether the API server would allow the request. This is checked before the recording starts, so that unauthorized users cannot fill the
+/// storage.
 ///
-/// The request is sent without its upgrade. The API server applies authorization and admission, looks up the pod, and only then responds
-/// with 400 because the upgrade is missing.
+/// The request is sent without its `Upgrade` header. The API server applies authorization and admission, looks up the pod, and only then
+/// responds with 400 because the header is missing.
 pub(super) async fn preflight(
     api_server: &ApiServer,
     method: Method,
@@ -80,12 +81,14 @@ async fn send(
     response.map_err(|error| upstream_failure(&*error, true))
 }
 
-/// Removes from a handshake everything that could not be decoded. Returns `false` if no protocol remains.
+/// Edits a handshake to remove the subprotocols and extensions that the recorder cannot decode. Returns `false` if the request is not a
+/// WebSocket handshake, or if it offers only unsupported subprotocols.
 pub(super) fn restrict(request: &mut Request) -> bool {
     if request.method() != Method::GET || !is_websocket(request.headers()) {
         return false;
     }
-    // A server that does not read the body would find it at the start of the stream, and take it for frames.
+    // Drop the request body. A server that ignores it would parse its bytes as the first frames of the stream, which would bypass the
+    // recorder.
     *request.body_mut() = Body::empty();
     let headers = request.headers_mut();
     headers.remove(CONTENT_LENGTH);
@@ -102,7 +105,7 @@ pub(super) fn restrict(request: &mut Request) -> bool {
     is_any_known
 }
 
-/// Whether the server chose a protocol that [`restrict`] left.
+/// Whether the server's response selects WebSocket without extensions, and with a subprotocol that the recorder can decode.
 pub(super) fn is_decodable(response: &HeaderMap) -> bool {
     is_websocket(response)
         && !response.contains_key(SEC_WEBSOCKET_EXTENSIONS)
@@ -116,11 +119,11 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
         .map(str::trim)
 }
 
-/// The `Sec-WebSocket-Accept` value for a client that speaks protocol 5.
+/// Returns the `Sec-WebSocket-Accept` value if the client offers `v5.channel.k8s.io`.
 ///
-/// If the kubelet refuses such a client, as it does when the container is not running, the gateway accepts the handshake itself and reports
-/// the error on the status channel, like an API server that translates to SPDY. Otherwise kubectl would retry with SPDY, and show only that
-/// SPDY is refused.
+/// The gateway needs this value if the kubelet refuses the handshake, for example because the container is not running. The gateway then
+/// accepts the handshake itself and reports the error on the status channel, as the API server does when it translates to SPDY. Otherwise
+/// kubectl would retry with SPDY, and show only the error that SPDY cannot be recorded.
 pub(super) fn accept_key(request: &HeaderMap) -> Option<HeaderValue> {
     protocols(request).find(|name| *name == V5)?;
     headers::websocket_accept(request)
@@ -140,7 +143,7 @@ pub(super) fn accept(key: HeaderValue) -> Response {
         .into_response()
 }
 
-/// The message of a refused handshake. The API server sends a `Status` object, and the kubelet plain text.
+/// Extracts the error message from a refused handshake. The API server sends a `Status` object, and the kubelet sends plain text.
 pub(super) async fn error_message(response: Response) -> String {
     let status = response.status();
     let body = to_bytes(response.into_body(), MAX_ERROR_LEN)

@@ -1,7 +1,7 @@
-//! Stores a session in segments, and decides what happens to the shell when that fails.
+//! Stores a recording in segments, and decides whether the shell is closed when the storage fails.
 //!
-//! The relay appends to a buffer and never waits for a single write. A task takes the buffer when it is full or [`FLUSH_INTERVAL`] old,
-//! encrypts it and stores it. A session therefore holds two segments at most, however much passes through it.
+//! The relay appends events to a buffer, without waiting for each write. A background task takes the buffer when it is full or
+//! [`FLUSH_INTERVAL`] old, encrypts it and stores it. A session therefore keeps at most two segments in memory, regardless of its traffic.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -24,21 +24,22 @@ use crate::recordings::storage::RecordingId;
 
 /// The size at which a segment is full.
 pub(super) const SEGMENT_LEN: usize = 512 << 10;
-/// What a tiny message counts toward `maxSize`, because each event also stores its time.
+/// The minimum number of bytes that a message counts toward `maxSize`, because each event also stores a timestamp.
 const MIN_EVENT_LEN: usize = 32;
-/// How long an event waits for others before its segment is stored.
+/// How long events are buffered before an incomplete segment is stored.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
-/// A write that takes longer pauses a `required` session, and no longer holds back a `bestEffort` one.
+/// If a write takes longer than this, a `required` session is paused. A `bestEffort` session continues, and its recording has a gap while
+/// the buffer is full.
 const SLOW_WRITE_AGE: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long failed writes are retried after the shell has closed.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The memory of an ended session, apart from its header and events.
+/// The memory, in bytes, that a closed session uses in addition to its header and events.
 const ENDED_SESSION_LEN: usize = 64 << 10;
-/// The memory that one byte of a session can take: eight bytes as an event, in a buffer that is half empty.
+/// The maximum memory use per byte of session data. Encoding turns one byte into at most eight, and the buffer may be half empty.
 const MAX_EXPANSION: usize = 16;
 
-/// Who sent the data.
+/// The side of the connection that sent the data.
 #[derive(Clone, Copy)]
 pub(super) enum Side {
     Client,
@@ -55,7 +56,7 @@ pub(super) struct Recorder {
     error: Option<String>,
 }
 
-/// What the relay and the task that stores segments have in common.
+/// State shared between the relay and the task that stores segments.
 struct Shared {
     id: RecordingId,
     settings: Arc<Recording>,
@@ -76,7 +77,7 @@ struct State {
     /// The failures that were reported, so that each is reported once.
     reported: Vec<Failure>,
     is_ended: bool,
-    /// Held until the last segment is stored or given up. Break-glass sessions have none.
+    /// Held until the last segment is stored or discarded. `None` for break-glass sessions, which are exempt from the limits.
     reservation: Option<Reservation>,
 }
 
@@ -87,7 +88,7 @@ impl State {
 }
 
 impl Recorder {
-    /// In `required` mode, returns only after the header is stored.
+    /// Starts a recording. In `required` mode, returns only after the header is stored.
     pub(super) async fn start(
         settings: Arc<Recording>,
         mode: RecordingMode,
@@ -157,7 +158,7 @@ impl Recorder {
         }
     }
 
-    /// Records bytes that one side has sent. They must not be forwarded if this fails.
+    /// Records bytes that one side has sent. The caller must not forward them if this returns an error.
     pub(super) fn record(&self, side: Side, decoder: &mut Decoder, bytes: &[u8]) -> Result<(), Failure> {
         let (shared, mut result) = (&self.shared, Ok(()));
         let max_size = shared.settings.max_size;
@@ -192,13 +193,14 @@ impl Recorder {
                 }
                 Ok(()) => {}
             }
-            // Most keystrokes wake no task.
+            // Wake waiting tasks only if one of their conditions may have changed, which is not the case for most keystrokes.
             was_empty != state.transcript.lines.is_empty() || state.is_full() || state.stop.is_some()
         });
         result
     }
 
-    /// Each side ignores what it receives on the other channels, so recording that would let a client forge output.
+    /// Whether data from `side` on `channel` is recorded. Each side ignores data on channels that its peer should not write to, and
+    /// recording such data would let a client forge output.
     fn is_recorded(&self, side: Side, channel: Channel) -> bool {
         match (side, channel) {
             (Side::Client, Channel::Stdin) => self.records_input,
@@ -217,7 +219,7 @@ impl Recorder {
         self.exit_code = exit_code;
     }
 
-    /// Ends the recording of a shell that the cluster did not open.
+    /// Ends the recording when the API server or the kubelet has refused to open the shell.
     pub(super) fn abandon(mut self, status: StatusCode) {
         self.error = Some(format!("the shell was not opened: {status}"));
     }
@@ -238,7 +240,8 @@ impl Drop for Recorder {
             state.transcript.now = self.started.elapsed();
             state.transcript.end(self.exit_code, error);
             state.is_ended = true;
-            // While the storage is down, a script's short commands would otherwise use up the budget.
+            // Release the memory that is no longer needed. Otherwise, a script that runs many short commands during a storage outage would
+            // exhaust the budget.
             let size = usize::try_from(state.size).unwrap_or(usize::MAX);
             let len = size
                 .saturating_mul(MAX_EXPANSION)
@@ -255,7 +258,8 @@ impl Shared {
         let _sender_is_alive = self.state.subscribe().wait_for(condition).await.is_ok();
     }
 
-    /// A stream that cannot be decoded is closed in both modes, because the client could otherwise choose not to be recorded.
+    /// Reports a failure once, and closes the shell in `required` mode. A stream that cannot be decoded is closed in both modes, because a
+    /// client could otherwise send invalid frames to avoid being recorded.
     fn fail(&self, state: &mut State, failure: Failure) {
         let closes = self.mode == RecordingMode::Required || matches!(failure, Failure::Frame(_));
         if closes {
@@ -293,7 +297,10 @@ impl Shared {
         let give_up = async {
             self.until(|state| state.is_ended).await;
             sleep(RETRY_TIMEOUT).await;
-            tracing::error!(recording = %self.id, "the end of a recording is lost, because the storage did not recover");
+            tracing::error!(
+                recording = %self.id,
+                "discarded the end of a recording, because the storage was still failing after the shell closed; check recording.storage"
+            );
         };
         tokio::select! {
             () = store_all => {}
@@ -305,7 +312,7 @@ impl Shared {
     async fn next_segment(&self) -> (Vec<u8>, bool) {
         let mut waited = Duration::ZERO;
         self.state.send_modify(|state| {
-            // Events that arrived during the last write have already waited.
+            // Shorten the flush interval if events were already buffered during the last write.
             let since = state.writing_since.take();
             waited = since
                 .filter(|_| !state.transcript.lines.is_empty())
@@ -322,7 +329,7 @@ impl Shared {
         segment
     }
 
-    /// Encrypts a segment, and puts its hash into the audit log.
+    /// Encrypts a segment, and writes its hash to the audit log.
     async fn encrypt(&self, number: u32, lines: Vec<u8>) -> Result<PutPayload, Failure> {
         let settings = Arc::clone(&self.settings);
         let task = move || encrypt(&settings.recipients, &lines).map(|segment| (hash(&segment), segment));
@@ -339,7 +346,7 @@ impl Shared {
         result.map_err(|error| Failure::storage(&error))
     }
 
-    /// Retries in both modes, because even a shell that was closed has already passed this data on.
+    /// Retries in both modes. Even if the failure closes the shell, the segment's data has already been forwarded and must be recorded.
     async fn write_with_retries(&self, number: u32, segment: PutPayload) {
         let Err(failure) = self.write(number, segment.clone()).await else {
             return;
@@ -350,7 +357,8 @@ impl Shared {
             sleep(RETRY_INTERVAL).await;
             match storage.write(&self.id, number, segment.clone()).await {
                 Ok(()) => return,
-                // If new objects can be created, an attempt that seemed to fail has stored this one, and overwriting it is forbidden.
+                // The storage forbids this write but accepts new objects. An earlier attempt that seemed to fail must therefore have stored
+                // the segment, and the issuer is not allowed to overwrite it.
                 Err(error) if error.is_forbidden() && storage.probe(self.reporter.now()).await.is_ok() => {
                     return;
                 }

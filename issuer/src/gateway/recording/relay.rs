@@ -13,12 +13,13 @@ use super::recorder::{Recorder, Side};
 use super::report::Failure;
 
 const BUFFER_LEN: usize = 16 << 10;
-/// kubectl discards messages that arrive before it has set up its channels. The gateway's own messages therefore wait for the client's
-/// first one, which with a terminal is its size, but no longer than this.
+/// How long the gateway waits for the client's first message before it sends a message of its own. kubectl discards messages that arrive
+/// before it has set up its channels. With a terminal, kubectl's first message is the terminal size.
 const CLIENT_SETUP_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long a client gets to read why its shell is closed.
+/// How long the connection stays open after a shell is closed, so that the client can read the reason.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A larger frame is cut off when a shell is closed. Kubernetes sends about 32 KiB at most.
+/// When the gateway closes a shell, it first completes the current frame, unless more than this many bytes remain. Kubernetes sends frames
+/// of at most about 32 KiB.
 const MAX_LAST_FRAME_LEN: usize = 64 << 10;
 
 /// Runs until both sides have closed the stream, or the recorder stops it.
@@ -34,7 +35,7 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             _ = recorder.stopped() => {}
-            // Either way, the server may still have output for the client.
+            // Ignore the result: whether the input was closed or failed, the server may still have output for the client.
             _closed_or_failed = copy_input(&mut from_client, to_server, recorder, &client_has_sent) => {}
         }
         drain(&mut from_client).await;
@@ -91,7 +92,7 @@ async fn copy_input(
     to.shutdown().await
 }
 
-/// The direction from the server to the client.
+/// Copies output from the server to the client.
 struct Output<'a, R, W> {
     from: R,
     to: W,
@@ -101,7 +102,7 @@ struct Output<'a, R, W> {
 }
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
-    /// Shows a message in the terminal. It is recorded too, so that the replay equals what the user saw.
+    /// Shows a message in the user's terminal. The message is also recorded, so that the replay matches what the user saw.
     async fn notify(&mut self, notice: &str) -> io::Result<()> {
         let frame = Channel::Stdout.frame(notice.as_bytes());
         self.buffer[..frame.len()].copy_from_slice(&frame);
@@ -123,7 +124,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
         }
     }
 
-    /// Records output that the client no longer reads. Otherwise, disconnecting right after a command would hide its echo.
+    /// Records the remaining output after the client has disconnected. Otherwise, a user could keep a command's echo out of the recording
+    /// by disconnecting right after typing it.
     async fn record_rest(&mut self) {
         let rest = async {
             while let Ok(len @ 1..) = self.from.read(&mut self.buffer).await {
@@ -140,7 +142,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
         }
     }
 
-    /// Completes the current frame, because the client could not otherwise read the reason that follows.
+    /// Closes the shell with an error message. Completes the current frame first, because the client could not otherwise parse the message.
     async fn stop(&mut self, failure: Failure) -> io::Result<()> {
         while let missing @ 1.. = self.decoder.missing() {
             if missing > MAX_LAST_FRAME_LEN {
@@ -178,7 +180,8 @@ async fn close(client: &mut (impl AsyncWrite + Unpin), message: &str) -> io::Res
     client.shutdown().await
 }
 
-/// Discards input. Closing a socket with unread data resets the connection, and the client could lose the reason.
+/// Discards the client's remaining input. Closing a socket with unread data resets the connection, and the client could then miss the error
+/// message.
 async fn drain(client: &mut (impl AsyncRead + Unpin)) {
     let _is_closed_either_way = timeout(CLOSE_TIMEOUT, copy(client, &mut sink())).await;
 }

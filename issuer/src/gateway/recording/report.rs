@@ -1,4 +1,4 @@
-//! Tells the audit log, the metrics and the user what happened to a recording.
+//! Reports the progress and failures of a recording in the audit log, in metrics and to the user.
 
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::shell::frames;
@@ -19,7 +19,7 @@ pub(super) enum Failure {
     Storage,
     #[error("the storage for recordings is too slow")]
     SlowStorage,
-    #[error("the session has transferred more than {} MiB (recording.maxSize)", .0 >> 20)]
+    #[error("the session has exceeded the limit of {} MiB of input and output (recording.maxSize)", .0 >> 20)]
     Size(u64),
     #[error(transparent)]
     Limit(Limit),
@@ -31,20 +31,20 @@ pub(super) enum Failure {
     #[error(transparent)]
     Frame(#[from] frames::Error),
     #[error(
-        "a shell through nodes/proxy, or with `.` or `..` in its path, cannot be recorded; use kubectl exec"
+        "the gateway cannot record a request that uses nodes/proxy or has `.` or `..` in its path; use kubectl exec"
     )]
     IndirectShell,
 }
 
 impl Failure {
-    /// Logs the cause, which users must not see because it names the bucket.
+    /// Logs a storage error and returns a generic failure. Users must not see the error itself, because it names the bucket.
     pub(super) fn storage(error: &(dyn std::error::Error + 'static)) -> Self {
         tracing::error!(%error, cause = %root_cause(error), "failed to store a recording");
         Self::Storage
     }
 }
 
-/// What a failure means for the shell.
+/// The effect of a failure on the shell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Refused,
@@ -53,12 +53,12 @@ pub(super) enum Outcome {
 }
 
 pub(super) struct Reporter {
-    /// Holding the audit log also makes shutdown wait for the last segment.
+    /// `App` contains a handle to the audit log. Shutdown waits until all handles are dropped, so it also waits for the last segment.
     app: App,
     remote: String,
     username: String,
     path: String,
-    /// Also becomes the ID of the request, so that all records of a session share it.
+    /// The gateway also uses this as the request's audit ID, so that all audit records of a session have the same ID.
     pub(super) request_id: String,
     pub(super) recording: Option<RecordingId>,
 }
@@ -83,7 +83,7 @@ impl Reporter {
         self.app.metrics.recording_started();
     }
 
-    /// Call this before the segment is stored, so that no stored segment lacks its hash.
+    /// Writes a segment's hash to the audit log. Call this before the segment is stored, so that every stored segment has a hash.
     pub(super) fn segment(&self, id: &RecordingId, number: u32, sha256: &str) {
         let segment = RecordingSegment {
             recording: id.as_str(),
@@ -99,7 +99,7 @@ impl Reporter {
             Outcome::Closed => "closed",
             Outcome::Continued => "continued",
         };
-        // The other failures are the client's, and operators need no alert for them.
+        // The metric omits failures that the client caused, because operators need no alert for those.
         if matches!(
             failure,
             Failure::Storage | Failure::SlowStorage | Failure::Size(_) | Failure::Limit(Limit::Replica)

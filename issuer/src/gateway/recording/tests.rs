@@ -1,4 +1,4 @@
-//! The relay and the recorder, between in-memory streams and on a paused clock. `routes/tests/gateway/recording.rs` tests the handshake.
+//! Tests the relay and the recorder with in-memory streams and a paused clock. `routes/tests/gateway/recording.rs` tests the handshake.
 
 mod create_only;
 
@@ -27,7 +27,7 @@ use crate::routes::tests::{NOW, TestIssuer};
 const HOUR: Duration = Duration::from_secs(3600);
 const MIB: usize = 1 << 20;
 
-/// A recorded shell. The test plays both the client and the server.
+/// A recorded shell. The test acts as both the client and the server.
 struct Fixture {
     client: DuplexStream,
     server: DuplexStream,
@@ -43,7 +43,7 @@ impl Fixture {
         Self::with(mode, max_size, is_terminal, None, None).await
     }
 
-    /// `storage` is used instead of `store`.
+    /// If `storage` is given, the recorder writes to it instead of the fixture's in-memory `store`.
     async fn with(
         mode: RecordingMode,
         max_size: &str,
@@ -85,7 +85,7 @@ impl Fixture {
         let recorder = Recorder::start(settings, mode, reporter, id.clone(), &header, reservation)
             .await
             .unwrap();
-        // The odd size makes reads end within frames.
+        // With this buffer size, reads end in the middle of frames.
         let ((client, client_io), (server, server_io)) = (duplex(10_007), duplex(10_007));
         let relay = tokio::spawn(async move {
             relay::run(
@@ -155,7 +155,7 @@ impl Fixture {
         (output, status)
     }
 
-    /// The events that are stored after `wait`.
+    /// Sleeps for `wait`, and then returns the events in the stored segments.
     async fn stored(&self, wait: Duration) -> Vec<Event> {
         sleep(wait).await;
         let (storage, mut events) = (Storage::new(Arc::clone(&self.store) as _), Vec::new());
@@ -253,7 +253,7 @@ async fn disconnecting_does_not_hide_a_command() {
     let output = data(&shell.stored(HOUR).await, Kind::Output);
     assert_eq!(output, "recorded\r\nid\r\nuid=0");
 
-    // The container runtime may drop the echo too.
+    // If the container runtime drops the echo, a marker records that there was input.
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
     sleep(Duration::from_secs(1)).await;
     shell.send(Channel::Stdin, b"id\r").await;
@@ -362,7 +362,7 @@ async fn ended_shell_reserves_only_unstored_data() {
             .collect();
         let mut shell = Fixture::with(RecordingMode::BestEffort, "1Gi", false, None, others.pop()).await;
         assert!(budget.reserve("alice").is_err());
-        // Leave room for half a shell.
+        // Release half of one shell's memory, so that a new shell fits only if the closed shell releases at least as much.
         others[0].shrink_to(MIB);
         shell.delay_writes(HOUR);
         shell.run_to_end(len).await;

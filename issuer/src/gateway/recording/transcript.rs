@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::recordings::cast::{End, Event, Kind, write_line};
 
-/// The longest resize message that is recorded.
+/// The maximum length of an incomplete resize message that is buffered, in bytes.
 const MAX_RESIZE_LEN: usize = 256;
 
 #[derive(Deserialize)]
@@ -23,9 +23,9 @@ struct TerminalSize {
 #[derive(Default)]
 pub(super) struct Transcript {
     pub(super) lines: Vec<u8>,
-    /// The time of the next events, since the start of the session.
+    /// The timestamp for new events, relative to the start of the session.
     pub(super) now: Duration,
-    /// For each channel, the start of a character or of a resize message whose rest has not arrived.
+    /// For each channel, the bytes of an incomplete UTF-8 character or resize message.
     partial: [Vec<u8>; 5],
     /// The number of bytes in the current gap, if there is one.
     gap: Option<u64>,
@@ -53,7 +53,7 @@ impl Transcript {
         self.partial[channel as usize] = bytes[used..].to_vec();
     }
 
-    /// Counts bytes that are not recorded. The start of a gap is marked at once, in case its end is never written.
+    /// Counts bytes that are not recorded. The start of a gap is marked immediately, in case its end is never written.
     pub(super) fn skip(&mut self, len: usize, reason: impl std::fmt::Display) {
         if self.gap.is_none() {
             self.flush_partial();
@@ -110,7 +110,7 @@ impl Transcript {
         self.event(kind, String::from_utf8_lossy(bytes).into_owned());
     }
 
-    /// Records the complete messages in `bytes`. Returns how many bytes need not be kept.
+    /// Records the complete resize messages in `bytes`. Returns the number of bytes that were consumed or discarded.
     fn resize(&mut self, bytes: &[u8]) -> usize {
         let mut sizes = serde_json::Deserializer::from_slice(bytes).into_iter();
         loop {

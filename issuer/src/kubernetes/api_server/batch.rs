@@ -1,7 +1,7 @@
-//! Forwards objects and lists in large pieces.
+//! Buffers responses that contain one object or list, and forwards them in large batches.
 //!
-//! The API server writes a list item by item. Forwarding each piece as it arrives would cost a system call, a TLS record and a wakeup of
-//! the client, which cannot use a partial list anyway. Watches, logs and other streams are never batched.
+//! The API server writes a list item by item. Forwarding each item as it arrives would cost a system call, a TLS record and a wakeup of the
+//! client, which cannot use a partial list anyway. Watches, logs and other streams are never batched.
 
 use std::mem;
 use std::pin::Pin;
@@ -28,7 +28,7 @@ pub(super) fn is_suitable(request: &Request) -> bool {
 }
 
 pub(super) fn batched(body: Body) -> Body {
-    // The API server states the length only of a response that it sends in one piece.
+    // A body of known length needs no batching, because the API server sets `Content-Length` only if it writes the body all at once.
     if body.size_hint().exact().is_some() {
         return body;
     }
@@ -44,7 +44,7 @@ struct Batched {
     body: Body,
     batch: Vec<u8>,
     deadline: Option<Pin<Box<Sleep>>>,
-    /// The end of the body, its trailers or an error.
+    /// The item to return after the current batch: the end of the body, its trailers or an error.
     after_batch: Option<Item>,
 }
 
@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// Like hyper's client, this is not ready between two pieces.
+    /// Returns a body that is pending before each piece, like the body of a response from hyper's client.
     fn arriving(pieces: Vec<io::Result<Vec<u8>>>) -> Body {
         Body::from_stream(stream::iter(pieces).then(|piece| async {
             yield_now().await;

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::https::error_chain;
 
-/// The maximum number of requests per connection, unless the API server allows fewer. They all fail if the connection breaks.
+/// The maximum number of requests per connection, unless the API server allows fewer. This limits how many fail if a connection breaks.
 const MAX_REQUESTS: usize = 100;
 /// The flow-control window of one response, in bytes.
 const WINDOW: u32 = 256 * 1024;
@@ -60,7 +60,7 @@ pub(super) struct Http2Pool {
     open: Mutex<Vec<Connection>>,
 }
 
-/// Each request holds a clone until its response ends.
+/// A shared HTTP/2 connection. Each request holds a clone until its response ends.
 #[derive(Clone)]
 struct Connection {
     sender: SendRequest<Bytes>,
@@ -81,8 +81,8 @@ pub(super) fn replayable_head(request: &Request<Body>) -> Option<Request<()>> {
     })
 }
 
-/// h2 accepts some header names that Go rejects, possibly by closing the whole connection. See `readMetaFrame` in
-/// golang.org/x/net/http2.
+/// Whether a header name is safe to send on a shared connection. h2 accepts some names that Go's server rejects, possibly by closing the
+/// whole connection. See `readMetaFrame` in golang.org/x/net/http2.
 fn is_plain(name: &HeaderName) -> bool {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.%".contains(letter);
     name.as_str().chars().all(is_plain)
@@ -105,7 +105,7 @@ impl Http2Pool {
 
     /// Sends the request on a shared connection. Returns `None` if it needs a dedicated connection instead.
     pub(super) async fn send(&self, head: Request<()>) -> Option<Response<Body>> {
-        // Boxed, or the future of every API server request would include kilobytes of handshake state.
+        // Box this future, or the future of every API server request would include kilobytes of handshake state.
         let connection = Box::pin(timeout(self.connect_timeout, self.with_room()))
             .await
             .ok()?;
@@ -147,7 +147,7 @@ impl Http2Pool {
         let mut pings = connection
             .ping_pong()
             .expect("the ping handle is taken only once");
-        // The API server sends its stream limit before it acknowledges a ping.
+        // Wait for a ping response, so that the stream limit is known: the API server sends its settings before it acknowledges a ping.
         tokio::select! {
             pong = pings.ping(Ping::opaque()) => pong?,
             _ = &mut connection => return Err("the API server closed a new connection".into()),
@@ -183,7 +183,7 @@ impl Connection {
     }
 
     fn has_room(&self) -> bool {
-        // The pool holds one of the clones.
+        // The comparison is `<=` because the count includes the pool's own clone.
         Arc::strong_count(&self.clones) <= self.sender.current_max_send_streams().min(MAX_REQUESTS)
     }
 
@@ -238,18 +238,18 @@ mod tests {
 
     #[tokio::test]
     async fn respects_server_stream_limit() {
-        let (ours, theirs) = tokio::io::duplex(1024);
+        let (client_io, server_io) = tokio::io::duplex(1024);
         let api_server = tokio::spawn(async {
             let connection = h2::server::Builder::new()
                 .max_concurrent_streams(2)
-                .handshake(theirs);
+                .handshake(server_io);
             let mut connection = connection.await.unwrap();
             while let Some(Ok((_, mut response))) = connection.accept().await {
                 let mut body = response.send_response(Response::new(()), false).unwrap();
                 body.send_data(Bytes::from("last words"), true).unwrap();
             }
         });
-        let (sender, mut connection) = h2::client::handshake(ours).await.unwrap();
+        let (sender, mut connection) = h2::client::handshake(client_io).await.unwrap();
         let (mut pings, connection) = (connection.ping_pong().unwrap(), tokio::spawn(connection));
         pings.ping(Ping::opaque()).await.unwrap();
         let clones = Arc::default();
@@ -273,11 +273,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bounds_buffering_for_slow_client() {
-        let (ours, theirs) = tokio::io::duplex(1024);
+        let (client_io, server_io) = tokio::io::duplex(1024);
         let sent = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&sent);
         tokio::spawn(async move {
-            let mut connection = h2::server::handshake(theirs).await.unwrap();
+            let mut connection = h2::server::handshake(server_io).await.unwrap();
             let (_, mut response) = connection.accept().await.unwrap().unwrap();
             tokio::spawn(async move { connection.accept().await });
             let mut body = response.send_response(Response::new(()), false).unwrap();
@@ -287,7 +287,7 @@ mod tests {
                 counted.fetch_add(room, Ordering::Relaxed);
             }
         });
-        let (sender, connection) = settings().handshake(ours).await.unwrap();
+        let (sender, connection) = settings().handshake(client_io).await.unwrap();
         tokio::spawn(connection);
         let (clones, request) = (Arc::default(), Request::get("https://api.test/").body(()));
         let response = Connection { sender, clones }.send(request.unwrap()).await;
@@ -305,8 +305,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn drops_silent_connection_after_a_minute() {
-        let (ours, _silent) = tokio::io::duplex(1024);
-        let (_sender, mut connection) = h2::client::handshake(ours).await.unwrap();
+        let (client_io, _silent) = tokio::io::duplex(1024);
+        let (_sender, mut connection) = h2::client::handshake(client_io).await.unwrap();
         let (pings, began) = (connection.ping_pong().unwrap(), Instant::now());
         tokio::spawn(connection);
         until_ping_timeout(pings).await;

@@ -1,4 +1,4 @@
-//! Large reads from a socket. rustls asks for 4 KiB at a time, which would be 250,000 system calls per gigabyte.
+//! Reads from a socket in large blocks. rustls reads 4 KiB at a time, which would take 250,000 system calls per gigabyte.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};

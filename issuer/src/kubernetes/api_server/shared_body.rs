@@ -1,7 +1,8 @@
 //! The body of a response on a shared connection.
 //!
-//! A client that keeps up reads from h2 in its own task, and gets whatever has arrived at once. While the client is not reading, a
-//! background task collects the data into a few buffers instead. If it were left in h2, each log line would retain kilobytes of memory.
+//! While the client is waiting for data, its own task reads from h2 and receives the data immediately. While the client is not reading, a
+//! background task, the collector, copies the data into a few buffers. If the data stayed in h2, each line of a pod's log would retain
+//! kilobytes of memory.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -12,7 +13,8 @@ use axum::body::{Body, Bytes};
 use futures_util::stream;
 use h2::RecvStream;
 
-/// The maximum chunk size passed to a client. A delivered chunk no longer counts against the window, but may still be in memory.
+/// The maximum chunk size passed to a client. A delivered chunk no longer counts against the flow-control window, but may still be in
+/// memory.
 pub(super) const MAX_CHUNK: usize = 32 * 1024;
 
 /// Returns a body that releases flow-control capacity as the client consumes it. `held` is dropped with the body.
@@ -24,7 +26,8 @@ pub(super) fn new(response: RecvStream, held: impl Send + 'static) -> Body {
     }))
 }
 
-/// h2 wakes only the task that polled it last. That is the client's task while the client waits, and the collector at all other times.
+/// The data that the client has not read yet. h2 wakes only the task that polled it last, which must be the client's task while the client
+/// is waiting, and the collector at all other times.
 struct Backlog {
     response: RecvStream,
     chunks: VecDeque<Vec<u8>>,
@@ -64,7 +67,7 @@ impl Backlog {
             };
         };
         let _has_ended = self.response.flow_control().release_capacity(chunk.len());
-        // The client may never ask for another chunk.
+        // Make h2 wake the collector from here on, because the client may never poll for another chunk.
         self.is_client_waiting = false;
         self.receive(&self.collector.clone());
         Poll::Ready(Some(Ok(chunk.into())))
@@ -78,7 +81,7 @@ impl Backlog {
         Poll::Pending
     }
 
-    /// Takes all data that h2 has, and has it wake `waker` when there is more.
+    /// Moves all available data from h2 into `chunks`, and registers `waker` to be woken when more arrives.
     fn receive(&mut self, waker: &Waker) {
         while !self.has_ended
             && let Poll::Ready(frame) = self.response.poll_data(&mut Context::from_waker(waker))
@@ -120,12 +123,12 @@ mod tests {
 
     /// Returns both ends of a response body, and a handle that keeps the connection open.
     async fn open_response() -> (SendStream<Bytes>, RecvStream, SendRequest<Bytes>) {
-        let (ours, theirs) = tokio::io::duplex(64 * 1024);
-        let (mut sender, connection) = h2::client::handshake(ours).await.unwrap();
+        let (client_io, server_io) = tokio::io::duplex(64 * 1024);
+        let (mut sender, connection) = h2::client::handshake(client_io).await.unwrap();
         tokio::spawn(connection);
         let request = Request::get("https://api.test/").body(()).unwrap();
         let (response, _) = sender.send_request(request, true).unwrap();
-        let mut connection = h2::server::handshake(theirs).await.unwrap();
+        let mut connection = h2::server::handshake(server_io).await.unwrap();
         let (_, mut responder) = connection.accept().await.unwrap().unwrap();
         tokio::spawn(async move { connection.accept().await });
         let api_server = responder.send_response(Response::new(()), false).unwrap();
@@ -154,7 +157,7 @@ mod tests {
         let (mut api_server, response, _open) = open_response().await;
         let backlog = Backlog::start(response);
         let read = || poll_fn(|context| lock(&backlog).poll_chunk(context));
-        // The client has not read yet in the first round, and stops reading in the second.
+        // In the first round, the client has not started reading. In the second round, it has stopped reading.
         for _ in 0..2 {
             for _ in 0..20 {
                 api_server.send_data("line\n".into(), false).unwrap();

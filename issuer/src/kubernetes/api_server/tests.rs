@@ -48,7 +48,7 @@ async fn post(config: &Config) -> Result<Response<Body>, BoxError> {
 
 #[tokio::test]
 async fn accepts_maximum_number_of_warnings() {
-    // Their text adds up to the API server's limit.
+    // The total length of these warnings is the API server's limit of 4,096 characters.
     let warnings = (0..1024).map(|number| format!("warning: 299 - \"{number:04}\"\r\n"));
     let (url, ca) = serve(warnings.collect()).await;
     let response = post(&anonymous_config(&url, Some(&ca)).unwrap()).await.unwrap();

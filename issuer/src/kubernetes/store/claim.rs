@@ -1,7 +1,7 @@
 //! Lets replicas agree on which of them reports a break-glass certificate.
 //!
-//! The claim is an Event with a name that all replicas derive. Only one of them can create it, and the API server deletes it after an
-//! hour by default, when the certificate has expired.
+//! A replica claims the notification by creating an Event whose name is the same on all replicas, so only one of them succeeds. By default,
+//! the API server deletes the Event after an hour, by which time the certificate has expired.
 
 use gatepass_break_glass::certificate::GROUP;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
@@ -14,7 +14,7 @@ use super::{Store, error_message};
 #[must_use]
 pub(crate) enum Claim {
     Won,
-    /// Another replica was first.
+    /// Another replica has already claimed the notification.
     Taken,
 }
 

@@ -45,7 +45,7 @@ pub(crate) struct FakeState {
     pub(crate) create_gate: Arc<tokio::sync::Mutex<()>>,
     /// Ends watches with an error.
     pub(crate) cuts_watches: bool,
-    /// The replica's clock, if responses should have a `Date` header. `clock_skew` is how many seconds it is ahead of the API server's.
+    /// The replica's clock, if responses should have a `Date` header. It is `clock_skew` seconds ahead of the API server's clock.
     pub(crate) clock: Option<Clock>,
     pub(crate) clock_skew: i64,
 }
@@ -86,7 +86,7 @@ impl FakeState {
         object
     }
 
-    /// The `Date` header, formatted as Go does.
+    /// The value of the `Date` header, in the format that Go's HTTP server uses.
     fn date(&self) -> Option<String> {
         let time = (self.clock.as_ref()?)() - self.clock_skew;
         let time = OffsetDateTime::from_unix_timestamp(time).unwrap();
@@ -166,7 +166,7 @@ fn refused(code: u16, reason: &str) -> (u16, Value) {
 }
 
 impl FakeApiServer {
-    /// A store that talks to this fake API server.
+    /// Returns a store that uses this fake API server.
     pub(crate) fn store(&self, revocations: &Arc<RevocationCache>, clock: Clock) -> Store {
         self.state().clock = Some(Arc::clone(&clock));
         Store::with(self.client(), Arc::clone(revocations), clock)

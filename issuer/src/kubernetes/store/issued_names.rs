@@ -1,5 +1,5 @@
-//! Tracks the names in recently issued certificates, and whether API servers call this replica. This is used to warn operators that a
-//! revocation may have the wrong name or no effect.
+//! Tracks the names in recently issued certificates, and whether API servers call this replica's authorization webhook. The issuer uses
+//! both to warn operators that a revocation may have a misspelled name or no effect.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use gatepass_api::revocation::Target;
 use gatepass_core::encoding::timestamp::rfc3339;
 use strsim::osa_distance;
 
-/// How long a name is remembered, in seconds. It must outlast a weekend.
+/// How long a name is remembered, in seconds. It must be longer than a weekend, during which most users get no certificates.
 const MAX_NAME_AGE: i64 = 7 * 24 * 3600;
 /// The maximum number of similar names to suggest.
 const MAX_SUGGESTIONS: usize = 5;
@@ -71,8 +71,8 @@ impl IssuedNames {
         name(target).is_none_or(|name| self.seen().contains_key(&(target.kind(), name.to_owned())))
     }
 
-    /// Ranks how well this replica knows the target: 0 for an issued name, 1 for a similar one, and 2 otherwise or if revocations are
-    /// not enforced.
+    /// Returns 0 if this replica has issued a certificate with the target's name, 1 if it has issued one with a similar name, and otherwise
+    /// 2. Always returns 2 if revocations are not enforced.
     pub(super) fn distance(&self, target: &Target) -> u32 {
         if self.unenforced_warning().is_some() {
             2
@@ -122,8 +122,8 @@ fn name(target: &Target) -> Option<&str> {
 /// `idp:alice` and `alice@example.com`.
 fn is_similar(known: &str, typed: &str) -> bool {
     let mut parts = known.split([':', '/', '#', '@']).chain([known]);
-    // A typo changes the length by at most four bytes. Comparing every name with a very long one would hold the lock and delay
-    // issuance.
+    // Compare lengths first, because a typo changes the length by at most four bytes. Computing the edit distance from every name to a very
+    // long one would hold the lock and delay issuance.
     let is_near = |part: &str| part.len().abs_diff(typed.len()) <= 4 && osa_distance(part, typed) <= 1;
     known.contains(typed) || typed.contains(known) || parts.any(is_near)
 }

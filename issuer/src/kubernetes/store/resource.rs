@@ -1,4 +1,4 @@
-//! Lists and watches the objects of any kind.
+//! Lists and watches Kubernetes objects of any kind.
 
 use futures_util::{AsyncBufReadExt as _, AsyncReadExt as _, Stream, StreamExt as _};
 use gatepass_api::revocation::{GROUP, VERSION};
@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 /// The default page size. It is small because the allocator retains the memory of the largest page, once per thread.
 const SMALL_PAGE: u32 = 100;
-/// The page size for long lists, where the API server takes longer for each page.
+/// The page size for lists with more than `LONG_LIST` remaining items, for which the API server takes longer to return each page.
 const LARGE_PAGE: u32 = 1000;
 const LONG_LIST: i64 = 2000;
 
@@ -42,10 +42,10 @@ impl ResourceClient {
     /// Lists page by page and passes each object to `take`. Returns the list's resource version.
     pub(crate) async fn list(
         &self,
-        which: ListParams,
+        parameters: ListParams,
         mut take: impl FnMut(DynamicObject),
     ) -> Result<String, kube::Error> {
-        let (mut page, mut text) = (which.limit(SMALL_PAGE), Vec::new());
+        let (mut page, mut text) = (parameters.limit(SMALL_PAGE), Vec::new());
         loop {
             let request = Request::new(self.api.resource_url()).list(&page);
             let request = request.map_err(kube::Error::BuildRequest)?;
@@ -76,10 +76,10 @@ impl ResourceClient {
     /// kube's own watch would hide.
     pub(crate) async fn watch(
         &self,
-        which: &WatchParams,
+        parameters: &WatchParams,
         version: &str,
     ) -> Result<impl Stream<Item = Result<WatchChange, kube::Error>> + Unpin + use<>, kube::Error> {
-        let request = Request::new(self.api.resource_url()).watch(which, version);
+        let request = Request::new(self.api.resource_url()).watch(parameters, version);
         let body = self
             .client
             .request_stream(request.map_err(kube::Error::BuildRequest)?);

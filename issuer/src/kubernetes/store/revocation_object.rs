@@ -14,7 +14,7 @@ const ACCEPTED: &str = "Accepted";
 /// The maximum number of bytes shown of a parser error, which may quote the object.
 const MAX_ERROR_LEN: usize = 300;
 
-/// An invalid `spec` is stored as an error, so that one bad object does not stop the issuer from reading the others.
+/// A parsed `Revocation`. An invalid `spec` is stored as an error, so that one bad object does not stop the issuer from reading the others.
 #[derive(Debug)]
 pub(super) struct RevocationObject {
     pub(super) name: String,
@@ -68,14 +68,15 @@ impl RevocationObject {
         all.find(|one| one["type"] == ACCEPTED).unwrap_or(&Value::Null)
     }
 
-    /// Whether the status is correct regardless of which names this replica knows.
+    /// Whether the status already confirms that the revocation is enforced, so that no replica needs to update it.
     pub(super) fn is_confirmed(&self) -> bool {
         self.condition()["reason"] == CHECKED && self.validate().is_ok()
     }
 
     /// Returns the patch that updates the status, or `None` if it is up to date. The patch fails if the object has changed.
     ///
-    /// Replicas know different names. A replica that knows the target overwrites another replica's warning, but never the reverse.
+    /// Each replica remembers only the names in the certificates that it has issued. A replica that has issued one for the target
+    /// overwrites another replica's warning, but a warning never overwrites a confirmation.
     pub(super) fn status_patch(&self, names: &IssuedNames, now: i64) -> Option<Value> {
         let old = self.condition();
         let target = self.validate().map(|checked| &checked.spec().target);

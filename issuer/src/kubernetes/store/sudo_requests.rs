@@ -62,14 +62,14 @@ impl SudoRequests {
         requester: Option<&UserSession>,
         cluster: &Cluster,
     ) -> Result<Vec<RoleRequest>, Refusal> {
-        let which = ListParams {
+        let parameters = ListParams {
             label_selector: requester.map(|user| format!("{REQUESTER_LABEL}={}", user.subject_id())),
             ..ListParams::default()
         };
         let mut all = Vec::new();
         let listed = self
             .0
-            .list(which, |object| all.extend(verify_request(&object, cluster)));
+            .list(parameters, |object| all.extend(verify_request(&object, cluster)));
         listed.await.map_err(failed)?;
         Ok(all)
     }
@@ -113,11 +113,11 @@ impl SudoRequests {
 
     /// Returns when any replica changes the request, or after a few seconds.
     pub(crate) async fn wait_for_change(&self, old: &StoredRequest) -> Result<(), Refusal> {
-        let which = WatchParams::default().fields(&format!("metadata.name={}", old.request.id()));
+        let parameters = WatchParams::default().fields(&format!("metadata.name={}", old.request.id()));
         // Watch from the current state: after a few minutes, the object's own resource version is too old for the API server.
         let changes = self
             .0
-            .watch(&which.timeout(WATCH_TIMEOUT), "0")
+            .watch(&parameters.timeout(WATCH_TIMEOUT), "0")
             .await
             .map_err(failed)?;
         until_newer(&old.object, changes).await.map_err(failed)

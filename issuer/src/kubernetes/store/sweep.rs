@@ -14,7 +14,7 @@ use super::{Store, error_message};
 /// The interval between sweeps. It can be long, because an expired revocation has no effect.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const SWEEPS_PER_HOUR: u64 = 3600 / SWEEP_INTERVAL.as_secs();
-/// The maximum skew between the local clock and the API server's, in seconds. Beyond that, one of them must be wrong.
+/// The maximum skew between the local clock and the API server's, in seconds. With a larger skew, nothing is deleted.
 const MAX_OFFSET: i64 = 30;
 
 /// Errors that abort a sweep.
@@ -26,7 +26,7 @@ pub(crate) enum SweepError {
     MissingDate,
     /// The local time minus the API server's time, in seconds.
     #[error(
-        "this machine's clock is {} s {} the API server's: correct the one that is wrong",
+        "this machine's clock is {} s {} the API server's clock; check time synchronization on both machines",
         .0.abs(),
         if .0.is_positive() { "ahead of" } else { "behind" }
     )]
@@ -65,8 +65,8 @@ impl Store {
             if !document.validate().is_ok_and(|checked| checked.is_expired(now)) {
                 continue;
             }
-            let this = DeleteParams::default().preconditions(document.preconditions());
-            match self.resource.api.delete(&name, &this).await {
+            let parameters = DeleteParams::default().preconditions(document.preconditions());
+            match self.resource.api.delete(&name, &parameters).await {
                 Ok(_) => tracing::info!(name, "deleted an expired revocation"),
                 Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {}
                 Err(error) => return Err(error.into()),
@@ -75,8 +75,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the API server's time in Unix seconds, provided that the local clock agrees. Trusting a single clock that runs ahead
-    /// would delete revocations early, for all replicas.
+    /// Returns the API server's time in Unix seconds, or an error if the local clock differs too much. If the sweep relied on one clock and
+    /// that clock ran ahead, it would delete revocations for all replicas before they expire.
     async fn agreed_time(&self) -> Result<i64, SweepError> {
         let request = Request::get("/version").body(Body::empty());
         let response = self

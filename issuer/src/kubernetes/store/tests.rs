@@ -45,10 +45,10 @@ fn patches_status_only_when_outdated() {
     assert_eq!(condition["lastTransitionTime"], "2026-09-21T14:13:20Z");
     let message = condition["message"].as_str().unwrap();
     assert!(message.contains("spec.target: groups that begin"), "{message}");
-    // A later replica has nothing to update.
+    // A replica that reads the updated status has nothing to patch.
     ignored.status = patch["status"].clone();
     assert_eq!(ignored.status_patch(&names, NOW + 9), None);
-    // A replica of another release has worded the message differently.
+    // A message that another release has worded differently needs no patch either.
     ignored.status["conditions"][0]["message"] = "old".into();
     assert_eq!(ignored.status_patch(&names, NOW + 9), None);
     // The spec has changed, but the revocation is still ignored.
@@ -58,9 +58,9 @@ fn patches_status_only_when_outdated() {
         patch["status"]["conditions"][0]["lastTransitionTime"],
         "2026-09-21T14:13:20Z"
     );
-    let mut fine = document(json!({"target": {"group": "x"}}));
-    fine.status = ignored.status;
-    let condition = &fine.status_patch(&names, NOW + 9).unwrap()["status"]["conditions"][0];
+    let mut valid = document(json!({"target": {"group": "x"}}));
+    valid.status = ignored.status;
+    let condition = &valid.status_patch(&names, NOW + 9).unwrap()["status"]["conditions"][0];
     assert_eq!(condition["status"], "True");
     assert_eq!(condition["lastTransitionTime"], "2026-09-21T14:13:29Z");
 }
@@ -230,13 +230,13 @@ async fn recovers_from_outage_within_two_seconds() {
         let fixture = Fixture::new();
         let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
         fixture.wait(5).await;
-        let is_away = |away| {
+        let set_outage = |is_down| {
             let mut held = fixture.objects.state();
-            (held.broken, held.cuts_watches) = (away, away);
+            (held.broken, held.cuts_watches) = (is_down, is_down);
         };
-        is_away(true);
+        set_outage(true);
         fixture.wait(outage).await;
-        is_away(false);
+        set_outage(false);
         fixture.wait(2).await;
         assert!(fixture.age().unwrap() <= 2, "{outage}: {:?}", fixture.age());
         watch_task.abort();
@@ -381,7 +381,7 @@ async fn relist_reconciles_concurrent_writes() {
     let write = async {
         fixture.store.put("deleted", &alice(EARLIER)).await.unwrap();
         fixture.objects.state().delete("deleted");
-        // By then, the list has been read but its response has not arrived.
+        // After 1.5 s, the API server has read the list, but its response has not arrived.
         tokio::time::sleep(Duration::from_millis(1500)).await;
         fixture.store.put("late", &alice(EARLIER)).await.unwrap();
     };
@@ -399,7 +399,7 @@ fn merge_never_narrows_a_revocation() {
         reason: Some("old".into()),
         expires_at: Some("2026-09-21T15:00:00Z".into()),
     };
-    let joined = |before: &str, expires: Option<&str>| {
+    let merged = |before: &str, expires: Option<&str>| {
         let new = RevocationSpec {
             logged_in_before: Some(before.into()),
             block_issuance: false,
@@ -410,14 +410,14 @@ fn merge_never_narrows_a_revocation() {
         let [old, new] = [&old, &new].map(|spec| ValidRevocation::new(spec, None).unwrap());
         write::merge(&old, &new)
     };
-    assert_eq!(joined("2026-09-21T14:13:10Z", Some("2026-09-21T14:30:00Z")), None);
-    let both = joined("2026-09-21T14:13:20Z", Some("2026-09-21T14:30:00Z")).unwrap();
+    assert_eq!(merged("2026-09-21T14:13:10Z", Some("2026-09-21T14:30:00Z")), None);
+    let both = merged("2026-09-21T14:13:20Z", Some("2026-09-21T14:30:00Z")).unwrap();
     assert_eq!(both.logged_in_before.as_deref(), Some("2026-09-21T14:13:20Z"));
     assert_eq!(both.expires_at.as_deref(), Some("2026-09-21T15:00:00Z"));
     assert!(both.block_issuance);
     assert_eq!(both.reason.as_deref(), Some("old"));
-    let for_ever = joined("2026-09-21T14:13:10Z", None).unwrap();
-    assert_eq!(for_ever.expires_at, None);
+    let permanent = merged("2026-09-21T14:13:10Z", None).unwrap();
+    assert_eq!(permanent.expires_at, None);
 }
 
 #[tokio::test]

@@ -20,9 +20,9 @@ pub enum WriteError {
     Api(#[from] kube::Error),
     #[error("{PREFIX}: {0}")]
     Invalid(String),
-    #[error("{PREFIX}: {0} already exists with a different target")]
+    #[error("{PREFIX}: a Revocation named {0} already exists with a different target")]
     TargetMismatch(String),
-    #[error("{PREFIX}: {0} was modified concurrently on every attempt")]
+    #[error("{PREFIX}: the Revocation {0} was modified concurrently on every attempt; try again")]
     Conflict(String),
 }
 
@@ -33,22 +33,20 @@ impl From<WriteError> for Refusal {
 }
 
 impl Store {
-    /// Writes the revocation for a logout, unless the user has reached the limit. Logouts at other replicas count too, once they reach
-    /// the view.
+    /// Writes the revocation for a logout, unless the user has reached the limit on logouts. Logouts at other replicas count toward the
+    /// limit once the watch has delivered them.
     pub(crate) async fn log_out(&self, logout: &Logout) -> Result<(), Refusal> {
         let Logout {
-            session,
-            revocation: ended,
-            ..
+            session, revocation, ..
         } = logout;
         let _lock;
-        // A repeated logout adds no object.
+        // A repeated logout of the same session creates no new object, so the limit does not apply.
         if self.revocations.count_sessions(session) == 0 {
             let first = session.bytes().next().unwrap_or_default();
             _lock = self.logouts[usize::from(first) % self.logouts.len()].lock().await;
             logout.check_limit(&self.revocations)?;
         }
-        Ok(self.put(&ended.name, &ended.spec).await?)
+        Ok(self.put(&revocation.name, &revocation.spec).await?)
     }
 
     /// Writes a revocation. On success, it is stored in the cluster and in effect on this replica. An existing revocation with the same
@@ -61,34 +59,34 @@ impl Store {
             let object =
                 serde_json::from_value(object).map_err(|error| WriteError::Invalid(error.to_string()))?;
             match self.resource.api.create(&PostParams::default(), &object).await {
-                Ok(made) => return self.written(made),
+                Ok(stored) => return self.written(stored),
                 Err(kube::Error::Api(status)) if status.is_already_exists() => {}
                 Err(error) => return Err(error.into()),
             }
             let Some(mut old) = self.resource.api.get_opt(name).await? else {
                 continue;
             };
-            let there = RevocationObject::new(old.clone());
-            if there.target() != Some(&spec.target) {
+            let existing = RevocationObject::new(old.clone());
+            if existing.target() != Some(&spec.target) {
                 return Err(WriteError::TargetMismatch(name.to_owned()));
             }
             let new =
                 ValidRevocation::new(spec, None).map_err(|error| WriteError::Invalid(error.to_string()))?;
-            let joined = there
+            let merged = existing
                 .validate()
                 .map_or(Some(spec.clone()), |old| merge(&old, &new));
-            let Some(joined) = joined else {
+            let Some(merged) = merged else {
                 return self.written(old);
             };
             // `old` carries its resource version, so this write fails if another client has changed the object.
-            old.data["spec"] = json!(joined);
+            old.data["spec"] = json!(merged);
             match self
                 .resource
                 .api
                 .replace(name, &PostParams::default(), &old)
                 .await
             {
-                Ok(made) => return self.written(made),
+                Ok(stored) => return self.written(stored),
                 Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
                 Err(error) => return Err(error.into()),
             }

@@ -13,7 +13,8 @@ fn status(code: u16, retry_after: Option<u64>) -> Failure {
     }
 }
 
-/// Delivers a new message to a receiver that fails as listed and then succeeds. Returns the second of each attempt, and the result.
+/// Delivers a new message to a receiver that returns `failures` in order and then succeeds. Returns the time of each attempt in seconds,
+/// and the result.
 async fn deliver(schedule: &mut Schedule, failures: &[Failure]) -> (Vec<u64>, Result<(), Undelivered>) {
     let (start, mut seconds, mut failures) = (Instant::now(), Vec::new(), failures.iter().cloned());
     let attempt = || {

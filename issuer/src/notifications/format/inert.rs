@@ -14,7 +14,7 @@ const DOTS: [char; 4] = ['.', '\u{3002}', '\u{ff0e}', '\u{ff61}'];
 pub(super) struct Inert(String);
 
 impl Inert {
-    /// For free text, such as a reason.
+    /// Defangs free text, such as the reason for a role request.
     pub(super) fn text(text: &str) -> Self {
         let text = sanitize(text, MAX_LEN);
         let (mut inert, mut previous) = (String::new(), ' ');
@@ -23,9 +23,9 @@ impl Inert {
             let is_inside_word = !previous.is_whitespace() && !next.is_whitespace();
             let is_active = match c {
                 '@' => true,
-                // A URL scheme, but not a time of day.
+                // Defang the colon of a URL scheme, but not the one in a time of day.
                 ':' => is_inside_word && !(previous.is_ascii_digit() && next.is_ascii_digit()),
-                // A domain, but not a version number.
+                // Defang the dots in a domain name, but not those in a version number.
                 _ => DOTS.contains(&c) && is_inside_word && next.is_alphabetic(),
             };
             match c {
@@ -33,7 +33,7 @@ impl Inert {
                 '<' => inert.push('‹'),
                 '>' => inert.push('›'),
                 '`' => inert.push('\''),
-                // Markdown links, and the functions of Adaptive Cards.
+                // Insert a space to break up `](` in Markdown links, and `{{` in Adaptive Cards functions.
                 '(' if inert.ends_with(']') => inert.push_str(" ("),
                 '{' if previous == '{' => inert.push_str(" {"),
                 _ => inert.push(c),
@@ -43,8 +43,8 @@ impl Inert {
         Self(inert)
     }
 
-    /// For names. Ordinary ones, such as `idp:alice.smith@example.com`, stay readable. A client may link one to the address that it shows,
-    /// but it cannot have a path or another label.
+    /// Defangs a name only if it has unusual characters, so that names such as `idp:alice.smith@example.com` stay readable. A chat client
+    /// may turn such a name into a link, but the link cannot have a path, or a target that differs from its text.
     pub(super) fn name(name: &str) -> Self {
         let is_ordinary = |(previous, c): (char, char)| match c {
             '@' => previous.is_ascii_alphanumeric(),

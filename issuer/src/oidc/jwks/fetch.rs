@@ -31,11 +31,13 @@ pub enum FetchError {
     Status { url: String, status: u16 },
     #[error("{0} is larger than 512 KiB")]
     TooLarge(String),
-    #[error("the metadata is malformed: {0}")]
+    #[error("the OIDC discovery document is malformed: {0}")]
     Metadata(strict_json::Error),
-    #[error("the metadata's `issuer` is {0}, not the configured URL")]
+    #[error(
+        "the OIDC discovery document's `issuer` is {0}; the configured OIDC issuer URL must match it exactly"
+    )]
     WrongIssuer(Value),
-    #[error("the metadata's `jwks_uri` is missing or not an https URL")]
+    #[error("the OIDC discovery document's `jwks_uri` is missing or not an https URL")]
     KeysUrl,
     #[error(transparent)]
     Keys(#[from] KeySetError),
@@ -74,7 +76,7 @@ impl Fetcher {
             .get(&format!("{base}/.well-known/openid-configuration"))
             .await?;
         let metadata = strict_json::object(&metadata).map_err(FetchError::Metadata)?;
-        // Section 4.3: without this check, another provider on the same host could supply its own keys.
+        // Section 4.3 requires `issuer` to match. Otherwise, another provider on the same host could supply its own keys.
         match metadata.get("issuer") {
             Some(issuer) if *issuer == self.issuer => Ok(metadata),
             other => Err(FetchError::WrongIssuer(other.cloned().unwrap_or_default())),

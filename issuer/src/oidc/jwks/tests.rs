@@ -27,7 +27,7 @@ pub(crate) struct FakeProvider {
 
 impl FakeProvider {
     pub(crate) async fn start() -> Self {
-        // Another test may have installed it already.
+        // Another test may already have installed the crypto provider.
         drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let mut params = rcgen::CertificateParams::default();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

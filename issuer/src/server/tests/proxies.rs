@@ -1,4 +1,4 @@
-//! Connections from proxies. The peer is always 127.0.0.1, so a test chooses whether it is listed.
+//! Tests connections from proxies. The peer is always 127.0.0.1, and each test chooses whether that address is a trusted proxy.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -17,7 +17,7 @@ const LISTED: &str = "127.0.0.1/32";
 const UNLISTED: &str = "192.0.2.0/24";
 const HANG: Duration = Duration::from_secs(60);
 const VERSION_1: &[u8] = b"PROXY TCP4 203.0.113.9 192.0.2.1 4711 443\r\n";
-/// The same addresses, followed by a TLV as AWS sends one.
+/// The same addresses as in `VERSION_1`, followed by a TLV like the one that AWS load balancers send.
 const VERSION_2: &[u8] =
     b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x10\xcb\0\x71\x09\xc0\0\x02\x01\x12\x67\x01\xbb\xea\0\x01\x01";
 const FORWARDED: &str =
@@ -145,7 +145,7 @@ async fn refuses_malformed_or_second_proxy_header() {
         &b"PROXY TCP4 nowhere 192.0.2.1 4711 443\r\n"[..],
         &[b'P'; 200],
         b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\0",
-        // The client of a listed load balancer sends its own header.
+        // The client of a trusted load balancer sends a second header of its own.
         &[VERSION_2, VERSION_1].concat(),
     ] {
         assert_eq!(listener.seen(header).await, None, "{header:?}");
@@ -164,7 +164,7 @@ async fn unlisted_peer_cannot_choose_its_address() {
 async fn proxy_header_replaces_the_peer() {
     let listener = Listener::echoing(LISTED, LISTED).await;
     assert_eq!(listener.seen(b"").await.unwrap(), "<198.51.100.7 shared=true>");
-    // The same proxy passes this client's TLS through, so the client wrote `X-Forwarded-For`.
+    // The same proxy passes this client's TLS through, so `X-Forwarded-For` comes from the client and is ignored.
     assert_eq!(
         listener.seen(VERSION_2).await.unwrap(),
         "<203.0.113.9 shared=false>"

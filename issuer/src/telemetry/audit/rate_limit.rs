@@ -47,10 +47,10 @@ mod tests {
                 .filter_map(|_| limit.allow(kind, now))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(passed("strangers", NOW), [0; 10]);
+        assert_eq!(passed("anonymous", NOW), [0; 10]);
         assert_eq!(limit.allow("known", NOW), Some(0), "each kind has its own limit");
         assert_eq!(
-            passed("strangers", NOW + 60),
+            passed("anonymous", NOW + 60),
             [[1990].as_slice(), &[0; 9]].concat()
         );
     }

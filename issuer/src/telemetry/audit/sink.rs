@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{LogRateLimiter, Receipt, Record, Unavailable};
 
-/// The maximum number of queued records. Beyond that, requests are rejected to bound memory use.
+/// The maximum number of queued records. When the queue is full, certificate requests are rejected, which bounds memory use.
 const QUEUE: usize = 1024;
 /// How many queued records may be best-effort. The rest of the queue is reserved for certificates, so that a flood of best-effort
 /// records cannot block logins.
@@ -21,7 +21,7 @@ const BATCH: usize = 256;
 /// How long a request waits for its record to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where audit records are written.
+/// A destination for audit records.
 pub trait Sink: Send + 'static {
     /// Writes complete lines and returns once they are safely stored.
     fn write_lines(&mut self, lines: &[u8]) -> io::Result<()>;
@@ -106,7 +106,9 @@ impl AuditLog {
         });
         if entry.is_none_or(|entry| self.queue.try_send(entry).is_err()) {
             self.lost.inc();
-            tracing::warn!("an audit record was dropped: the queue is full");
+            tracing::warn!(
+                "an audit record was dropped: the queue is full; check that audit.file is not on a slow or blocked device"
+            );
         }
     }
 }

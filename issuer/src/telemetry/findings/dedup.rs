@@ -3,7 +3,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use gatepass_core::policy::detection::Finding;
 
-/// How long a finding is not repeated, in seconds.
+/// How long duplicates of a finding are suppressed, in seconds.
 const DAY: i64 = 24 * 60 * 60;
 /// The maximum number of remembered findings, which take about 1 MiB.
 const MAX_ENTRIES: usize = 32 * 1024;

@@ -1,4 +1,4 @@
-//! The recorder and an S3 bucket that lets it create objects, but not overwrite them.
+//! Tests the recorder with an S3 bucket that allows creating objects, but not overwriting them.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};
