@@ -15,7 +15,7 @@ use crate::kubernetes::cluster::Cluster;
 
 /// An API server, an identity provider and the issuer. Dropping the value stops them.
 pub struct DemoEnv {
-    // Fields are dropped in this order, so the issuer can finish its work while the others still respond.
+    // Fields are dropped in this order, so the issuer can finish its work while the API server and identity provider still respond.
     /// The issuer, which acts as the gateway to the API server.
     pub issuer: Issuer,
     /// The API server, which has no Gatepass configuration.
@@ -25,11 +25,11 @@ pub struct DemoEnv {
 }
 
 impl DemoEnv {
-    /// Runs steps 1 and 2 of the demo.
+    /// Starts the components, and prints steps 1 and 2 of the demo.
     pub fn start(dir: &Path, name: &str) -> io::Result<Self> {
         print_step(
             1,
-            "What you already have: a Kubernetes API server and an identity provider",
+            "Prerequisites: a Kubernetes API server and an identity provider",
         )?;
         let cluster = Cluster::start(&dir.join("cluster"));
         let idp = Idp::start(&dir.join("idp"));
@@ -39,12 +39,12 @@ impl DemoEnv {
 
         print_step(
             2,
-            "The Gatepass issuer, which is the gateway between kubectl and the API server",
+            "An operator starts the Gatepass issuer, which is the gateway between kubectl and the API server",
         )?;
         print_line("   $ gatepass-issuer init --gateway --kubeconfig admin.kubeconfig --idp …")?;
-        let prepared = IssuerSetup::init_gateway(&cluster, &dir.join("issuer"), name, &idp);
+        let setup = IssuerSetup::init_gateway(&cluster, &dir.join("issuer"), name, &idp);
         print_line("   $ gatepass-issuer serve --config issuer.yaml")?;
-        let issuer = prepared.serve();
+        let issuer = setup.serve();
         print_line(format!("   {}", issuer.url))?;
         Ok(Self { issuer, cluster, idp })
     }
@@ -62,8 +62,8 @@ pub fn run(program: impl FnOnce() -> Result<(), Box<dyn Error>>) -> ExitCode {
 }
 
 /// Prints the heading of a numbered step.
-pub fn print_step(number: u8, what: &str) -> io::Result<()> {
-    print_line(format!("\n{number}. {what}"))
+pub fn print_step(number: u8, title: &str) -> io::Result<()> {
+    print_line(format!("\n{number}. {title}"))
 }
 
 pub fn print_line(text: impl Display) -> io::Result<()> {

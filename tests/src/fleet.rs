@@ -1,4 +1,4 @@
-//! Fleet files.
+//! Builds fleet files, which list the clusters for `setup --fleet`.
 
 use std::process::Command;
 

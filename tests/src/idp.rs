@@ -30,7 +30,7 @@ pub const CLIENT_ID: &str = "gatepass";
 /// The requested scopes. The provider returns groups and a refresh token only with these.
 pub const SCOPES: [&str; 4] = ["openid", "offline_access", "profile", "groups"];
 
-/// Returns the behaviour profiles of real providers from `idp/profiles.json`, by name.
+/// Returns the profiles in `idp/profiles.json`, by name. Each profile describes how one real identity provider behaves.
 pub fn profiles() -> Map<String, Value> {
     let text = std::fs::read_to_string(asset("idp/profiles.json")).expect("the path exists");
     serde_json::from_str(&text).expect("JSON")
@@ -65,15 +65,16 @@ impl Deref for Idp {
 }
 
 impl Provider {
-    /// Creates a serving certificate in `dir`, starts `command`, and waits for its ready line, which is also returned.
+    /// Creates a serving certificate in `dir`, starts `command`, and waits for the JSON line that the provider prints when it is ready.
+    /// Returns that line too.
     fn start(dir: &Path, command: &Command) -> (Self, ManagedProcess, Value) {
-        std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+        std::fs::create_dir_all(dir).expect("the test directory is writable");
         let test_ca = TestCa::new("test identity provider");
         let identity = test_ca.server();
         identity.write(dir, "tls");
         let (ca_file, pin_file) = (dir.join("ca.crt"), dir.join("tls.spki"));
-        std::fs::write(&ca_file, test_ca.pem()).expect("the scratch directory is writable");
-        std::fs::write(&pin_file, &identity.pin).expect("the scratch directory is writable");
+        std::fs::write(&ca_file, test_ca.pem()).expect("the test directory is writable");
+        std::fs::write(&pin_file, &identity.pin).expect("the test directory is writable");
         // About one start in a thousand hangs, and others are slow on a busy machine, so retry with increasing timeouts.
         let (process, ready) = [10, 20, 40, 80]
             .into_iter()
@@ -123,7 +124,7 @@ impl Idp {
         Self::run(&host.dir, &host.command(&node))
     }
 
-    /// Starts a provider that pods on a running Kubernetes node can also reach. Only one can run at a time.
+    /// Starts a provider that pods on a running Kubernetes node can also reach. Only one such provider can run at a time.
     pub fn start_for_pods(dir: &Path) -> Self {
         let mut node = node(dir);
         node.env("IDP_URL", format!("https://{}", host_address()));
@@ -131,7 +132,7 @@ impl Idp {
     }
 
     fn run(dir: &Path, node: &Command) -> Self {
-        std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+        std::fs::create_dir_all(dir).expect("the test directory is writable");
         write_secret(&dir.join("signing.key"), &signing_key());
         let (provider, process, ready) = Provider::start(dir, node);
         Self {
@@ -188,7 +189,7 @@ impl Idp {
         self.op("logout", &json!({"sub": sub, "client_id": client_id}));
     }
 
-    /// Returns the bodies of the back-channel logout requests sent so far. Requires `backchannelCa`.
+    /// Returns the bodies of the back-channel logout requests sent so far. Requires the provider setting `backchannelCa`.
     pub fn back_channel_logouts(&self) -> Vec<String> {
         let IdpStats(stats) = self.stats();
         let log = stats["log"].as_array().expect("a list");
@@ -203,17 +204,18 @@ impl Idp {
         let values = response["secrets"].as_array().expect("a list");
         values
             .iter()
-            .map(|value| value.as_str().expect("text").to_owned())
+            .map(|value| value.as_str().expect("a string").to_owned())
             .collect()
     }
 }
 
-/// Generating an RSA key takes a third of a provider's startup time, so the nth provider of every test shares one key.
+/// Returns a signing key that differs from those of the test's other providers. Tests share these keys, because generating an RSA key
+/// takes a third of a provider's startup time.
 fn signing_key() -> String {
     static KEYS: Mutex<Vec<String>> = Mutex::new(Vec::new());
     thread_local!(static STARTED: Cell<usize> = const { Cell::new(0) });
     let number = STARTED.replace(STARTED.get() + 1);
-    let mut keys = KEYS.lock().expect("no thread panics while it holds this");
+    let mut keys = KEYS.lock().expect("the mutex is not poisoned");
     if keys.len() == number {
         keys.push(CsrKey::Rsa2048.generate().serialize_pem());
     }
@@ -259,7 +261,7 @@ fn start(node: &Command, log: &Path, timeout: Duration) -> Option<(ManagedProces
         )),
         Err(error) => {
             let reason = format!(
-                "not ready: {error}; its threads wait in:\n{}",
+                "the identity provider is not ready: {error}; its threads are blocked in:\n{}",
                 process.wait_channels()
             );
             open_for_append(log)

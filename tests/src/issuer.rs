@@ -30,7 +30,7 @@ pub const PROXY: (&str, &str) = ("HTTPS_PROXY", "http://127.0.0.1:1");
 /// The output of `gatepass-issuer init`, before the issuer is started.
 pub struct IssuerSetup {
     pub dir: PathBuf,
-    front: LoadBalancer,
+    load_balancer: LoadBalancer,
     listen: u16,
     health: u16,
     webhooks: u16,
@@ -45,14 +45,14 @@ pub struct Replica {
     health: String,
     /// The directory with the configuration files for an API server that calls this replica's webhooks.
     pub api_server_files: PathBuf,
-    serving: Serving,
+    serving: ServeProcess,
     audit: PathBuf,
 }
 
 /// A `serve` process. Dropping it shuts the process down gracefully.
-struct Serving {
+struct ServeProcess {
     program: PathBuf,
-    /// The path of its files, without the `.yaml` or `.log` extension.
+    /// The path of the process's configuration and log files, without the `.yaml` or `.log` extension.
     name: PathBuf,
     health: String,
     variables: Vec<(&'static str, String)>,
@@ -68,8 +68,8 @@ pub struct Issuer {
     pub serving_ca: String,
     /// A client that trusts `serving_ca`.
     pub http: Http,
-    prepared: IssuerSetup,
-    serving: Serving,
+    setup: IssuerSetup,
+    serving: ServeProcess,
 }
 
 impl IssuerSetup {
@@ -95,9 +95,9 @@ impl IssuerSetup {
         )
     }
 
-    fn init_with(dir: &Path, name: &str, idp: &Provider, clock: Option<&Clock>, more: &[&str]) -> Self {
+    fn init_with(dir: &Path, name: &str, idp: &Provider, clock: Option<&Clock>, extra_args: &[&str]) -> Self {
         let (listen, health, webhooks) = (free_port(), free_port(), free_port());
-        let front = LoadBalancer::start(listen);
+        let load_balancer = LoadBalancer::start(listen);
         let mut command = Command::new(binary("gatepass-issuer"));
         if let Some(clock) = clock {
             clock.apply_to(&mut command);
@@ -105,7 +105,7 @@ impl IssuerSetup {
         let options = [
             ("--cluster", name.to_owned()),
             ("--dir", dir.display().to_string()),
-            ("--url", format!("https://localhost:{}", front.port)),
+            ("--url", format!("https://localhost:{}", load_balancer.port)),
             ("--listen", format!("127.0.0.1:{listen}")),
             ("--webhook-listen", format!("127.0.0.1:{webhooks}")),
             ("--apiserver-dir", dir.join("apiserver").display().to_string()),
@@ -115,35 +115,36 @@ impl IssuerSetup {
             ("--username-claim", "preferred_username".to_owned()),
             ("--groups-claim", "groups".to_owned()),
         ];
-        command.arg("init").args(more);
+        command.arg("init").args(extra_args);
         for (option, value) in options {
             command.args([option, &value]);
         }
         let output = command.output().expect("gatepass-issuer runs");
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{command:?}: {error}");
-        let prepared = Self {
+        let setup = Self {
             dir: dir.to_owned(),
-            front,
+            load_balancer,
             listen,
             health,
             webhooks,
         };
-        // Use a test CA, because tests replace the serving certificate and use it to stand in for the issuer.
+        // Use a test CA, because tests replace the serving certificate and use that certificate to impersonate the issuer.
         let test_ca = TestCa::new("serving certificates");
-        let made = std::fs::read_to_string(dir.join("serving-ca.crt")).expect("init created the directory");
-        test_ca.server_like(&made).write(dir, "serving");
+        let generated_ca =
+            std::fs::read_to_string(dir.join("serving-ca.crt")).expect("init created the directory");
+        test_ca.server_like(&generated_ca).write(dir, "serving");
         let owner = Permissions::from_mode(0o600);
         std::fs::set_permissions(dir.join("serving.key"), owner).expect("the test owns the file");
         write_atomically(&dir.join("serving-ca.crt"), &test_ca.pem());
-        prepared.edit(|config| {
+        setup.edit(|config| {
             config["listen"]["tls"] =
                 json!({"certificate": "serving.crt", "key": "serving.key", "authority": "serving-ca.crt"});
             config["listen"]["healthAddress"] = format!("127.0.0.1:{health}").into();
             // oidc-provider issues no refresh token without this parameter.
             client_config(config)["parameters"] = json!({"prompt": "consent"});
         });
-        prepared
+        setup
     }
 
     pub fn config_file(&self) -> PathBuf {
@@ -176,16 +177,17 @@ impl IssuerSetup {
     }
 
     /// Enables the gateway, and puts a trusted proxy between the public URL and the issuer. If the proxy terminates TLS,
-    /// [`Issuer::serving_ca`] becomes the proxy's CA, and the issuer's own is in `backend-ca.crt`.
+    /// [`Issuer::serving_ca`] becomes the proxy's CA, and the issuer's own CA is in `backend-ca.crt`.
     pub fn behind_ingress(&self, proxy: IngressConfig<'_>) -> Ingress {
-        let backend_ca = std::fs::read_to_string(self.dir.join("serving-ca.crt")).expect("init wrote it");
+        let backend_ca =
+            std::fs::read_to_string(self.dir.join("serving-ca.crt")).expect("`init` wrote the file");
         let ingress = Ingress::start(
             &self.dir.with_file_name("ingress"),
             proxy,
             self.listen,
             &backend_ca,
         );
-        self.front.forward_to_ingress(ingress.port);
+        self.load_balancer.forward_to_ingress(ingress.port);
         self.enable_gateway();
         self.edit(|config| match proxy.mode {
             Mode::Passthrough => config["listen"]["proxyProtocol"] = json!({"trustedProxies": ["127.0.0.1"]}),
@@ -245,7 +247,7 @@ impl IssuerSetup {
     }
 
     fn start(self, stdout: Stdio, variables: Vec<(&'static str, String)>) -> Issuer {
-        let serving = Serving::start(
+        let serving = ServeProcess::start(
             binary("gatepass-issuer"),
             self.dir.join("issuer"),
             self.health,
@@ -256,7 +258,7 @@ impl IssuerSetup {
         let text = |key: &str| {
             config["cluster"][key]
                 .as_str()
-                .expect("a string in cluster")
+                .expect("the `cluster` setting is a string")
                 .to_owned()
         };
         let serving_ca =
@@ -266,7 +268,7 @@ impl IssuerSetup {
             cluster_id: text("id"),
             http: Http::trusting(&serving_ca),
             serving_ca,
-            prepared: self,
+            setup: self,
             serving,
         }
     }
@@ -278,7 +280,7 @@ impl IssuerSetup {
 
     /// Returns the public URL, which goes through the load balancer.
     pub fn url(&self) -> String {
-        format!("https://localhost:{}", self.front.port)
+        format!("https://localhost:{}", self.load_balancer.port)
     }
 
     fn audit_file(&self) -> PathBuf {
@@ -286,7 +288,7 @@ impl IssuerSetup {
     }
 }
 
-impl Serving {
+impl ServeProcess {
     fn start(
         program: PathBuf,
         name: PathBuf,
@@ -331,7 +333,7 @@ impl Serving {
         until("the issuer is ready (see its log)", || {
             assert!(
                 self.process.exit_status().is_none(),
-                "gatepass-issuer ended: see {}.log",
+                "gatepass-issuer exited: see {}.log",
                 self.name.display()
             );
             http.is_ok(&self.health).then_some(())
@@ -348,15 +350,18 @@ impl Serving {
     /// Shuts down gracefully and starts again.
     fn restart(&mut self, stdout: Stdio) {
         let status = self.process.stop();
-        assert!(status.success(), "it ended well: {status}");
+        assert!(
+            status.success(),
+            "gatepass-issuer did not shut down cleanly: {status}"
+        );
         self.process = Self::spawn(&self.program, &self.name, &self.variables, stdout);
         self.wait();
     }
 }
 
 /// Extracts the users' setup command from the output of `gatepass-issuer check`.
-pub fn setup_command(shown: &str) -> &str {
-    let (_, line) = shown
+pub fn setup_command(check_output: &str) -> &str {
+    let (_, line) = check_output
         .split_once("Each user runs this once:\n  ")
         .expect("the output contains the setup command");
     line.lines().next().expect("a line")
@@ -369,7 +374,7 @@ pub fn client_config(config: &mut Value) -> &mut Value {
 
 /// Copies the files of a directory, applying string replacements.
 fn copy_replacing(from: &Path, to: &Path, changes: &[(String, String)]) {
-    std::fs::create_dir_all(to).expect("the scratch directory is writable");
+    std::fs::create_dir_all(to).expect("the test directory is writable");
     for entry in std::fs::read_dir(from).expect("init created the directory") {
         let path = entry.expect("the path is readable").path();
         let mut text = std::fs::read_to_string(&path).expect("a string");
@@ -399,7 +404,7 @@ impl Replica {
 
     /// Returns the log so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.serving.name.with_extension("log")).expect("the log is there")
+        std::fs::read_to_string(self.serving.name.with_extension("log")).expect("the log file exists")
     }
 
     /// Restarts gracefully and waits until the replica is ready.
@@ -414,7 +419,7 @@ impl Replica {
         serving.process.stop();
         meanwhile();
         let audit = open_for_append(&self.audit).into();
-        serving.process = Serving::spawn(&serving.program, &serving.name, &serving.variables, audit);
+        serving.process = ServeProcess::spawn(&serving.program, &serving.name, &serving.variables, audit);
     }
 
     /// Returns the memory use in KB.
@@ -434,7 +439,7 @@ impl Replica {
 }
 
 fn records(audit: &Path) -> Vec<Value> {
-    let text = std::fs::read_to_string(audit).expect("the audit file is there");
+    let text = std::fs::read_to_string(audit).expect("the audit file exists");
     text.lines()
         .map(|line| serde_json::from_str(line).expect("an audit record is a line of JSON"))
         .collect()
@@ -452,7 +457,7 @@ impl Issuer {
         cluster_entry(name, &self.url, &self.serving_ca, &self.url, &self.serving_ca)
     }
 
-    /// Waits until `url` leads to the issuer. Traefik listens before it has loaded its routes.
+    /// Waits until requests to `url` reach the issuer, because Traefik listens before it has loaded its routes.
     pub fn wait_for_public_url(&self) {
         let url = format!("{}/v1/cluster", self.url);
         until("the proxy forwards requests", || {
@@ -463,53 +468,53 @@ impl Issuer {
     /// Returns the setup command for users.
     pub fn setup_command(&self) -> String {
         let mut check = Command::new(binary("gatepass-issuer"));
-        check.args(["check", "--config"]).arg(self.prepared.config_file());
+        check.args(["check", "--config"]).arg(self.setup.config_file());
         let out = check.output().expect("gatepass-issuer runs");
         setup_command(&String::from_utf8_lossy(&out.stdout)).to_owned()
     }
 
     /// Makes another API server trust this issuer's client certificates.
     pub fn trusted_by(&self, cluster: &Cluster) {
-        cluster.trust_client_ca(&self.prepared.client_ca());
+        cluster.trust_client_ca(&self.setup.client_ca());
     }
 
     /// Returns the CA file of the serving certificate.
     pub fn serving_ca_file(&self) -> PathBuf {
-        self.prepared.dir.join("serving-ca.crt")
+        self.setup.dir.join("serving-ca.crt")
     }
 
     /// Returns the total number of connections through the load balancer.
     pub fn connections(&self) -> u64 {
-        self.prepared.front.connections()
+        self.setup.load_balancer.connections()
     }
 
     /// Returns the issuer's own URL, behind the load balancer.
     pub fn upstream(&self) -> String {
-        self.prepared.upstream()
+        self.setup.upstream()
     }
 
     /// Returns the port of `upstream`.
     pub fn upstream_port(&self) -> u16 {
-        self.prepared.listen
+        self.setup.listen
     }
 
     /// Returns the audit records so far.
     pub fn audit(&self) -> Vec<Value> {
-        records(&self.prepared.audit_file())
+        records(&self.setup.audit_file())
     }
 
     /// Counts the issued certificates in the audit log.
     pub fn issued(&self) -> usize {
-        issued(&self.prepared.audit_file())
+        issued(&self.setup.audit_file())
     }
 
     pub fn dir(&self) -> &Path {
-        &self.prepared.dir
+        &self.setup.dir
     }
 
     /// Changes the configuration file while the issuer is running.
     pub fn edit(&self, change: impl FnOnce(&mut Value)) {
-        self.prepared.edit(change);
+        self.setup.edit(change);
     }
 
     /// Triggers an immediate reload.
@@ -525,13 +530,13 @@ impl Issuer {
 
     /// Returns the address of the webhook listener.
     pub fn webhooks_address(&self) -> String {
-        format!("localhost:{}", self.prepared.webhooks)
+        format!("localhost:{}", self.setup.webhooks)
     }
 
     /// Returns the CA that API servers use to verify the webhook listener, in PEM.
     pub fn webhooks_ca(&self) -> String {
-        let file = self.prepared.api_server_files().join("authorize.kubeconfig");
-        let text = std::fs::read_to_string(file).expect("init wrote it");
+        let file = self.setup.api_server_files().join("authorize.kubeconfig");
+        let text = std::fs::read_to_string(file).expect("`init` wrote the file");
         let kubeconfig: Value = serde_saphyr::from_str(&text).expect("YAML");
         let ca = &kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"];
         let ca = BASE64.decode(ca.as_str().expect("base64").as_bytes());
@@ -545,12 +550,12 @@ impl Issuer {
 
     /// Returns the log so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.prepared.dir.join("issuer.log")).expect("the log is there")
+        std::fs::read_to_string(self.setup.dir.join("issuer.log")).expect("the log file exists")
     }
 
     /// Restarts gracefully at the same address. Other threads may have requests in flight.
     pub fn restart(&mut self) {
-        let audit = open_for_append(&self.prepared.audit_file());
+        let audit = open_for_append(&self.setup.audit_file());
         self.serving.restart(audit.into());
     }
 
@@ -561,8 +566,8 @@ impl Issuer {
 
     /// Starts the issuer again after [`Issuer::halt`].
     pub fn resume(&mut self) {
-        let audit = open_for_append(&self.prepared.audit_file());
-        self.serving.process = Serving::spawn(
+        let audit = open_for_append(&self.setup.audit_file());
+        self.serving.process = ServeProcess::spawn(
             &self.serving.program,
             &self.serving.name,
             &self.serving.variables,
@@ -571,7 +576,7 @@ impl Issuer {
         self.serving.wait();
     }
 
-    /// Starts a replica behind the same URL, with the same configuration and keys and its own listeners.
+    /// Starts a replica behind the same URL. It has the same configuration and keys, but its own listeners.
     pub fn replica(&self, name: &str) -> Replica {
         self.replica_with(name, |_| {})
     }
@@ -585,7 +590,7 @@ impl Issuer {
     pub fn replica_of(&self, program: PathBuf, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
         let mut variables = self.serving.variables.clone();
         if program != self.serving.program {
-            // The first release does not start behind a proxy.
+            // The first release fails to start if `HTTPS_PROXY` is set.
             variables.push((PROXY.0, String::new()));
         }
         self.start_replica(program, name, variables, change)
@@ -604,28 +609,28 @@ impl Issuer {
         change: impl FnOnce(&mut Value),
     ) -> Replica {
         let (listen, health, webhooks) = (free_port(), free_port(), free_port());
-        let mut config = self.prepared.config();
+        let mut config = self.setup.config();
         config["webhooks"]["address"] = format!("127.0.0.1:{webhooks}").into();
         change(&mut config);
         config["listen"]["address"] = format!("127.0.0.1:{listen}").into();
         config["listen"]["healthAddress"] = format!("127.0.0.1:{health}").into();
-        let path = self.prepared.dir.join(name);
+        let path = self.setup.dir.join(name);
         write_atomically(&path.with_extension("yaml"), &format!("{config:#}"));
         let audit = path.with_extension("jsonl");
         let api_server_files = path.with_extension("apiserver");
         copy_replacing(
-            &self.prepared.api_server_files(),
+            &self.setup.api_server_files(),
             &api_server_files,
             &[
                 (self.webhooks_address(), format!("localhost:{webhooks}")),
                 (
-                    self.prepared.api_server_files().display().to_string(),
+                    self.setup.api_server_files().display().to_string(),
                     api_server_files.display().to_string(),
                 ),
             ],
         );
-        let serving = Serving::start(program, path, health, variables, open_for_append(&audit).into());
-        self.prepared.front.add_upstream(listen);
+        let serving = ServeProcess::start(program, path, health, variables, open_for_append(&audit).into());
+        self.setup.load_balancer.add_upstream(listen);
         let upstream = format!("https://localhost:{listen}");
         Replica {
             upstream,
@@ -645,8 +650,8 @@ impl Issuer {
     /// Restarts at the same URL with a modified configuration.
     pub fn restart_with(mut self, change: impl FnOnce(&mut Value)) -> Self {
         self.serving.process.stop();
-        self.prepared.edit(change);
-        self.prepared.serve()
+        self.setup.edit(change);
+        self.setup.serve()
     }
 
     /// Returns the memory use in KB.

@@ -10,17 +10,17 @@
 //! - [`kubernetes`]: etcd and kube-apiserver, a node that runs pods, and the Helm chart
 //! - [`issuer`]: `gatepass-issuer` and its replicas, and a second client for its protocol
 //! - [`client`]: a user's machine with the plugin, Chromium, and other Kubernetes clients
-//! - [`fleet`]: fleet files
+//! - [`fleet`]: the files that list the clusters for `setup --fleet`
 //! - [`signers`]: PKCS #11 tokens, OpenBao and a fake AWS KMS
 //! - [`recordings`]: an auditor who reads session recordings, and an S3-compatible server
-//! - [`break_glass`]: a kit and the participants who hold its shares
+//! - [`break_glass`]: a break-glass CA, and the participants who hold shares of its key
 //! - [`world`]: an identity provider, an issuer and an API server, configured to work together
 //! - [`operator`]: a cluster operator who runs `kubectl gatepass`
-//! - [`demo`]: what the programs behind `make demo`, `drill`, `playground` and `cluster` share
+//! - [`demo`]: code shared by `make demo`, `make drill`, `make playground` and `make cluster`
 //!
 //! Child processes never outlive the test process ([`system::process::ManagedProcess`]). Tests poll for a condition instead of sleeping
-//! ([`system::process::until`]). A test fails, and names the dependency, if one is not installed ([`system::paths`]).
-#![expect(clippy::missing_panics_doc, reason = "a harness ends a test by panicking")]
+//! ([`system::process::until`]). If a dependency is not installed, the test fails and names it ([`system::paths`]).
+#![expect(clippy::missing_panics_doc, reason = "the harness fails a test by panicking")]
 
 pub mod break_glass;
 pub mod client;

@@ -13,7 +13,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Creates an operator who is the administrator of the world's cluster.
+    /// Creates an operator who is the administrator of `world.cluster`.
     pub fn new(world: &World) -> Self {
         let dir = world.dir.join("operator");
         Self::with(&dir, &world.idp, world.cluster.admin_kubeconfig())

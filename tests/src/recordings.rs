@@ -12,7 +12,7 @@ use crate::net::http::{Http, free_port};
 use crate::system::paths::{binary, seaweedfs};
 use crate::system::process::{ManagedProcess, StopSignal, combined_output, until, write_secret};
 
-/// The credentials of every [`Bucket`]. With them, the storage library never looks for others.
+/// The credentials of every [`Bucket`]. Setting them stops the S3 client from looking for credentials elsewhere.
 pub const S3_CREDENTIALS: [(&str, &str); 2] = [
     ("AWS_ACCESS_KEY_ID", "gatepass"),
     ("AWS_SECRET_ACCESS_KEY", "only-for-tests"),
@@ -26,7 +26,7 @@ pub struct Auditor {
 }
 
 impl Auditor {
-    /// Creates a key in `dir`.
+    /// Creates an auditor with a new age key in `dir`.
     pub fn new(dir: &Path, storage: &str) -> Self {
         let (key, key_file) = (age::x25519::Identity::generate(), dir.join("auditor.key"));
         write_secret(&key_file, key.to_string().expose_secret());
@@ -37,7 +37,7 @@ impl Auditor {
         }
     }
 
-    /// The issuer's `recording` section.
+    /// Returns the `recording` section of the issuer's configuration.
     pub fn section(&self) -> Value {
         json!({"storage": self.storage, "recipients": [self.recipient]})
     }
@@ -74,12 +74,12 @@ impl Auditor {
         let has_label = |session: &Value| {
             session["command"]
                 .as_array()
-                .is_some_and(|words| words.contains(&label.into()))
+                .is_some_and(|arguments| arguments.contains(&label.into()))
         };
         sessions.into_iter().find(has_label)
     }
 
-    /// Waits until the recording of that session is complete, and returns its ID and its entry in the list.
+    /// Waits until the recording whose command has the argument `label` is complete. Returns its ID and its entry in the list.
     pub fn wait_for_end(&self, label: &str) -> (String, Value) {
         let session = until("the recording has ended", || {
             self.find(label).filter(|session| !session["end"].is_null())
@@ -140,7 +140,7 @@ impl Bucket {
         bucket
     }
 
-    /// Sets the bucket's quota, and waits until that makes it `read only` or `writable`.
+    /// Sets the bucket's quota, and waits until the bucket has the `expected` state: `read only` or `writable`.
     pub fn set_quota(&self, megabytes: u32, expected: &str) {
         let commands = format!(
             "s3.bucket.quota -name shells -op set -sizeMB {megabytes}\ns3.bucket.quota.enforce -apply"
@@ -152,7 +152,7 @@ impl Bucket {
         });
     }
 
-    /// `STOP` makes the server hang until `CONT`.
+    /// Sends a signal to the server. `STOP` makes it unresponsive until `CONT`.
     pub fn signal(&self, signal: &str) {
         self.process.signal(signal);
     }
@@ -169,14 +169,14 @@ impl Bucket {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut shell = piped.spawn().expect("weed runs");
-        writeln!(shell.stdin.take().expect("a pipe"), "{commands}").expect("weed reads");
+        writeln!(shell.stdin.take().expect("the stream is piped"), "{commands}").expect("weed reads");
         combined_output(&shell.wait_with_output().expect("weed exits"))
     }
 }
 
 impl Drop for Bucket {
     fn drop(&mut self) {
-        // No flag moves these sockets.
+        // SeaweedFS always creates these sockets in `/tmp`, and has no flag to move them into the test directory.
         for (server, [_, grpc]) in SERVERS.into_iter().zip(self.ports) {
             let _ = fs::remove_file(format!("/tmp/seaweedfs-{server}-grpc-{grpc}.sock"));
         }

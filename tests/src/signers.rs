@@ -29,8 +29,8 @@ pub trait KeyService {
     /// Returns the `signer` section of issuer.yaml.
     fn signer(&self) -> Value;
 
-    /// Starts or ends a fault.
-    fn set(&self, trouble: Fault, begins: bool);
+    /// Injects `fault` if `active` is true, and removes it otherwise.
+    fn set(&self, fault: Fault, active: bool);
 }
 
 impl KeyService for Pkcs11Token {
@@ -38,9 +38,9 @@ impl KeyService for Pkcs11Token {
         json!({"agent": {"certificate": "ca.crt", "socket": self.socket()}})
     }
 
-    fn set(&self, trouble: Fault, begins: bool) {
-        self.shell(match (trouble, begins) {
-            (Fault::Slow, _) => return freeze(self.agent(), begins),
+    fn set(&self, fault: Fault, active: bool) {
+        self.shell(match (fault, active) {
+            (Fault::Slow, _) => return freeze(self.agent(), active),
             (Fault::Down, true) => "mv $SSH_AUTH_SOCK $SOCKETS/away",
             (Fault::Down, false) => "mv $SOCKETS/away $SSH_AUTH_SOCK",
             (Fault::Refusing, true) => "ssh-add -e $MODULE",
@@ -49,8 +49,8 @@ impl KeyService for Pkcs11Token {
     }
 }
 
-fn freeze(process: &ManagedProcess, begins: bool) {
-    process.signal(if begins { "STOP" } else { "CONT" });
+fn freeze(process: &ManagedProcess, active: bool) {
+    process.signal(if active { "STOP" } else { "CONT" });
 }
 
 /// An HTTPS service, whose directory also holds a token for the issuer's service account.
@@ -63,7 +63,7 @@ struct Server {
 
 impl Server {
     fn start(dir: &Path, host: &str, command: impl FnOnce(u16) -> Command) -> Self {
-        fs::create_dir_all(dir).expect("the scratch directory is writable");
+        fs::create_dir_all(dir).expect("the test directory is writable");
         let (test_ca, port) = (TestCa::new("key services"), free_port());
         test_ca.server().write(dir, "server");
         write_atomically(&dir.join("ca.crt"), &test_ca.pem());
@@ -86,7 +86,7 @@ impl Server {
     }
 
     fn write_token(&self, cluster: &Cluster, namespace: &str, audience: &str) {
-        // Ignore errors: both may exist already.
+        // Ignore errors: the namespace and the service account may exist already.
         cluster.admin(&["create", "namespace", namespace]);
         cluster.admin(&["create", "serviceaccount", "gatepass", "-n", namespace]);
         let token = cluster.admin_ok(&[
@@ -110,14 +110,14 @@ impl Server {
     }
 }
 
-/// OpenBao.
+/// A running OpenBao server, which stands in for HashiCorp Vault.
 pub struct Vault {
     server: Server,
     secrets: Value,
 }
 
 impl Vault {
-    /// Starts OpenBao with Kubernetes auth for `cluster`, and runs the guide's commands for an issuer in `namespace`.
+    /// Starts OpenBao with Kubernetes auth for `cluster`, and runs the commands from `docs/keys.md` for an issuer in `namespace`.
     pub fn start(dir: &Path, host: &str, cluster: &Cluster, namespace: &str) -> Self {
         let server = Server::start(dir, host, |port| {
             let listener = json!({"address": format!("{host}:{port}"), "tls_cert_file": "server.crt", "tls_key_file": "server.key"});
@@ -180,9 +180,9 @@ impl KeyService for Vault {
         )
     }
 
-    fn set(&self, trouble: Fault, begins: bool) {
-        match (trouble, begins) {
-            (Fault::Slow, _) => freeze(&self.server.process, begins),
+    fn set(&self, fault: Fault, active: bool) {
+        match (fault, active) {
+            (Fault::Slow, _) => freeze(&self.server.process, active),
             (Fault::Down, true) => self.shell("vault operator seal"),
             (Fault::Down, false) => self.shell(&format!("vault operator unseal {}", self.secrets["keys"][0])),
             (Fault::Refusing, true) => {
@@ -225,10 +225,10 @@ impl KeyService for Aws {
         )
     }
 
-    fn set(&self, trouble: Fault, begins: bool) {
-        let file = self.server.dir.join(format!("{trouble:?}").to_lowercase());
-        match (trouble, begins) {
-            (Fault::Slow, _) => freeze(&self.server.process, begins),
+    fn set(&self, fault: Fault, active: bool) {
+        let file = self.server.dir.join(format!("{fault:?}").to_lowercase());
+        match (fault, active) {
+            (Fault::Slow, _) => freeze(&self.server.process, active),
             (_, true) => write_atomically(&file, ""),
             (_, false) => fs::remove_file(file).expect("the marker file exists"),
         }

@@ -22,84 +22,84 @@ impl TestDirs {
 
 /// An identity provider, the issuer that trusts it, and the API server that trusts the issuer.
 pub struct World {
-    // Fields are dropped in this order, so the issuer can finish its work while the others still respond.
+    // Fields are dropped in this order, so the issuer can finish its work while the identity provider and API server still respond.
     pub issuer: Issuer,
     pub idp: Idp,
     pub cluster: Arc<Cluster>,
     /// The fake clock of every component except the API server.
     pub clock: Option<Clock>,
-    /// The directory that contains this world's files.
+    /// The directory that contains this environment's files.
     pub dir: PathBuf,
 }
 
 impl World {
-    /// Starts a world with the real clock and the issuer configuration that `init` generates.
-    pub fn new(site: &TestDirs, name: &'static str) -> Self {
-        Self::with_setup(site, name, |_| {})
+    /// Starts an environment with the real clock and the issuer configuration that `init` generates.
+    pub fn new(dirs: &TestDirs, name: &'static str) -> Self {
+        Self::with_setup(dirs, name, |_| {})
     }
 
     /// Like `new`, with a fake clock offset by `seconds`.
-    pub fn at(site: &TestDirs, name: &'static str, seconds: i64) -> Self {
-        Self::start(site, name, Some(seconds), |prepared, _| trusting(site, prepared))
-    }
-
-    /// Like `new`, but applies `change` to the issuer before it starts.
-    pub fn with_setup(site: &TestDirs, name: &'static str, change: impl FnOnce(&IssuerSetup)) -> Self {
-        Self::start(site, name, None, |prepared, _| {
-            change(prepared);
-            trusting(site, prepared)
+    pub fn at(dirs: &TestDirs, name: &'static str, seconds: i64) -> Self {
+        Self::start(dirs, name, Some(seconds), |setup, _| {
+            shared_cluster_trusting(dirs, setup)
         })
     }
 
-    /// Starts a world whose issuer is also the gateway to the API server.
-    pub fn behind_gateway(site: &TestDirs, name: &'static str) -> Self {
-        Self::with_setup(site, name, IssuerSetup::enable_gateway)
+    /// Like `new`, but applies `change` to the issuer before it starts.
+    pub fn with_setup(dirs: &TestDirs, name: &'static str, change: impl FnOnce(&IssuerSetup)) -> Self {
+        Self::start(dirs, name, None, |setup, _| {
+            change(setup);
+            shared_cluster_trusting(dirs, setup)
+        })
+    }
+
+    /// Starts an environment whose issuer is also the gateway to the API server.
+    pub fn behind_gateway(dirs: &TestDirs, name: &'static str) -> Self {
+        Self::with_setup(dirs, name, IssuerSetup::enable_gateway)
     }
 
     /// Like `behind_gateway`, with a real proxy in front of the gateway.
-    pub fn behind_ingress(site: &TestDirs, name: &'static str, proxy: IngressConfig<'_>) -> (Self, Ingress) {
+    pub fn behind_ingress(dirs: &TestDirs, name: &'static str, proxy: IngressConfig<'_>) -> (Self, Ingress) {
         let mut ingress = None;
-        let world = Self::with_setup(site, name, |prepared| {
-            ingress = Some(prepared.behind_ingress(proxy))
-        });
+        let world = Self::with_setup(dirs, name, |setup| ingress = Some(setup.behind_ingress(proxy)));
         let ingress = ingress.expect("the setup has run");
         world.issuer.wait_for_public_url();
         (world, ingress)
     }
 
     /// Like `behind_gateway`, with a dedicated API server that has these flags.
-    pub fn behind_gateway_with(site: &TestDirs, name: &'static str, flags: &[&str]) -> Self {
-        Self::start(site, name, None, |prepared, dir| {
-            prepared.enable_gateway();
+    pub fn behind_gateway_with(dirs: &TestDirs, name: &'static str, flags: &[&str]) -> Self {
+        Self::start(dirs, name, None, |setup, dir| {
+            setup.enable_gateway();
             Arc::new(Cluster::start_with(&dir.join("cluster"), flags))
         })
     }
 
-    /// Starts a world with a dedicated API server that calls the issuer's authorization and audit webhooks.
-    pub fn with_webhooks(site: &TestDirs, name: &'static str, change: impl FnOnce(&IssuerSetup)) -> Self {
-        Self::start(site, name, None, |prepared, dir| {
-            change(prepared);
-            asking(prepared, dir)
+    /// Starts an environment with a dedicated API server that calls the issuer's authorization and audit webhooks.
+    pub fn with_webhooks(dirs: &TestDirs, name: &'static str, change: impl FnOnce(&IssuerSetup)) -> Self {
+        Self::start(dirs, name, None, |setup, dir| {
+            change(setup);
+            cluster_with_webhooks(setup, dir)
         })
     }
 
     /// Like `with_webhooks`, with an unmodified issuer and a fake clock offset by `seconds`.
-    pub fn with_webhooks_at(site: &TestDirs, name: &'static str, seconds: i64) -> Self {
-        Self::start(site, name, Some(seconds), asking)
+    pub fn with_webhooks_at(dirs: &TestDirs, name: &'static str, seconds: i64) -> Self {
+        Self::start(dirs, name, Some(seconds), cluster_with_webhooks)
     }
 
     fn start(
-        site: &TestDirs,
+        dirs: &TestDirs,
         name: &'static str,
         seconds: Option<i64>,
         cluster: impl FnOnce(&IssuerSetup, &Path) -> Arc<Cluster>,
     ) -> Self {
-        let dir = site.dir(name);
+        let dir = dirs.dir(name);
         let clock = seconds.map(|seconds| Clock::new(&dir, seconds));
         let idp = Idp::start_at(&dir.join("idp"), clock.as_ref());
-        let prepared = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, clock.as_ref());
-        let cluster = cluster(&prepared, &dir);
-        let issuer = prepared.for_cluster(&cluster).serve_at(clock.as_ref());
+        let setup = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, clock.as_ref());
+        let cluster = cluster(&setup, &dir);
+        let issuer = setup.for_cluster(&cluster).serve_at(clock.as_ref());
         Self {
             issuer,
             idp,
@@ -111,9 +111,9 @@ impl World {
 
     /// Starts another issuer for `cluster`, with the same identity provider.
     pub fn another_issuer(&self, name: &'static str, cluster: &Cluster) -> Issuer {
-        let prepared = IssuerSetup::init_at(&self.dir.join(name), name, &self.idp, self.clock.as_ref());
-        cluster.trust_client_ca(&prepared.client_ca());
-        prepared.for_cluster(cluster).serve_at(self.clock.as_ref())
+        let setup = IssuerSetup::init_at(&self.dir.join(name), name, &self.idp, self.clock.as_ref());
+        cluster.trust_client_ca(&setup.client_ca());
+        setup.for_cluster(cluster).serve_at(self.clock.as_ref())
     }
 
     /// Creates a machine for `user` that trusts the issuer and has a kubeconfig for the cluster.
@@ -123,7 +123,7 @@ impl World {
 
     /// Like `machine`, with a choice of browser.
     pub fn machine_with(&self, user: &'static str, browser: Browser) -> Machine {
-        self.place(user, user, browser)
+        self.create_machine(user, user, browser)
     }
 
     /// Creates a machine for `user` whose kubectl connects through the gateway.
@@ -135,15 +135,15 @@ impl World {
 
     /// Creates another machine for `user`, in the directory `dir`.
     pub fn machine_named(&self, dir: &'static str, user: &'static str) -> Machine {
-        self.place(dir, user, Browser::Fast)
+        self.create_machine(dir, user, Browser::Fast)
     }
 
-    fn place(&self, dir: &str, user: &str, browser: Browser) -> Machine {
+    fn create_machine(&self, dir: &str, user: &str, browser: Browser) -> Machine {
         let machine = Machine::with(&self.dir.join(dir), user, &self.idp, browser, self.clock.as_ref());
         self.configure_machine(machine)
     }
 
-    /// Creates a machine for `user` that has no desktop and uses the file store.
+    /// Creates a machine for `user` that has no desktop keyring and stores secrets in files.
     pub fn machine_without_desktop(&self, user: &str) -> Machine {
         let machine = Machine::without_desktop(&self.dir.join(user), user, &self.idp, self.clock.as_ref());
         self.configure_machine(machine)
@@ -161,15 +161,15 @@ impl World {
     }
 }
 
-fn trusting(site: &TestDirs, prepared: &IssuerSetup) -> Arc<Cluster> {
-    site.shared_cluster().trust_client_ca(&prepared.client_ca());
-    Arc::clone(site.shared_cluster())
+fn shared_cluster_trusting(dirs: &TestDirs, setup: &IssuerSetup) -> Arc<Cluster> {
+    dirs.shared_cluster().trust_client_ca(&setup.client_ca());
+    Arc::clone(dirs.shared_cluster())
 }
 
-fn asking(prepared: &IssuerSetup, dir: &Path) -> Arc<Cluster> {
+fn cluster_with_webhooks(setup: &IssuerSetup, dir: &Path) -> Arc<Cluster> {
     Arc::new(Cluster::with_webhooks(
         &dir.join("cluster"),
-        &prepared.client_ca(),
-        &prepared.api_server_files(),
+        &setup.client_ca(),
+        &setup.api_server_files(),
     ))
 }

@@ -22,12 +22,12 @@ impl CsrKey {
     }
 }
 
-/// Creates a PEM certificate request with a new key. Its subject requests an identity that must never be granted.
+/// Creates a PEM certificate request with a new key. Its subject requests `system:admin`, which the issuer must never grant.
 pub fn csr(key: CsrKey) -> String {
     pem(&csr_der(&key.generate()))
 }
 
-/// Creates a DER certificate request for `key`. Its subject and extensions request names that must never be granted.
+/// Creates a DER certificate request for `key`. Its subject and extensions request names that the issuer must never grant.
 pub fn csr_der(key: &KeyPair) -> Vec<u8> {
     let mut params = CertificateParams::new(["attacker.example".to_owned()]).expect("a name");
     params.distinguished_name.push(DnType::CommonName, "system:admin");
@@ -37,7 +37,7 @@ pub fn csr_der(key: &KeyPair) -> Vec<u8> {
     params.serialize_request(key).expect("a request").der().to_vec()
 }
 
-/// `der` as PEM `CERTIFICATE REQUEST`.
+/// Encodes `der` as a PEM `CERTIFICATE REQUEST`.
 pub fn pem(der: &[u8]) -> String {
     let mut text = String::from("-----BEGIN CERTIFICATE REQUEST-----\n");
     let base64 = BASE64.encode(der);

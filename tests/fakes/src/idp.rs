@@ -79,7 +79,7 @@ impl SigningKey {
                     "PS256" => &signature::RSA_PSS_SHA256,
                     "PS384" => &signature::RSA_PSS_SHA384,
                     "PS512" => &signature::RSA_PSS_SHA512,
-                    other => panic!("an RSA key does not sign {other}"),
+                    other => panic!("an RSA key does not support the algorithm {other}"),
                 };
                 let mut signed = vec![0; key.public_modulus_len()];
                 key.sign(encoding, &random, message, &mut signed)
@@ -109,7 +109,7 @@ impl SigningKey {
         }
     }
 
-    /// Returns the public key as DER (SubjectPublicKeyInfo), which an attacker would use as an HMAC secret.
+    /// Returns the public key as DER (SubjectPublicKeyInfo), which an algorithm confusion attack uses as the HMAC secret.
     ///
     /// # Panics
     ///
@@ -131,7 +131,7 @@ fn ec_jwk(curve: &str, point: &[u8]) -> Value {
     json!({"kty": "EC", "crv": curve, "x": b64(x), "y": b64(y)})
 }
 
-/// Modulus and exponent of a DER RSAPublicKey: SEQUENCE { INTEGER, INTEGER }.
+/// Returns the modulus and exponent of a DER RSAPublicKey: SEQUENCE { INTEGER, INTEGER }.
 fn rsa_components(der: &[u8]) -> (Vec<u8>, Vec<u8>) {
     fn value(input: &[u8]) -> (&[u8], &[u8]) {
         let (length, header) = match input[1] {
@@ -160,7 +160,7 @@ pub struct Idp {
 }
 
 impl Idp {
-    /// A provider with new keys.
+    /// Creates a provider with new keys.
     pub fn new(issuer: &str) -> Self {
         let keys = vec![
             ("rsa", SigningKey::rsa()),
@@ -213,7 +213,7 @@ impl Idp {
         self.sign_text(&alg, &header.to_string(), &claims.to_string())
     }
 
-    /// Signs exactly these strings with `alg`, regardless of the header's contents.
+    /// Signs `header` and `payload` verbatim with `alg`, regardless of the algorithm that the header names.
     pub fn sign_text(&self, alg: &str, header: &str, payload: &str) -> String {
         compact(header, payload, |message| self.key(alg).1.sign(alg, message))
     }

@@ -1,7 +1,7 @@
 //! Signs tokens, proofs and certificate requests as an honest or malicious identity provider or client would. Keys are generated
 //! at run time.
 //!
-//! Apart from [`quorum`], it uses no product code, so it is an independent implementation of the protocol:
+//! Apart from [`quorum`], this crate uses no product code, so it is an independent implementation of the protocol:
 //!
 //! ```
 //! use serde_json::json;

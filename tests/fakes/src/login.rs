@@ -13,7 +13,7 @@ impl SessionKey {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("key generation"))
     }
 
-    /// The private key as PKCS#8 DER, for a CSR with the same key.
+    /// Returns the private key as PKCS#8 DER, so that a test can build a CSR with the session key.
     pub fn pkcs8(&self) -> Vec<u8> {
         self.0.to_pkcs8v1().expect("encoding").as_ref().to_vec()
     }
@@ -24,14 +24,14 @@ impl SessionKey {
         json!({"kty": "EC", "crv": "P-256", "x": b64(&point[1..33]), "y": b64(&point[33..])})
     }
 
-    /// RFC 7638 thumbprint, base64url.
+    /// Returns the RFC 7638 thumbprint of the public key, in base64url.
     pub fn thumbprint(&self) -> String {
         let jwk = self.jwk();
         // serde_json sorts members and writes no whitespace, as RFC 7638 requires.
         b64(sha256(jwk.to_string()))
     }
 
-    /// A JWS signature (ES256).
+    /// Returns the ES256 JWS signature of `message`.
     pub fn sign(&self, message: &[u8]) -> Vec<u8> {
         self.0
             .sign(&SystemRandom::new(), message)
@@ -55,13 +55,13 @@ impl SessionKey {
         self.proof_text(&header.to_string(), &claims.to_string())
     }
 
-    /// Signs a proof made of exactly these strings.
+    /// Signs a proof that contains `header` and `payload` verbatim.
     pub fn proof_text(&self, header: &str, payload: &str) -> String {
         compact(header, payload, |message| self.sign(message))
     }
 }
 
-/// Generates the salt for a login at `login_time` (Unix seconds).
+/// Generates the salt from which a login's OIDC nonce is derived: `login_time` (Unix seconds), followed by random bytes.
 pub fn salt(login_time: u64) -> [u8; 32] {
     let mut salt = [0; 32];
     salt[..8].copy_from_slice(&login_time.to_be_bytes());
@@ -69,14 +69,14 @@ pub fn salt(login_time: u64) -> [u8; 32] {
     salt
 }
 
-/// The nonce that binds a token to the key with thumbprint `jkt` and to `salt`.
+/// Returns the OIDC nonce that binds an ID token to the key with thumbprint `jkt` and to `salt`.
 pub fn nonce(jkt: &str, salt: &[u8]) -> String {
     b64(sha256(
         [b"gatepass/v1", &[0][..], jkt.as_bytes(), &[0], salt].concat(),
     ))
 }
 
-/// The client's state for one login: the session key and the salt.
+/// The client's state for one login: the session key, and the salt from which the OIDC nonce is derived.
 #[derive(Debug)]
 pub struct ClientSession {
     pub key: SessionKey,
@@ -84,7 +84,7 @@ pub struct ClientSession {
 }
 
 impl ClientSession {
-    /// A new login at `login_time` (Unix seconds).
+    /// Creates the state for a login at `login_time` (Unix seconds).
     pub fn new(login_time: u64) -> Self {
         Self {
             key: SessionKey::generate(),

@@ -10,20 +10,20 @@ use gatepass_break_glass::requester::{Ceremony, Certificate};
 use gatepass_break_glass::share::Share;
 use rand_core::OsRng;
 
-/// A kit and the shares of its two holders.
+/// A break-glass kit (the CA's public file), and the key shares of its two holders.
 pub struct Quorum {
     pub kit: Kit,
     shares: Vec<Share>,
 }
 
 impl Quorum {
-    /// Makes a kit that names this server and this issuer.
+    /// Creates a kit for the API server URL `server` and the issuer URL `issuer`.
     pub fn new(server: &str, issuer: Option<&str>) -> Self {
         let holder = |holder| Holder {
             name: name(holder),
-            lock: Recipients::parse(&["passphrase"]).expect("a valid lock"),
+            lock: Recipients::parse(&["passphrase"]).expect("a valid recipient"),
         };
-        let draft = KitSpec {
+        let spec = KitSpec {
             cluster: "prod".into(),
             issuer: issuer.map(Into::into),
             server: server.into(),
@@ -32,7 +32,7 @@ impl Quorum {
             threshold: 2,
             holders: ["alice", "bob"].map(holder).into(),
         };
-        let (kit, shares) = generate(draft, &mut OsRng).expect("a valid draft");
+        let (kit, shares) = generate(spec, &mut OsRng).expect("a valid kit specification");
         Self { kit, shares }
     }
 
@@ -45,8 +45,8 @@ impl Quorum {
             key: BASE64.encode(key),
         };
         let time = not_after - 3600 + BACKDATE;
-        let opening = Ceremony::begin(&self.kit, name("alice"), time, request, &self.shares, &mut OsRng);
-        let granted = opening.and_then(Ceremony::finish).expect("both holders sign");
+        let ceremony = Ceremony::begin(&self.kit, name("alice"), time, request, &self.shares, &mut OsRng);
+        let granted = ceremony.and_then(Ceremony::finish).expect("both holders sign");
         granted.certificate.expect("a certificate was requested")
     }
 }

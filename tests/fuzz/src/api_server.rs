@@ -1,4 +1,4 @@
-//! Fuzzes what API servers send to the issuer. Users control much of it: their names, URLs and headers.
+//! Fuzzes what API servers send to the issuer. Users control much of that data: their names, URLs and headers.
 
 use gatepass_core::policy::authorize::{
     self, BREAK_GLASS_GROUP, Decision, EXTRA_CREDENTIAL_ID, EXTRA_SESSION, SubjectAccessReview,
@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use crate::cluster::{FIXTURE, NOW};
 use crate::{Target, assert_plain, to_seeds};
 
-/// Returns the username, groups and `extra` of Alice with her certificate, Mallory, a node and a break-glass holder.
+/// Returns the username, groups and `extra` of five callers: Alice with her certificate, Alice as the gateway impersonates her, the
+/// revoked user Mallory, a node, and a break-glass user.
 fn users() -> [(String, Value, Value); 5] {
     let alice = FIXTURE
         .request_certificate(&FIXTURE.body(&FIXTURE.token))
@@ -75,17 +76,17 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
     },
     read: |input| {
         thread_local!(static RULES: DetectionRules = DetectionRules::default());
-        let read = |rules: &DetectionRules, at_once: usize| {
-            let known = DetectionContext {
+        let read = |rules: &DetectionRules, chunk_size: usize| {
+            let context = DetectionContext {
                 rules,
                 cluster_id: &FIXTURE.cluster.id,
                 marker_keys: &FIXTURE.cluster.marker_keys,
                 revocations: &FIXTURE.revocations,
             };
             let (mut list, mut findings) = (EventList::default(), Vec::new());
-            for part in input.chunks(at_once) {
+            for part in input.chunks(chunk_size) {
                 list.feed(part, &mut |event| {
-                    findings.push(event.and_then(|event| Some(analyze(&event, &known, NOW)?.findings)));
+                    findings.push(event.and_then(|event| Some(analyze(&event, &context, NOW)?.findings)));
                 });
             }
             (list.finish(), findings)
@@ -93,8 +94,8 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
         let (count, findings) = RULES.with(|rules| read(rules, usize::MAX));
         assert_eq!(RULES.with(|rules| read(rules, 7)), (count, findings));
         // No event in an accepted list may be skipped.
-        if let (Ok(count), Ok(whole)) = (count, serde_json::from_slice::<Value>(input)) {
-            assert!(count >= whole["items"].as_array().map_or(0, Vec::len));
+        if let (Ok(count), Ok(document)) = (count, serde_json::from_slice::<Value>(input)) {
+            assert!(count >= document["items"].as_array().map_or(0, Vec::len));
         }
     },
 };

@@ -14,15 +14,15 @@ use crate::{Target, assert_plain, to_seeds};
 
 const SHARE: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/alice.share");
 const REQUEST: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/request.txt");
-const ANSWER: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/keys/answer.txt");
+const RESPONSE: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/keys/answer.txt");
 
 static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
 
-/// An armored message, its JSON payload, the terms of a request, a log, or a certificate.
+/// An armored message, its JSON payload, the JSON of a break-glass request, a log, or a certificate.
 pub(crate) const TEXTS: Target = Target {
     name: "break-glass-texts",
     seeds: || {
-        let within = |text: &str| {
+        let payload = |text: &str| {
             let lines = text
                 .lines()
                 .skip_while(|line| !line.starts_with("-----BEGIN"))
@@ -32,11 +32,11 @@ pub(crate) const TEXTS: Target = Target {
         };
         let terms = String::from(armor::read::<Request>(REQUEST).expect("a request"));
         let log = json!({"time": "2026-01-01T00:00:00Z", "event": {"asked": terms}}).to_string();
-        let pasted = [SHARE, REQUEST, ANSWER];
+        let pasted = [SHARE, REQUEST, RESPONSE];
         let certificate = vec![KIT.certificate().to_vec()];
         [
             to_seeds(pasted),
-            pasted.map(within).into(),
+            pasted.map(payload).into(),
             to_seeds([terms, log]),
             certificate,
         ]
@@ -63,8 +63,8 @@ pub(crate) const TEXTS: Target = Target {
         }
         for request in requests {
             let _ = request.message(&KIT);
-            for (_, shown) in request.describe(&KIT) {
-                assert!(!shown.contains(char::is_control), "{shown:?}");
+            for (_, value) in request.describe(&KIT) {
+                assert!(!value.contains(char::is_control), "{value:?}");
             }
         }
         let mut report = Report::default();

@@ -1,4 +1,4 @@
-//! Fuzzes what the plugin reads from files, identity providers and SSH agents. The issuer also reads from the last two.
+//! Fuzzes what the plugin reads from files, identity providers and SSH agents. The issuer also reads from providers and agents.
 
 use std::sync::LazyLock;
 
@@ -34,7 +34,7 @@ users:
 more: 1.50
 ";
 
-/// A kubeconfig, or kubectl's exec info. `setup` rewrites the kubeconfig, and must preserve everything else in it.
+/// A kubeconfig, or the value of `KUBERNETES_EXEC_INFO`. `setup` rewrites the kubeconfig, so parsing and writing it must lose no data.
 pub(crate) const KUBECONFIGS: Target = Target {
     name: "kubeconfigs",
     seeds: || {

@@ -31,7 +31,7 @@ pub(crate) struct Fixture {
     pub(crate) keys: KeySets,
     pub(crate) revocations: RevocationCache,
     pub(crate) login: ClientSession,
-    /// Alice's ID token, and her certificate request.
+    /// Alice's ID token.
     pub(crate) token: String,
     pub(crate) csr: String,
 }
@@ -137,7 +137,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
             }))
         },
     };
-    // Each run needs a new key. Otherwise a genuine gateway token left in the corpus by an earlier run would be reported as a forgery.
+    // Each run needs a new HMAC key. Otherwise a genuine gateway token left in the corpus by an earlier run would be reported as a forgery.
     let marker_key = MarkerKey::new(&ca_key.serialize_der());
     Cluster {
         id: "one".into(),

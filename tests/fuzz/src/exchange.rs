@@ -1,7 +1,7 @@
 //! Fuzzes what clients and identity providers send to the issuer.
 //!
-//! A fuzzer cannot produce signatures, so the targets sign each input. Uppercase words are placeholders for values that change with each
-//! run.
+//! A fuzzer cannot produce signatures, so the targets sign each input. Uppercase words in an input, such as `NONCE`, are
+//! placeholders for values that change with each run.
 
 use fakes::{CsrKey, b64, sha256};
 use gatepass_api::path;
@@ -21,7 +21,7 @@ pub(crate) const TOKENS: Target = Target {
     seeds: || {
         assert!(
             FIXTURE.request_certificate(&FIXTURE.body(&FIXTURE.token)).is_ok(),
-            "genuine input is accepted"
+            "valid input must be accepted"
         );
         let (mut job, mut logout) = (claims("NONCE"), claims(""));
         job["aud"] = json!(["jobs/NONCE"]);
@@ -36,7 +36,7 @@ pub(crate) const TOKENS: Target = Target {
         let Some((header, claims)) = text.split_once('\n') else {
             return assert!(
                 FIXTURE.request_certificate(&FIXTURE.body(&text)).is_err(),
-                "the token is unsigned"
+                "an unsigned token must be rejected"
             );
         };
         let token = FIXTURE.idp.sign_text("ES256", header, claims);
@@ -47,7 +47,7 @@ pub(crate) const TOKENS: Target = Target {
             Ok(approved) => approved,
             Err(refusal) => return assert_plain(&refusal.to_string()),
         };
-        let claims: Value = serde_json::from_str(claims).expect("it was accepted");
+        let claims: Value = serde_json::from_str(claims).expect("the claims of an accepted token are JSON");
         assert_eq!(claims["iss"], IDP);
         assert!((NOW..=NOW + LIFE).contains(&approved.validity().not_after));
         let (user, groups) = (approved.identity().username(), approved.identity().groups());
@@ -66,7 +66,7 @@ pub(crate) const TOKENS: Target = Target {
     },
 };
 
-/// A proof: the header on one line and the claims on the next.
+/// A DPoP proof: the header on one line and the claims on the next.
 pub(crate) const PROOFS: Target = Target {
     name: "proofs",
     seeds: || {
@@ -75,13 +75,15 @@ pub(crate) const PROOFS: Target = Target {
         let mut claims = FIXTURE.login.proof_claims(&url, "one", b"", NOW);
         (claims["salt"], claims["body"]) = ("SALT".into(), "BODY".into());
         let genuine = format!("{header}\n{claims}");
-        assert!(is_proof(&genuine), "genuine input is accepted");
+        assert!(is_accepted_proof(&genuine), "valid input must be accepted");
         to_seeds([genuine, fakes::unsigned(&header, &claims)])
     },
     read: |input| {
         let text = String::from_utf8_lossy(input);
-        if is_proof(&text) {
-            let (header, claims) = text.split_once('\n').expect("it was signed");
+        if is_accepted_proof(&text) {
+            let (header, claims) = text
+                .split_once('\n')
+                .expect("an accepted proof has a header and claims");
             let [header, claims]: [Value; 2] =
                 [header, claims].map(|json| serde_json::from_str(json).expect("JSON"));
             assert!(header["alg"] == "ES256" && header["jwk"]["x"] == "KEY-X");
@@ -91,7 +93,7 @@ pub(crate) const PROOFS: Target = Target {
     },
 };
 
-fn is_proof(text: &str) -> bool {
+fn is_accepted_proof(text: &str) -> bool {
     let (key, body) = (&FIXTURE.login.key, FIXTURE.body(&FIXTURE.token));
     let jwk = key.jwk();
     let text = text
@@ -107,7 +109,7 @@ fn is_proof(text: &str) -> bool {
         .is_ok()
 }
 
-/// The body of any request.
+/// The body of a certificate, logout or `sudo` request.
 pub(crate) const REQUESTS: Target = Target {
     name: "requests",
     seeds: || {

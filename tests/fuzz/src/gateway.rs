@@ -18,22 +18,22 @@ use crate::{Target, to_seeds};
 /// The only genuine credentials: a gateway token, and a delegated certificate in DER.
 static GENUINE: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
     let mut claims = crate::cluster::claims(&FIXTURE.login.nonce());
-    // No groups: rcgen writes only one attribute of each type, and the session marker needs it.
+    // Remove the groups: rcgen writes only one organization attribute, and the session marker needs that attribute.
     (claims["groups"], claims["roles"]) = (json!([]), json!(""));
     let token = FIXTURE.idp.sign("ES256", &claims);
     let body = json!({"idToken": token, "csr": FIXTURE.csr, "purpose": {"by": "agent", "until": NOW + 300}});
-    let lent = FIXTURE
+    let delegated = FIXTURE
         .request_certificate(body.to_string().as_bytes())
         .expect("a valid request");
     let mut params = CertificateParams::default();
     params
         .distinguished_name
-        .push(DnType::CommonName, lent.identity().username());
+        .push(DnType::CommonName, delegated.identity().username());
     params
         .distinguished_name
-        .push(DnType::OrganizationName, lent.marker());
-    let authn_context_der =
-        Utf8StringRef::new(&lent.authn_context().expect("a gateway token")).and_then(|text| text.to_der());
+        .push(DnType::OrganizationName, delegated.marker());
+    let authn_context_der = Utf8StringRef::new(&delegated.authn_context().expect("a gateway token"))
+        .and_then(|text| text.to_der());
     let id: Vec<_> = credential::AUTHN_CONTEXT_OID.arcs().map(u64::from).collect();
     params.custom_extensions = vec![CustomExtension::from_oid_content(
         &id,
@@ -49,7 +49,7 @@ static GENUINE: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
         certificate.expect("a certificate").der().to_vec(),
     )
 });
-static LENT: LazyLock<GatewayCredential> = LazyLock::new(|| {
+static DELEGATED: LazyLock<GatewayCredential> = LazyLock::new(|| {
     FIXTURE
         .cluster
         .authenticate_token(&b64(&GENUINE.1))
@@ -66,12 +66,12 @@ pub(crate) const PASSES: Target = Target {
             assert_eq!(text, GENUINE.0);
         }
         if let Ok(authenticated) = FIXTURE.cluster.authenticate_token(&b64(input)) {
-            assert_eq!(authenticated, *LENT);
+            assert_eq!(authenticated, *DELEGATED);
         }
     },
 };
 
-/// A method and a URL. Any request that a delegation allows must be harmless as the API server interprets it.
+/// A method and a URL. If a delegation (`lend`) allows the request, the API server must interpret it as a read within the delegated scope.
 pub(crate) const URLS: Target = Target {
     name: "urls",
     seeds: || {
@@ -89,9 +89,9 @@ pub(crate) const URLS: Target = Target {
         let line = String::from_utf8_lossy(input);
         let (method, url) = line.split_once(' ').unwrap_or(("GET", &line));
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
-        let wanted = RequestInfo::parse(method, path, query).impersonation_review("");
-        let wanted = &wanted["resourceAttributes"];
-        let text = |key| wanted[key].as_str().expect("a string");
+        let review = RequestInfo::parse(method, path, query).impersonation_review("");
+        let attributes = &review["resourceAttributes"];
+        let text = |key| attributes[key].as_str().expect("a string");
         for namespaces in [vec![], vec!["shop".to_owned()]] {
             let (by, until) = (String::new(), NOW);
             let scope = Loan {
@@ -100,7 +100,7 @@ pub(crate) const URLS: Target = Target {
                 namespaces,
             };
             if !delegation::allows(&scope, method, path)
-                || wanted.is_null()
+                || attributes.is_null()
                 || text("resource").starts_with("selfsubject")
             {
                 continue;

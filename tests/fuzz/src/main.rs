@@ -40,7 +40,7 @@ const TARGETS: [Target; 13] = [
 #[expect(
     clippy::disallowed_methods,
     clippy::print_stdout,
-    reason = "libFuzzer has the program's arguments and its main function"
+    reason = "libFuzzer owns `main` and the command line, so an environment variable selects the target"
 )]
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let name = std::env::var("FUZZ").unwrap_or_default();
@@ -62,16 +62,12 @@ fn write_seeds() {
     }
 }
 
-/// Converts strings to seeds.
 fn to_seeds<T: ToString>(seeds: impl IntoIterator<Item = T>) -> Vec<Vec<u8>> {
     seeds.into_iter().map(|seed| seed.to_string().into()).collect()
 }
 
-/// Asserts that text shown to users has no control characters other than newlines, which could manipulate their terminal.
+/// Asserts that text shown to users has no control characters, which could manipulate their terminal. Newlines are allowed.
 #[track_caller]
-fn assert_plain(shown: &str) {
-    assert!(
-        !shown.contains(|c: char| c.is_control() && c != '\n'),
-        "{shown:?}"
-    );
+fn assert_plain(text: &str) {
+    assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
 }

@@ -1,11 +1,11 @@
-//! The bytes that a client and a container exchange in `exec` and `attach`.
+//! Fuzzes the WebSocket frames that a client and a container exchange in `exec` and `attach`.
 
 use gatepass_core::shell::exit::ExitStatus;
 use gatepass_core::shell::frames::{CLOSE_FRAME, Channel, Decoder, Error};
 
 use crate::Target;
 
-/// One byte that selects the size of each read, then a stream. The result must not depend on that size.
+/// The first byte selects the size of each read, and the rest is the stream. The decoded result must not depend on the read size.
 pub(crate) const FRAMES: Target = Target {
     name: "shell-frames",
     seeds: || {

@@ -12,7 +12,7 @@ use crate::page::{path, read};
 const PAGE: &str = "docs/reference/audit-events.md";
 const RECORDS: &str = "issuer/src/telemetry/audit.rs";
 
-/// Returns the first group of each match.
+/// Returns the first capture group of each match of `pattern`.
 fn find_all(pattern: &str, text: &str) -> BTreeSet<String> {
     let pattern = Regex::new(pattern).unwrap();
     pattern
@@ -21,7 +21,7 @@ fn find_all(pattern: &str, text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns the body of an enum.
+/// Returns the source text of the variants of the enum `name` in `file`.
 fn variants(file: &str, name: &str) -> String {
     find_all(&format!(r"(?s)pub enum {name} \{{(.*?)\n\}}"), &read(file))
         .pop_first()
@@ -42,7 +42,7 @@ fn documented_names() -> BTreeSet<String> {
     find_all("`([^`]+)`", &cells)
 }
 
-/// The members that `Record` and its parts serialize.
+/// Returns the JSON member names that the audit `Record` and its nested types serialize.
 fn declared_members() -> BTreeSet<String> {
     let field =
         Regex::new(r"(?m)(?:^    #\[serde\((.*)\)\]\n)?^    (?:pub(?:\(\w+\))? )?(\w+): .*,$").unwrap();
@@ -61,7 +61,7 @@ fn declared_members() -> BTreeSet<String> {
     members
 }
 
-/// The members that the code under `dir` passes to `AuditContext::add`.
+/// Returns the JSON member names that the code under `dir` passes to `AuditContext::add`.
 fn added_members(dir: &Path) -> BTreeSet<String> {
     let mut members = BTreeSet::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
@@ -76,7 +76,7 @@ fn added_members(dir: &Path) -> BTreeSet<String> {
     members
 }
 
-/// Converts a field's or a variant's name as serde does.
+/// Converts the name of a field or variant to camelCase, as serde does.
 fn camel_case(name: &str) -> String {
     let words = name.split('_').enumerate().map(|(index, word)| match index {
         0 => word[..1].to_lowercase() + &word[1..],
@@ -94,7 +94,7 @@ fn every_event_has_an_example() {
     assert_eq!(
         shown.collect::<BTreeSet<_>>(),
         events,
-        "{PAGE} needs one record of each event: copy it from an audit.jsonl under target/e2e"
+        "{PAGE} needs an example record for each audit event: copy it from an audit.jsonl under target/e2e"
     );
 }
 

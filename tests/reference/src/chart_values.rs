@@ -1,4 +1,4 @@
-//! `chart-values.md`, from the comments in `values.yaml`, with types from `values.schema.json`.
+//! Generates `chart-values.md` from the comments in `values.yaml`, with types from `values.schema.json`.
 //!
 //! A value's description is the comment above it, or after it on the same line. A value without a default is commented out, with an
 //! example: `# nodePort: 30443`.

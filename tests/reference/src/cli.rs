@@ -1,4 +1,4 @@
-//! `cli.md`, from the clap definitions of both programs.
+//! Generates `cli.md` from the clap definitions of the plugin and the issuer.
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command, CommandFactory as _};
@@ -61,7 +61,7 @@ fn argument(arg: &Arg) -> [String; 3] {
     let short = arg.get_short().map(|letter| format!("-{letter}, "));
     let help = text(arg.get_long_help().or(arg.get_help()));
     assert!(!help.is_empty(), "{arg} needs a doc comment");
-    // A default that depends on other state is written in the help text, in clap's notation.
+    // A default that is computed at run time is unknown to clap, so the help text states it as `[default: …]`.
     let (help, stated_default) = match help.split_once(" [default: ") {
         Some((help, default)) => (help, Some(default.trim_end_matches([']', '.']))),
         None => (&*help, None),

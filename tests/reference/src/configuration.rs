@@ -1,4 +1,4 @@
-//! `configuration.md`, from `issuer/config.schema.json`. A unit test of the issuer keeps that file in step with the types.
+//! Generates `configuration.md` from `issuer/config.schema.json`. An issuer unit test keeps that schema in sync with the Rust types.
 
 use regex_lite::Regex;
 use serde_json::Value;
@@ -56,7 +56,8 @@ fn add_rows(parent: Schema<'_>, prefix: &str, key: &str, declaration: &Value, ro
     }
 }
 
-/// Takes a short sentence such as "Defaults to 10m." out of a description. The schema has no default for durations and computed values.
+/// Splits a short sentence such as "Defaults to 10m." from a description, and returns the remaining text and the default. The schema has
+/// no `default` for durations and computed values, so their descriptions state it.
 fn split_default(description: &str) -> (String, Option<String>) {
     let sentence = Regex::new(r#" Defaults to ("[^"]+"|`[^`]+`|[^.`]{1,45})\.( |$)"#).unwrap();
     let default = sentence.captures(description).map(|found| match &found[1] {

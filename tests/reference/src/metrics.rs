@@ -1,4 +1,4 @@
-//! `metrics.md`, from what `/metrics` returns before the first request.
+//! Generates `metrics.md` from the `/metrics` output of an issuer that has served no requests.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ fn metrics_page_is_current() {
     assert_current("metrics", "issuer/src/telemetry/metrics.rs", &page);
 }
 
-/// `family` is one metric's help line, followed by its type and samples.
+/// Builds the table row of one metric. `family` is the metric's help line, followed by its type and samples.
 fn row(family: &str) -> [String; 3] {
     let (first_line, rest) = family.split_once('\n').unwrap();
     let (name, help) = first_line.split_once(' ').unwrap();

@@ -1,4 +1,4 @@
-//! Reading the repository's files, and writing Markdown.
+//! Helpers that read the repository's files and write Markdown.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ pub(crate) fn read(relative: &str) -> String {
     fs::read_to_string(path(relative)).unwrap_or_else(|error| panic!("{relative}: {error}"))
 }
 
-/// Rewrites a page in `docs/reference/` and fails, unless it is up to date.
+/// Asserts that a page in `docs/reference/` is up to date. If the page is stale, rewrites it before failing.
 pub(crate) fn assert_current(name: &str, source: &str, page: &str) {
     let file = format!("docs/reference/{name}.md");
     let page =
@@ -38,7 +38,7 @@ pub(crate) fn table<const N: usize>(
     table
 }
 
-/// Converts a comment or a help text to one line of Markdown that ends with a period. Pages that it cites become links.
+/// Converts a comment or a help text to one line of Markdown that ends with a period. Paths like `docs/keys.md` become links.
 pub(crate) fn prose(text: &str) -> String {
     static PAGE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"docs/[\w/-]+\.md(#[\w-]+)?").unwrap());
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -1,4 +1,4 @@
-//! Navigation in the JSON Schemas of `issuer.yaml` and of the chart's values.
+//! Navigates the JSON Schemas of `issuer.yaml` and of the chart's values.
 
 use serde_json::Value;
 
@@ -25,7 +25,7 @@ impl<'a> Schema<'a> {
         }
     }
 
-    /// The schema of a list's items, or of any other value itself.
+    /// Returns the schema of a list's items, or `self` if this node is not a list.
     pub(crate) fn element(self) -> Self {
         self.node.get("items").map_or(self, |items| self.at(items))
     }
@@ -38,7 +38,8 @@ impl<'a> Schema<'a> {
         Some(self.at(self.element().node["properties"].get(key)?))
     }
 
-    /// The declared properties of an object, or of a list's items. They are not resolved, because a description sits beside a reference.
+    /// The declared properties of an object, or of a list's items. Their `$ref`s are not resolved, because the description is
+    /// stored next to the `$ref` and would be lost.
     pub(crate) fn properties(self) -> impl Iterator<Item = (&'a str, &'a Value)> {
         let properties = self.element().node["properties"]
             .as_object()
@@ -51,7 +52,7 @@ impl<'a> Schema<'a> {
         strings(&self.element().node["required"]).contains(&key)
     }
 
-    /// The type, with the names that YAML users know.
+    /// Returns the type's name in YAML terms, such as "list" and "map".
     pub(crate) fn type_name(self) -> String {
         let names = self.types().into_iter().map(|name| match name {
             "array" => "list",

@@ -23,7 +23,7 @@ fn main() -> ExitCode {
 
 fn cluster() -> io::Result<()> {
     print_line(
-        "A Kubernetes node with Gatepass. It starts in about 30 seconds under target/e2e/cluster, and runs until you press Ctrl-C.",
+        "Starting a Kubernetes node with Gatepass under target/e2e/cluster. This takes about 30 seconds. Press Ctrl-C to stop the node.",
     )?;
     let dir = DIRS.dir("node");
     let node = Node::start(&dir);
@@ -32,12 +32,12 @@ fn cluster() -> io::Result<()> {
     let release = Release::new(&node, &idp, "gatepass", 30_443);
     release.helm("install", "--wait");
     release.kubectl("create clusterrolebinding developers --clusterrole=edit --group=dev");
-    let checked =
+    let check_output =
         release.kubectl("exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml");
     run_interactive(
         &dir.join("you"),
         &idp,
-        setup_command(&checked),
+        setup_command(&check_output),
         &["kubectl run shell -it --image=busybox:1 -- sh"],
         &node.admin_kubeconfig(),
     )

@@ -21,7 +21,7 @@ fn main() -> ExitCode {
 fn demo() -> Result<(), Box<dyn Error>> {
     let dir = DIRS.dir("world");
     print_line(
-        "Gatepass in two minutes. Everything runs locally under target/e2e/demo, and stops when the demo exits.",
+        "Gatepass demo. Everything runs locally under target/e2e/demo, and stops when the demo exits.",
     )?;
     let DemoEnv { issuer, cluster, idp } = DemoEnv::start(&dir, "demo")?;
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
@@ -38,7 +38,7 @@ fn demo() -> Result<(), Box<dyn Error>> {
 
     print_step(
         4,
-        "From now on she just uses kubectl. It opens her browser when a login is needed",
+        "From now on, she uses kubectl as usual. The plugin opens her browser when she needs to log in",
     )?;
     print_line("   $ kubectl auth whoami")?;
     let whoami = require_success(alice.kubectl(&["auth", "whoami"]))?;
@@ -67,15 +67,15 @@ fn demo() -> Result<(), Box<dyn Error>> {
 
     print_step(
         6,
-        "Alice is now blocked: neither the credentials on the laptop nor a new login work",
+        "Alice is now blocked: the credentials on the laptop are rejected, and so is a new login",
     )?;
     print_line("   $ kubectl get pods")?;
-    refused(&alice.kubectl(&["get", "pods"]))?;
+    require_revoked(&alice.kubectl(&["get", "pods"]))?;
     print_line("   $ kubectl gatepass login")?;
-    refused(&alice.gatepass(&["login"]))
+    require_revoked(&alice.gatepass(&["login"]))
 }
 
-fn refused(run: &CommandOutput) -> Result<(), Box<dyn Error>> {
+fn require_revoked(run: &CommandOutput) -> Result<(), Box<dyn Error>> {
     print_indented(&run.stderr)?;
     if run.ok || !run.stderr.contains(REASON) {
         return Err("the command should have failed with the revocation reason".into());

@@ -24,14 +24,14 @@ const MAX_TIME_TO_ACCESS: Duration = Duration::from_secs(5 * 60);
 fn main() -> ExitCode {
     run(|| {
         print_line(
-            "Two outages, unattended. Everything runs locally under target/e2e/drill, and stops when the drill exits.",
+            "Break-glass drill: two simulated outages. Everything runs locally under target/e2e/drill, and stops when the drill exits.",
         )?;
-        through_the_gateway()?;
-        at_the_api_server()
+        drill_through_gateway()?;
+        drill_direct_access()
     })
 }
 
-fn through_the_gateway() -> Result<(), Box<dyn Error>> {
+fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
     print_line(
         "\nPART 1: A MANAGED CLUSTER. The API server has no flags for Gatepass, as on EKS, GKE and AKS.",
     )?;
@@ -44,7 +44,7 @@ fn through_the_gateway() -> Result<(), Box<dyn Error>> {
 
     print_step(
         3,
-        "Alice creates a kit from her ordinary context. Any two of Alice, Bob and Carol are a quorum",
+        "Alice creates a break-glass CA and its public file, the kit. Alice, Bob and Carol each hold a key share, and any two can sign",
     )?;
     let machine = Machine::new(&dir.join("alice"), "alice", &idp);
     machine.configure(|config| config["log"] = "warn".into());
@@ -64,7 +64,7 @@ fn through_the_gateway() -> Result<(), Box<dyn Error>> {
 
     print_step(
         4,
-        "An operator adds the kit to the issuer's configuration, and Alice and Bob rehearse",
+        "An operator adds the kit to the issuer's configuration, and Alice and Bob test it with a drill",
     )?;
     print_line("   breakGlass: [{kit: managed.kit}]")?;
     issuer.trust_kits(&serde_json::json!([{"kit": quorum.file}]));
@@ -92,7 +92,10 @@ fn through_the_gateway() -> Result<(), Box<dyn Error>> {
     print_line("   $ kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'")?;
     print_indented(&require_success(quorum.run_ceremony(&OPEN))?.stderr)?;
 
-    print_step(7, "Her ordinary context works, and the issuer raises a finding")?;
+    print_step(
+        7,
+        "Her usual kubectl context works again, and the issuer logs the use of break-glass access as a finding",
+    )?;
     for command in ["auth whoami", "get namespaces"] {
         print_line(format!("   $ kubectl {command}"))?;
         let run = require_success(alice.machine.kubectl(&command.split(' ').collect::<Vec<_>>()))?;
@@ -108,9 +111,9 @@ fn through_the_gateway() -> Result<(), Box<dyn Error>> {
     Ok(print_indented(&require_success(alice.run(&["close"]))?.stderr)?)
 }
 
-fn at_the_api_server() -> Result<(), Box<dyn Error>> {
+fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     print_line(
-        "\nPART 2: A SELF-MANAGED CLUSTER. The API server trusts the kit, so break-glass also works without the issuer.",
+        "\nPART 2: A SELF-MANAGED CLUSTER. The API server trusts the break-glass CA, so break-glass also works without the issuer.",
     )?;
 
     print_step(
@@ -138,29 +141,29 @@ fn at_the_api_server() -> Result<(), Box<dyn Error>> {
 
     print_step(
         2,
-        "Alice, Bob and Carol become holders, with a quorum of two. Each sends an age or SSH public key",
+        "Alice, Bob and Carol each get a share of the break-glass key, encrypted to their age or SSH public key. Any two can sign",
     )?;
     let bob = Participant::new(&dir, "bob", KeyKind::SshEd25519);
     let carol = Participant::new(&dir, "carol", KeyKind::SshRsa);
-    let table = Participant::new(&dir, "table", KeyKind::X25519);
-    table.configure_cluster(&cluster, &issuer.url);
+    let creator = Participant::new(&dir, "creator", KeyKind::X25519);
+    creator.configure_cluster(&cluster, &issuer.url);
     print_line(
         "   $ kubectl gatepass break-glass init --threshold 2 --holder alice=age1… --holder bob='ssh-ed25519 …' --holder carol='ssh-rsa …'",
     )?;
-    let quorum = Quorum::create(&table, vec![alice, bob, carol], &[]);
+    let quorum = Quorum::create(&creator, vec![alice, bob, carol], &[]);
     let alice = quorum.participant("alice");
     print_indented(quorum.output.trim())?;
 
     print_step(
         3,
-        "An administrator adds the kit's CA to the API server's client CA bundle, and binds the group",
+        "An administrator adds the break-glass CA to the API server's client CA bundle, and grants the break-glass group its RBAC role",
     )?;
     print_line(format!(
         "   $ kubectl gatepass break-glass verify --ca >>{}",
         cluster.client_ca_file().display()
     ))?;
     print_indented(
-        &table
+        &creator
             .start_in_terminal(&["verify", "--ca"])
             .answer_prompts(&[YES])
             .expect_ok()
@@ -190,14 +193,14 @@ fn at_the_api_server() -> Result<(), Box<dyn Error>> {
     )?;
     print_line("   $ kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'")?;
     let start = Instant::now();
-    let mut opener = quorum.start_with_share("alice", &["open", "--reason", "IdP down, ticket 4711"]);
-    let request = opener.next_message();
+    let mut requester = quorum.start_with_share("alice", &["open", "--reason", "IdP down, ticket 4711"]);
+    let request = requester.next_message();
     let mut approver = quorum.approve("bob");
     approver.send(&request);
     enter_verification_words(&mut approver, &request);
     let response = approver.next_message();
-    opener.send(&response);
-    let opened = require_success(opener.finish())?;
+    requester.send(&response);
+    let opened = require_success(requester.finish())?;
     let first = alice.machine.kubectl(&["auth", "whoami"]);
     let time = start.elapsed();
     print_indented(&format!("{}{}", opened.stdout, opened.stderr))?;
@@ -210,17 +213,17 @@ fn at_the_api_server() -> Result<(), Box<dyn Error>> {
     let first = require_success(first)?;
     print_indented(&format!("{}{}", first.stderr, first.stdout))?;
     print_line(format!(
-        "   From the start of `open` to this answer: {} ms, with scripted holders. The target for human holders is five minutes",
+        "   From the start of `open` to this response: {} ms, with scripted participants. The target for human participants is five minutes",
         time.as_millis()
     ))?;
     if time > MAX_TIME_TO_ACCESS {
-        return Err("it took longer than five minutes".into());
+        return Err("getting emergency access took longer than five minutes".into());
     }
     print_line("   $ kubectl get clusterrolebindings gatepass-break-glass")?;
-    let bound = alice
+    let binding = alice
         .machine
         .kubectl(&["get", "clusterrolebindings", "gatepass-break-glass"]);
-    print_indented(&require_success(bound)?.stdout)?;
+    print_indented(&require_success(binding)?.stdout)?;
 
     print_step(7, "The report shows who signed what, and verifies the signatures")?;
     print_line("   $ kubectl gatepass break-glass report bobs-log")?;
@@ -239,12 +242,12 @@ fn at_the_api_server() -> Result<(), Box<dyn Error>> {
 
     print_step(
         9,
-        "In a later outage, Carol is at the same machine, so no messages or calls are needed",
+        "In a later outage, Carol signs at Alice's machine, so no messages or calls are needed",
     )?;
     print_line("   $ kubectl gatepass break-glass open --reason 'IdP down again'")?;
     let carol = quorum.participant("carol");
     let (share, key) = (path_arg(&carol.file(SHARE)), path_arg(&carol.identity()));
-    let answers = [
+    let prompts = [
         (
             "Share file of a holder who is at this machine",
             Input::Line(&share),
@@ -253,10 +256,10 @@ fn at_the_api_server() -> Result<(), Box<dyn Error>> {
         YES,
     ];
     let open = alice.start_in_terminal(&["open", "--reason", "IdP down again"]);
-    print_indented(&open.answer_prompts(&answers).expect_ok().output)?;
+    print_indented(&open.answer_prompts(&prompts).expect_ok().output)?;
     print_line("   $ kubectl auth whoami")?;
-    let there = require_success(alice.machine.kubectl(&["auth", "whoami"]))?;
-    print_indented(&format!("{}{}", there.stderr, there.stdout))?;
+    let whoami = require_success(alice.machine.kubectl(&["auth", "whoami"]))?;
+    print_indented(&format!("{}{}", whoami.stderr, whoami.stdout))?;
     require_success(alice.run(&["close"]))?;
     Ok(())
 }

@@ -1,7 +1,8 @@
-//! Part of `make bench`: compares `setup --fleet` and `revoke --all-contexts` for 10 and 100 issuers, each 50 ms away.
+//! Part of `make bench`: compares `setup --fleet` and `revoke --all-contexts` for 10 and 100 issuers, each with 50 ms of latency.
 //!
 //! The issuers are gateways to one API server. Each round uses a new machine with a desktop keyring, and the two sizes alternate, so
-//! machine noise affects both equally. Only the ratio is meaningful. An argument replaces the number 100, which needs an idle machine.
+//! machine noise affects both equally. Only the ratio is meaningful. Running 100 issuers needs an idle machine; pass a number
+//! as the argument to change that count.
 
 use std::error::Error;
 use std::path::Path;
@@ -26,17 +27,18 @@ use tokio::time::{Instant, sleep, sleep_until};
 static DIRS: TestDirs = TestDirs::new("fleet-bench");
 const ROUNDS: usize = 3;
 const ROUND_TRIP: Duration = Duration::from_millis(50);
-/// Every issuer tries to write the status of a new revocation, some of them two seconds later.
+/// The pause after each `revoke`. Every issuer tries to write the status of a new revocation, some after two seconds, and those writes
+/// would disturb the next measurement.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(2500);
 
-/// What each round times, in this order.
+/// The label and command line of each timed step, in the order in which they run.
 const STEPS: [(&str, &str); 3] = [
     ("setup --fleet", "setup --fleet fleet.yaml --yes"),
     (
         "revoke, including the login",
         "revoke --user alice --all-contexts",
     ),
-    ("revoke, logged in", "revoke --user alice --all-contexts"),
+    ("revoke, already logged in", "revoke --user alice --all-contexts"),
 ];
 
 fn main() -> ExitCode {
@@ -72,7 +74,8 @@ fn measure() -> Result<(), Box<dyn Error>> {
             .collect()
     });
     let entries: Vec<_> = issuers.iter().map(|issuer| fleet_entry(issuer, &[])).collect();
-    // An issuer delays its confirmation by two seconds if it does not know the revoked name, which would hide the other costs.
+    // Log Alice in first. An issuer delays confirming a revocation by two seconds if it has not seen the revoked user, and that delay would
+    // dominate the measurement.
     let alice = Machine::without_desktop(&dir.join("alice"), "alice", &idp, None);
     alice.trust_issuer(&issuers[0]);
     require_success(alice.get_credential(&issuers[0]))?;
@@ -94,7 +97,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
                 }
             }
             if bob.opened_urls().len() != 1 {
-                return Err("expected exactly one login".into());
+                return Err("expected exactly one browser login for the whole fleet".into());
             }
         }
     }
@@ -117,7 +120,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
             many / few
         ))?;
     }
-    // Otherwise each issuer would be stopped only after the previous one has exited.
+    // Stop all issuers in parallel. Dropping them would wait for each one to exit before stopping the next.
     for issuer in &issuers {
         issuer.signal("TERM");
     }

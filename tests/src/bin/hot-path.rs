@@ -53,13 +53,15 @@ fn measure() -> Result<(), Box<dyn Error>> {
         }
     }
     if (idp.stats().connections(), issuer.connections()) != before {
-        return Err("the network was used: this was not the hot path".into());
+        return Err(
+            "get-credential used the network, so the measurement is not of a cached credential".into(),
+        );
     }
     let mut out = io::stdout();
     writeln!(
         out,
         "{:<28}{:>10}{:>10}{:>10}{:>14}",
-        "whole process, ms", "p10", "median", "p90", "x /bin/true"
+        "process run time, ms", "p10", "median", "p90", "x /bin/true"
     )?;
     let mut base = None;
     for (name, _, times) in &mut variants {

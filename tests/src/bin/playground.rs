@@ -14,11 +14,11 @@ fn main() -> ExitCode {
             "Gatepass playground. Everything runs locally under target/e2e/playground until you press Ctrl-C.",
         )?;
         let dir = DIRS.dir("world");
-        let stage = DemoEnv::start(&dir, "playground")?;
-        let setup = stage.issuer.setup_command();
-        let administrator = stage.cluster.admin_kubeconfig();
-        run_interactive(&dir.join("you"), &stage.idp, &setup, &[], &administrator)?;
-        drop(stage);
+        let demo_env = DemoEnv::start(&dir, "playground")?;
+        let setup = demo_env.issuer.setup_command();
+        let administrator = demo_env.cluster.admin_kubeconfig();
+        run_interactive(&dir.join("you"), &demo_env.idp, &setup, &[], &administrator)?;
+        drop(demo_env);
         print_line("Nothing is left running.")?;
         Ok(())
     })

@@ -16,31 +16,33 @@ pub const RECIPIENT: &str = "age1fake1f3suk7";
 /// The fake plugin's identity, also with an empty payload.
 pub const IDENTITY: &str = "AGE-PLUGIN-FAKE-18YX8DC";
 
-/// The real plugin.
+/// The name of the real plugin, which implements post-quantum keys.
 pub const PQ: &str = "age-plugin-pq";
 
 /// Generates a post-quantum key in age's native format and returns its recipient.
 pub fn native_key(file: &Path) -> String {
-    let made = Command::new(age("age-keygen"))
+    let out = Command::new(age("age-keygen"))
         .arg("-pq")
         .arg("-o")
         .arg(file)
         .output();
-    let made = made.expect("age-keygen runs");
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let text = fs::read_to_string(file).expect("age-keygen wrote it");
+    let out = out.expect("age-keygen runs");
+    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    let text = fs::read_to_string(file).expect("age-keygen wrote the key file");
     let recipient = text.lines().find_map(|line| line.strip_prefix("# public key: "));
-    recipient.expect("age-keygen prints it").to_owned()
+    recipient
+        .expect("the key file contains the public key")
+        .to_owned()
 }
 
 /// Converts a native key to an age-plugin-pq identity file.
 pub fn plugin_identity(native: &Path, file: &Path) {
-    let made = Command::new(age(PQ))
+    let out = Command::new(age(PQ))
         .args(["-identity", "-o"])
         .args([file, native])
         .output();
-    let made = made.expect("age-plugin-pq runs");
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    let out = out.expect("age-plugin-pq runs");
+    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
 }
 
 /// Installs the real plugin in the machine's `PATH`.
@@ -48,11 +50,11 @@ pub fn install_pq(machine: &Machine) {
     symlink(age(PQ), in_path(machine, PQ)).expect("the link does not exist yet");
 }
 
-/// Installs or replaces the fake plugin in the machine's `PATH`. The plugin reads all input from age, runs the shell code `deed`, and then
+/// Installs or replaces the fake plugin in the machine's `PATH`. The plugin reads all input from age, runs the shell code `hook`, and then
 /// wraps or unwraps the file key without encrypting it.
-pub fn install_fake(machine: &Machine, deed: &str) {
+pub fn install_fake(machine: &Machine, hook: &str) {
     let path = in_path(machine, "age-plugin-fake");
-    install_script(&path, &SCRIPT.replace("DEED", deed));
+    install_script(&path, &SCRIPT.replace("HOOK", hook));
 }
 
 /// Encodes a stanza body: unpadded base64 in lines of 64 characters, with a shorter last line (age specification, "ABNF definition of file
@@ -74,13 +76,13 @@ fn in_path(machine: &Machine, program: &str) -> PathBuf {
 /// Implements the C2SP age-plugin protocol. The stanza contains the file key in plaintext.
 const SCRIPT: &str = r#"#!/bin/sh
 next() { IFS= read -r line || exit 1; }
-# Sends a command and its body; leaves the reply in $reply, and the reply's body, one line, in $body.
+# Sends a command and its body. Stores the reply in $reply, and the reply's one-line body in $body.
 ask() {
   printf -- '-> %s\n%s\n' "$1" "$2"
   next; reply=$line
   next; body=$line
 }
-# Ends with an error that concerns the only recipient or identity.
+# Reports an error for the first (and only) recipient or identity, and exits.
 refuse() {
   ask "error ${phase%-v1} 0" "$1"
   printf -- '-> done\n\n'
@@ -94,7 +96,7 @@ while next; do
     '-> done') next; break ;;
   esac
 done
-DEED
+HOOK
 case $phase in
   recipient-v1) ask 'recipient-stanza 0 fake' "$key" ;;
   identity-v1) [ -z "$key" ] || ask 'file-key 0' "$key" ;;

@@ -1,4 +1,4 @@
-//! A break-glass participant, with a home directory, a keyring, a share and the key that decrypts it.
+//! A break-glass participant, with a home directory, a keyring, a share of the CA key, and the key that decrypts the share.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,11 +21,11 @@ use crate::system::terminal::Terminal;
 pub enum KeyKind {
     /// A native age key.
     X25519,
-    /// An SSH key in a file.
+    /// An Ed25519 SSH key in a file.
     SshEd25519,
     /// A passphrase-protected SSH key in a file.
     SshEd25519Locked(&'static str),
-    /// A legacy SSH key.
+    /// An RSA SSH key in a file.
     SshRsa,
     /// A post-quantum key for age-plugin-pq.
     PostQuantum,
@@ -47,7 +47,7 @@ pub struct Participant {
 }
 
 impl Participant {
-    /// Creates a participant in a subdirectory of `dir`, using the file store.
+    /// Creates a participant in a subdirectory of `dir`. The participant's plugin stores secrets in files.
     pub fn new(dir: &Path, name: &str, key: KeyKind) -> Self {
         Self::on(Machine::without_idp(&dir.join(name), None, None), name, key)
     }
@@ -112,10 +112,14 @@ impl Participant {
 
     /// Copies a file into the home directory, as if received by USB drive or email.
     pub fn receive(&self, file: &Path) -> PathBuf {
-        let name = file.file_name().expect("a file").to_str().expect("a plain name");
-        let own = self.file(name);
-        fs::copy(file, &own).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-        own
+        let name = file
+            .file_name()
+            .expect("a file")
+            .to_str()
+            .expect("a UTF-8 file name");
+        let copy = self.file(name);
+        fs::copy(file, &copy).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        copy
     }
 
     /// Writes a kubeconfig for a cluster with this issuer URL. The issuer need not be running.
@@ -141,7 +145,11 @@ impl Participant {
                     .get_envs()
                     .filter_map(|(name, value)| Some((name, value?))),
             )
-            .current_dir(command.get_current_dir().expect("the command has this setting"));
+            .current_dir(
+                command
+                    .get_current_dir()
+                    .expect("the command has a working directory"),
+            );
         offline
     }
 
@@ -198,13 +206,13 @@ fn ssh_key(file: &Path, name: &str, kind: &str, passphrase: &str) -> String {
     let mut command = Command::new(program("ssh-keygen"));
     command.args(["-q", "-t", kind, "-C", name, "-N", passphrase]);
     if kind == "rsa" {
-        // The fastest size to generate that is accepted everywhere.
+        // 2048 bits is the smallest size that all tools accept, and so the fastest to generate.
         command.args(["-b", "2048"]);
     }
     let out = command.arg("-f").arg(file).output().expect("ssh-keygen runs");
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     let public = file.with_extension("txt.pub");
-    let public = fs::read_to_string(public).expect("ssh-keygen wrote it");
+    let public = fs::read_to_string(public).expect("ssh-keygen wrote the public key");
     // Drop the key's comment.
     let fields: Vec<_> = public.split_ascii_whitespace().take(2).collect();
     fields.join(" ")
@@ -215,12 +223,12 @@ pub fn runbook_commands(page: &str) -> Vec<String> {
     let mut commands = Vec::new();
     let mut lines = page.lines().map(str::trim);
     while let Some(line) = lines.next() {
-        let Some(begun) = line.strip_prefix("$ ") else {
+        let Some(start) = line.strip_prefix("$ ") else {
             continue;
         };
-        let mut command = begun.to_owned();
-        while let Some(begun) = command.strip_suffix('\\') {
-            command = format!("{begun}{}", lines.next().unwrap_or_default());
+        let mut command = start.to_owned();
+        while let Some(start) = command.strip_suffix('\\') {
+            command = format!("{start}{}", lines.next().unwrap_or_default());
         }
         commands.push(command);
     }

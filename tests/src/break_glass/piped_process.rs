@@ -21,7 +21,7 @@ pub struct PipedProcess {
     stdout: OutputBuffer,
     stderr: OutputBuffer,
     /// Bytes of stdout already returned as messages.
-    passed: usize,
+    consumed: usize,
 }
 
 impl PipedProcess {
@@ -31,14 +31,14 @@ impl PipedProcess {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .unwrap_or_else(|error| panic!("{command:?} does not start: {error}"));
+            .unwrap_or_else(|error| panic!("{command:?} failed to start: {error}"));
         Self {
             name: name.to_owned(),
             stdin: child.stdin.take(),
             stdout: OutputBuffer::collect(child.stdout.take().expect("the stream is piped")),
             stderr: OutputBuffer::collect(child.stderr.take().expect("the stream is piped")),
             child,
-            passed: 0,
+            consumed: 0,
         }
     }
 
@@ -65,13 +65,13 @@ impl PipedProcess {
     pub fn wait_for(&mut self, text: &str) -> String {
         let start = Instant::now();
         loop {
-            let over = self.stderr.is_closed();
+            let is_closed = self.stderr.is_closed();
             if let Some((_, before)) = self.stderr.read_to(&[text]) {
                 return before;
             }
             assert!(
-                !over && start.elapsed() < HANG_TIMEOUT,
-                "{} does not say {text:?}:\n{}",
+                !is_closed && start.elapsed() < HANG_TIMEOUT,
+                "{} did not print {text:?}:\n{}",
                 self.name,
                 self.stderr()
             );
@@ -83,13 +83,13 @@ impl PipedProcess {
     pub fn next_message(&mut self) -> String {
         let start = Instant::now();
         loop {
-            let over = self.stdout.is_closed();
+            let is_closed = self.stdout.is_closed();
             if let Some(text) = self.try_next_message() {
                 return text;
             }
             assert!(
-                !over && start.elapsed() < HANG_TIMEOUT,
-                "{} gives no text:\n{}{}",
+                !is_closed && start.elapsed() < HANG_TIMEOUT,
+                "{} did not print an armored message:\n{}{}",
                 self.name,
                 self.stdout.contents(),
                 self.stderr()
@@ -98,22 +98,23 @@ impl PipedProcess {
         }
     }
 
-    /// Returns the next message if it is complete. Any other output fails the test, because a pipe would forward it.
+    /// Returns the next message if it is complete. Any other output on stdout fails the test, because a user who pipes stdout
+    /// to another participant would send that output too.
     fn try_next_message(&mut self) -> Option<String> {
         let printed = self.stdout.contents();
-        let new = &printed[self.passed..];
+        let new = &printed[self.consumed..];
         let end = new.find(END)?;
         let end = end + new[end..].find('\n')? + 1;
         let text = new[..end].trim_start().to_owned();
-        let (first, rest) = text.split_once('\n').expect("two lines at least");
+        let (first, rest) = text.split_once('\n').expect("a message has at least two lines");
         let body = rest.split(END).next().expect("text before END");
         let base64 = |c: char| c.is_ascii_alphanumeric() || "+/=\n".contains(c);
         assert!(
             first.starts_with(BEGIN) && body.chars().all(base64),
-            "{} printed something else than an armored text:\n{text}",
+            "{} printed something other than an armored message:\n{text}",
             self.name
         );
-        self.passed += end;
+        self.consumed += end;
         Some(text)
     }
 
@@ -123,7 +124,9 @@ impl PipedProcess {
 
     /// Returns the exit status if the process has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("a child can be waited for")
+        self.child
+            .try_wait()
+            .expect("the child's exit status is available")
     }
 
     /// Waits for the process to exit.
@@ -135,13 +138,13 @@ impl PipedProcess {
             }
             assert!(
                 start.elapsed() < HANG_TIMEOUT,
-                "{} does not end:\n{}",
+                "the process of {} did not exit:\n{}",
                 self.name,
                 self.stderr()
             );
             poll_delay();
         };
-        until("all it has written is read", || {
+        until("all of the program's output has been read", || {
             (self.stdout.is_closed() && self.stderr.is_closed()).then_some(())
         });
         CommandOutput {

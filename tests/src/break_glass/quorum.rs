@@ -1,4 +1,4 @@
-//! A break-glass kit and the holders of its shares, each on their own machine.
+//! A break-glass kit (the CA's public file), and the holders of the CA key's shares, each on their own machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,9 +34,8 @@ pub const PASSPHRASE_PROMPTS: [(&str, Input<'_>); 3] = [
 /// The name of the share file in a holder's home directory.
 pub const SHARE: &str = "own.share";
 
-/// A kit with a threshold of two. Each holder has their share file and a copy of the kit.
+/// A kit for which any two holders can sign. Each holder has their share file and a copy of the kit.
 pub struct Quorum {
-    /// The holders.
     pub participants: Vec<Participant>,
     /// The kit file on the machine that created it.
     pub file: PathBuf,
@@ -53,9 +52,9 @@ impl Quorum {
 
     /// Creates a kit held by `participants`, for an unreachable cluster.
     pub fn with_participants(dir: &Path, participants: Vec<Participant>) -> Self {
-        let table = Participant::new(dir, "table", KeyKind::X25519);
-        let ca = table.file("server-ca.crt");
-        fs::write(&ca, TestCa::new("an API server that is gone").pem()).expect("a home is writable");
+        let creator = Participant::new(dir, "creator", KeyKind::X25519);
+        let ca = creator.file("server-ca.crt");
+        fs::write(&ca, TestCa::new("unreachable API server").pem()).expect("the home directory is writable");
         let server = [
             "--cluster",
             "prod",
@@ -64,12 +63,12 @@ impl Quorum {
             "--server-ca",
             &path_arg(&ca),
         ];
-        Self::create(&table, participants, &server)
+        Self::create(&creator, participants, &server)
     }
 
-    /// Creates the kit at the terminal of `maker`. `args` can select a cluster other than the one in the maker's kubeconfig.
-    pub fn create(maker: &Participant, participants: Vec<Participant>, args: &[&str]) -> Self {
-        let (file, output) = Self::init(maker, &participants, args);
+    /// Creates the kit at the terminal of `creator`. `args` can select a cluster other than the one in the creator's kubeconfig.
+    pub fn create(creator: &Participant, participants: Vec<Participant>, args: &[&str]) -> Self {
+        let (file, output) = Self::init(creator, &participants, args);
         Self {
             participants,
             file,
@@ -77,9 +76,9 @@ impl Quorum {
         }
     }
 
-    /// Like `create`, but the maker is also a holder.
-    pub fn create_by_holder(maker: Participant, mut participants: Vec<Participant>, args: &[&str]) -> Self {
-        participants.insert(0, maker);
+    /// Like `create`, but the creator is also a holder.
+    pub fn create_by_holder(creator: Participant, mut participants: Vec<Participant>, args: &[&str]) -> Self {
+        participants.insert(0, creator);
         let (file, output) = Self::init(&participants[0], &participants, args);
         Self {
             participants,
@@ -89,37 +88,37 @@ impl Quorum {
     }
 
     /// Runs `init` and distributes its files. Returns the kit's file and the output.
-    fn init(maker: &Participant, participants: &[Participant], args: &[&str]) -> (PathBuf, String) {
+    fn init(creator: &Participant, participants: &[Participant], args: &[&str]) -> (PathBuf, String) {
         let holders: Vec<_> = participants.iter().map(Participant::holder_arg).collect();
         let mut init_args = vec!["init", "--threshold", "2"];
         init_args.extend(holders.iter().flat_map(|holder| ["--holder", holder]));
         init_args.extend_from_slice(args);
         let rules = [&[YES], &PASSPHRASE_PROMPTS[..]].concat();
-        let output = maker
+        let output = creator
             .start_in_terminal(&init_args)
             .answer_prompts(&rules)
             .expect_ok()
             .output;
-        let file = find_file(maker, ".kit");
+        let file = find_file(creator, ".kit");
         for member in participants {
-            let share = find_file(maker, &format!(".{}.share", member.name));
-            fs::rename(share, member.file(SHARE)).expect("one file system");
-            // `init` has already installed the kit for the maker.
-            if member.home() != maker.home() {
+            let share = find_file(creator, &format!(".{}.share", member.name));
+            fs::rename(share, member.file(SHARE)).expect("both paths are on one file system");
+            // `init` has already installed the kit for the creator.
+            if member.home() != creator.home() {
                 install_kit(member, &file);
             }
         }
         (file, output)
     }
 
-    /// Makes the API server trust the kit's CA, and binds the break-glass group.
+    /// Makes the API server trust the kit's CA, and applies the ClusterRoleBinding for the break-glass group.
     pub fn trusted_by(&self, cluster: &Cluster) {
         cluster.trust_client_ca(&self.kit().certificate_pem());
         cluster.bind_break_glass();
     }
 
     pub fn kit(&self) -> Kit {
-        let text = fs::read_to_string(&self.file).expect("init wrote it");
+        let text = fs::read_to_string(&self.file).expect("`init` wrote the file");
         Kit::parse(&text).expect("the kit is valid")
     }
 
@@ -143,17 +142,17 @@ impl Quorum {
 
     /// Starts `open` or `drill` on the machine of a holder, who signs with their own share.
     pub fn start_with_share(&self, name: &str, args: &[&str]) -> PipedProcess {
-        let own = self.shares(&[name]);
-        let own: Vec<_> = own.iter().map(String::as_str).collect();
-        self.participant(name).start_piped(&[args, &own].concat())
+        let share_args = self.shares(&[name]);
+        let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();
+        self.participant(name).start_piped(&[args, &share_args].concat())
     }
 
     /// Starts `approve` at a holder's terminal.
     pub fn approve_in_terminal(&self, name: &str) -> Terminal {
-        let own = self.shares(&[name]);
-        let own: Vec<_> = own.iter().map(String::as_str).collect();
+        let share_args = self.shares(&[name]);
+        let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();
         self.participant(name)
-            .start_in_terminal(&[&["approve"], &own[..]].concat())
+            .start_in_terminal(&[&["approve"], &share_args[..]].concat())
     }
 
     /// Starts `approve` on a holder's machine.
@@ -161,21 +160,21 @@ impl Quorum {
         self.start_with_share(name, &["approve"])
     }
 
-    /// Runs `open` or `drill` on Alice's machine, with Bob's approval from his own.
+    /// Runs `open` or `drill` on Alice's machine, and has Bob approve the request on his machine.
     pub fn run_ceremony(&self, args: &[&str]) -> CommandOutput {
-        let mut opener = self.start_with_share("alice", args);
-        let (_approver, response) = self.approve_request("bob", &opener.next_message());
-        opener.send(&response);
-        opener.finish()
+        let mut requester = self.start_with_share("alice", args);
+        let (_approver, response) = self.approve_request("bob", &requester.next_message());
+        requester.send(&response);
+        requester.finish()
     }
 
     /// Approves a request as the holder `name`. Returns the process and its response message.
     pub fn approve_request(&self, name: &str, request: &str) -> (PipedProcess, String) {
-        let mut party = self.approve(name);
-        party.send(request);
-        enter_verification_words(&mut party, request);
-        let text = party.next_message();
-        (party, text)
+        let mut approver = self.approve(name);
+        approver.send(request);
+        enter_verification_words(&mut approver, request);
+        let text = approver.next_message();
+        (approver, text)
     }
 }
 
@@ -191,9 +190,9 @@ impl Issuer {
 }
 
 /// Types the verification words that the requester would read out.
-pub fn enter_verification_words(party: &mut PipedProcess, request: &str) {
-    party.wait_for("or press Enter to decline:");
-    party.send(&verification_words(request));
+pub fn enter_verification_words(approver: &mut PipedProcess, request: &str) {
+    approver.wait_for("or press Enter to decline:");
+    approver.send(&verification_words(request));
 }
 
 /// Returns a request's verification words.
@@ -211,11 +210,11 @@ pub fn install_kit(member: &Participant, kit: &Path) {
 }
 
 /// Returns the only file in the home directory whose name has this suffix.
-pub fn find_file(member: &Participant, ending: &str) -> PathBuf {
+pub fn find_file(member: &Participant, suffix: &str) -> PathBuf {
     let files = fs::read_dir(member.home()).expect("the path exists");
     let files = files.map(|file| file.expect("the directory is readable").path());
-    let mut found: Vec<_> = files.filter(|path| path_arg(path).ends_with(ending)).collect();
-    assert_eq!(found.len(), 1, "{ending}: {found:?}");
+    let mut found: Vec<_> = files.filter(|path| path_arg(path).ends_with(suffix)).collect();
+    assert_eq!(found.len(), 1, "{suffix}: {found:?}");
     found.remove(0)
 }
 

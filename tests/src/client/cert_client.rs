@@ -33,7 +33,7 @@ pub struct ApiResponse {
 pub struct CertificateInfo {
     /// The credential ID in the API server's format.
     pub credential_id: String,
-    /// The UID attribute.
+    /// The UID attribute of the subject.
     pub uid: String,
     pub session: String,
 }
@@ -95,7 +95,7 @@ impl CertClient {
 
     /// Polls until the response has this status. Returns the time since `start` and the response.
     pub fn wait_for_status(&self, status: u16, start: Instant) -> (Duration, ApiResponse) {
-        let output = until(&format!("the API server says {status}"), || {
+        let output = until(&format!("the API server responds with {status}"), || {
             let output = self.list_pods();
             (output.status == status).then_some(output)
         });
@@ -110,7 +110,7 @@ impl CertClient {
         let marker = printed
             .split_whitespace()
             .find_map(Marker::parse)
-            .expect("a marker among the organizations");
+            .expect("the subject's organizations include a session marker");
         let uid = printed
             .lines()
             .find_map(|line| line.trim().strip_prefix("1.3.6.1.4.1.57683.2")?.split('=').nth(1))

@@ -20,7 +20,7 @@ struct Chromium {
 
 impl Drop for Chromium {
     fn drop(&mut self) {
-        // `wait` closes the driver's stdin.
+        // `wait` closes the driver's stdin, which makes the driver exit.
         let _ = self.driver.wait();
     }
 }
@@ -62,16 +62,20 @@ impl Tab {
     fn call(&self, action: &str, argument: impl Into<Value>) -> Value {
         let driver = &mut self.0.borrow_mut().driver;
         writeln!(
-            driver.stdin.as_mut().expect("a pipe"),
+            driver.stdin.as_mut().expect("the stream is piped"),
             "{}",
             json!([self.1, action, argument.into()])
         )
         .expect("the process reads its stdin");
-        let line = BufReader::new(driver.stdout.as_mut().expect("a pipe"))
+        let line = BufReader::new(driver.stdout.as_mut().expect("the stream is piped"))
             .lines()
             .next();
-        let mut response: Value =
-            serde_json::from_str(&line.expect("see chromium.log").expect("text")).expect("JSON");
+        let mut response: Value = serde_json::from_str(
+            &line
+                .expect("the browser driver responds (see chromium.log)")
+                .expect("UTF-8 text"),
+        )
+        .expect("JSON");
         assert!(
             response["error"].is_null(),
             "{}",

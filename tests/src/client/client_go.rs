@@ -35,7 +35,7 @@ impl GoClient {
             .spawn()
             .expect("the program runs");
         let (send, lines) = channel();
-        let stdout = BufReader::new(child.stdout.take().expect("a pipe"));
+        let stdout = BufReader::new(child.stdout.take().expect("the stream is piped"));
         std::thread::spawn(move || {
             stdout
                 .lines()
@@ -47,26 +47,38 @@ impl GoClient {
 
     /// Returns the new output lines, and asserts that the client is still running.
     pub fn lines(&mut self) -> Vec<String> {
-        let ended = self.child.try_wait().expect("a child");
-        assert!(ended.is_none(), "{ended:?}");
+        let status = self
+            .child
+            .try_wait()
+            .expect("the child's exit status is available");
+        assert!(status.is_none(), "the client exited early: {status:?}");
         self.lines.try_iter().collect()
     }
 
-    /// Stops the client, and fails if any of its requests did. Shows only two of them, because CI's log drops long messages.
+    /// Stops the client, and fails the test if any of its requests failed. Shows only the first and last failure, because the CI log
+    /// drops long messages.
     #[track_caller]
     pub fn expect_no_failure(mut self) {
         let mut failures = self.lines();
-        assert!(self.child.wait().expect("a child").success());
+        assert!(
+            self.child
+                .wait()
+                .expect("the child's exit status is available")
+                .success()
+        );
         failures.extend(&self.lines);
         if let Some((first, last)) = failures.first().zip(failures.last()) {
-            panic!("{} failures.\nThe first {first}\nThe last {last}", failures.len());
+            panic!(
+                "{} client failures.\nFirst: {first}\nLast: {last}",
+                failures.len()
+            );
         }
     }
 }
 
 impl Drop for GoClient {
     fn drop(&mut self) {
-        let _ended_before = self.child.kill();
+        let _may_have_exited = self.child.kill();
         let _status = self.child.wait();
     }
 }

@@ -15,7 +15,7 @@ pub enum Library {
     Node,
 }
 
-/// One process with one API client.
+/// A running program that uses a single API client for all of its commands.
 pub struct Process(Terminal);
 
 impl Library {
@@ -24,7 +24,7 @@ impl Library {
         self.start_under(user, &[])
     }
 
-    /// Starts the program as the last arguments of another command, such as `lend`.
+    /// Starts the program under a wrapper command, such as `lend`. The program and its arguments are appended to `wrapper`.
     pub fn start_under(self, user: &Machine, wrapper: &[&str]) -> Process {
         let argv: Vec<OsString> = match self {
             Self::Python => vec![nanoidp_python().into(), asset("libraries/client.py").into()],
@@ -39,7 +39,7 @@ impl Library {
 }
 
 impl Process {
-    /// Runs a command to its end, and returns what it printed.
+    /// Sends a command to the program, waits for the command to finish, and returns its output.
     pub fn run(&mut self, command: &str) -> String {
         self.0.type_line(command);
         self.finish()
@@ -62,7 +62,7 @@ impl Process {
         self.0.wait_for(&format!("event {name}\r\n"));
     }
 
-    /// Waits for the end of the current command, and returns what it printed.
+    /// Waits for the current command to finish, and returns its output.
     pub fn finish(&mut self) -> String {
         self.0.wait_for("finished\r\n")
     }

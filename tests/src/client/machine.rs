@@ -52,7 +52,7 @@ pub struct Context<'a> {
     /// The name of both the context and its cluster entry.
     pub name: &'a str,
     pub cluster: &'a Cluster,
-    /// The issuer that the cluster's extension names.
+    /// The issuer to configure in the cluster entry's exec extension.
     pub issuer: &'a Issuer,
 }
 
@@ -76,39 +76,39 @@ impl Machine {
         clock: Option<&Clock>,
         keyring: Keyring,
     ) -> Self {
-        fs::create_dir_all(dir).expect("the scratch directory is writable");
+        fs::create_dir_all(dir).expect("the test directory is writable");
         let desktop = Desktop::start(dir, keyring);
-        Self::around(dir, Some((user, idp, browser)), clock, Some(desktop))
+        Self::build(dir, Some((user, idp, browser)), clock, Some(desktop))
     }
 
-    /// Creates a machine without a desktop, light enough to run fifty of them. It uses the file store, because the kernel's keyring quota
-    /// for a non-root user fits only a few credentials.
+    /// Creates a machine without a desktop, so that a test can run fifty of them. The plugin stores secrets in files, because the
+    /// kernel's keyring quota for a non-root user fits only a few credentials.
     pub fn without_desktop(dir: &Path, user: &str, idp: &Provider, clock: Option<&Clock>) -> Self {
-        let machine = Self::around(dir, Some((user, idp, Browser::Fast)), clock, None);
+        let machine = Self::build(dir, Some((user, idp, Browser::Fast)), clock, None);
         machine.configure(|config| config["store"] = "file".into());
         machine
     }
 
-    /// Creates a machine with no identity provider and a no-op browser. Without a keyring, it uses the file store.
+    /// Creates a machine with no identity provider and a no-op browser. Without a keyring, the plugin stores secrets in files.
     pub fn without_idp(dir: &Path, clock: Option<&Clock>, keyring: Option<Keyring>) -> Self {
-        fs::create_dir_all(dir).expect("the scratch directory is writable");
+        fs::create_dir_all(dir).expect("the test directory is writable");
         let desktop = keyring.map(|keyring| Desktop::start(dir, keyring));
         let in_files = desktop.is_none();
-        let machine = Self::around(dir, None, clock, desktop);
+        let machine = Self::build(dir, None, clock, desktop);
         if in_files {
             machine.configure(|config| config["store"] = "file".into());
         }
         machine
     }
 
-    fn around(
+    fn build(
         dir: &Path,
         login: Option<(&str, &Provider, Browser)>,
         clock: Option<&Clock>,
         desktop: Option<Desktop>,
     ) -> Self {
         for part in ["bin", "home", "config/gatepass", "state", "cache", "runs"] {
-            fs::create_dir_all(dir.join(part)).expect("the scratch directory is writable");
+            fs::create_dir_all(dir.join(part)).expect("the test directory is writable");
         }
         let links = [
             ("kubectl", control_plane("kubectl")),
@@ -116,7 +116,7 @@ impl Machine {
         ];
         for (name, target) in links {
             std::os::unix::fs::symlink(target, dir.join("bin").join(name))
-                .expect("the scratch directory is new");
+                .expect("the test directory is new");
         }
         let providers = match login {
             Some((user, idp, browser)) => {
@@ -156,7 +156,7 @@ impl Machine {
                 // Tests may run as root, for which the kernel keyring must be enabled explicitly.
                 "kernelKeyring": true,
                 "browserCommand": [at("bin/browser")],
-                // Tests count how often the browser is opened.
+                // Tests count how often the browser is opened, so non-interactive commands must not open it.
                 "browserWithoutTerminal": false,
                 "identityProviders": providers,
                 "log": "trace",
@@ -169,7 +169,7 @@ impl Machine {
     pub fn configure(&self, change: impl FnOnce(&mut Value)) {
         let path = self.dir.join("config/gatepass/config.yaml");
         let text = fs::read_to_string(&path).unwrap_or_else(|_| "null".into());
-        let mut config = serde_json::from_str(&text).expect("this function wrote it");
+        let mut config = serde_json::from_str(&text).expect("the harness writes the configuration as JSON");
         change(&mut config);
         // JSON is YAML.
         write_atomically(&path, &format!("{config:#}"));
@@ -178,17 +178,17 @@ impl Machine {
     /// Adds a trusted issuer to the configuration file, as a user could by hand.
     pub fn trust_issuer(&self, issuer: &Issuer) {
         self.configure(|config| {
-            let mut accepted = config["issuers"].as_array().cloned().unwrap_or_default();
-            accepted.push(json!({"url": issuer.url, "certificateAuthority": issuer.serving_ca_file()}));
-            config["issuers"] = json!(accepted);
+            let mut trusted = config["issuers"].as_array().cloned().unwrap_or_default();
+            trusted.push(json!({"url": issuer.url, "certificateAuthority": issuer.serving_ca_file()}));
+            config["issuers"] = json!(trusted);
         });
     }
 
     /// Adds an identity provider to the plugin's configuration, and its CA to the browser.
     pub fn trust_idp(&self, idp: &Provider) {
         self.configure(|config| {
-            let known = config["identityProviders"].as_array_mut().expect("a list");
-            known.push(json!({"issuer": idp.issuer, "certificateAuthority": idp.ca_file}));
+            let providers = config["identityProviders"].as_array_mut().expect("a list");
+            providers.push(json!({"issuer": idp.issuer, "certificateAuthority": idp.ca_file}));
         });
         let file = self.dir.join(BROWSER_CAS);
         let bundle = fs::read_to_string(&file).expect("the browser's CA bundle exists") + &idp.ca;
@@ -325,7 +325,7 @@ impl Machine {
     /// Builds the `get-credential` command that kubectl would run.
     pub fn get_credential_command(&self, issuer: &Issuer) -> Command {
         let config = json!({"issuer": issuer.url, "certificateAuthorityData": base64(&issuer.serving_ca)});
-        // Make each call look like a separate kubectl, because the plugin shows a message only once per process.
+        // Make each call look like a separate kubectl, because the plugin shows each message only once per kubectl process.
         let number = self.runs.fetch_add(1, Ordering::SeqCst);
         let info = json!({
             "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": number.to_string()},
@@ -361,17 +361,14 @@ impl Machine {
     }
 
     fn record(&self, line: &str, run: CommandOutput) -> CommandOutput {
-        let mut transcript = self.transcript.lock().expect("no test panics while it writes");
+        let mut transcript = self.transcript.lock().expect("the mutex is not poisoned");
         transcript.push((line.to_owned(), run.clone()));
         run
     }
 
     /// Returns all commands run so far, with their output.
     pub fn transcript(&self) -> Vec<(String, CommandOutput)> {
-        self.transcript
-            .lock()
-            .expect("no test panics while it writes")
-            .clone()
+        self.transcript.lock().expect("the mutex is not poisoned").clone()
     }
 
     /// Returns the URLs opened in the browser.
@@ -398,7 +395,7 @@ impl Machine {
         let secrets = self.keyring_secrets().into_iter();
         secrets
             .filter_map(|secret| serde_json::from_str::<Value>(&secret).ok())
-            .filter(|kept| kept.get("loginToken").is_some())
+            .filter(|entry| entry.get("loginToken").is_some())
             .collect()
     }
 
@@ -421,7 +418,7 @@ impl Machine {
         self.run(self.command("simulated-user").arg(url)).expect_ok();
     }
 
-    /// Returns the keyring's own directories.
+    /// Returns the directories in which the keyring daemon keeps its files.
     pub fn keyring_dirs(&self) -> Vec<PathBuf> {
         ["XDG_DATA_HOME", "XDG_RUNTIME_DIR"]
             .iter()
@@ -444,7 +441,7 @@ impl Machine {
             .count()
     }
 
-    /// Returns this machine's in-memory files, which the plugin uses as a fallback for the kernel keyring.
+    /// Returns this machine's tmpfs files whose entry name starts with `kind`. The plugin uses them as a fallback for the kernel keyring.
     pub fn files_in_memory(&self, kind: &str) -> Vec<PathBuf> {
         let files = fs::read_dir(memory_dir()).into_iter().flatten().flatten();
         let state = self.dir.join("state").display().to_string();
@@ -478,8 +475,8 @@ impl Drop for Machine {
             let _ = fs::remove_file(file);
         }
         let state = self.dir.join("state/gatepass");
-        let notes = digest(&SHA256, state.as_os_str().as_encoded_bytes());
-        let _ = fs::remove_dir_all(memory_dir().join(BASE64URL_NOPAD.encode(notes.as_ref())));
+        let state_hash = digest(&SHA256, state.as_os_str().as_encoded_bytes());
+        let _ = fs::remove_dir_all(memory_dir().join(BASE64URL_NOPAD.encode(state_hash.as_ref())));
         for (id, _) in self.kernel_keys() {
             let _ = command_output(self.command("keyctl").args(["unlink", &id, "@u"]));
         }
@@ -495,16 +492,24 @@ impl CommandOutput {
     /// Asserts that the command succeeded, and shows its output otherwise.
     #[track_caller]
     pub fn expect_ok(self) -> Self {
-        assert!(self.ok, "it failed:\n{}\n{}", self.stdout, self.stderr);
+        assert!(self.ok, "the command failed:\n{}\n{}", self.stdout, self.stderr);
         self
     }
 
     /// Asserts that the command failed and that stderr contains all of `phrases`.
     #[track_caller]
     pub fn expect_refused(self, phrases: &[&str]) -> Self {
-        assert!(!self.ok, "it was not refused:\n{}\n{}", self.stdout, self.stderr);
-        for word in phrases {
-            assert!(self.stderr.contains(word), "{word:?} is not in:\n{}", self.stderr);
+        assert!(
+            !self.ok,
+            "the command should have failed:\n{}\n{}",
+            self.stdout, self.stderr
+        );
+        for phrase in phrases {
+            assert!(
+                self.stderr.contains(phrase),
+                "stderr does not contain {phrase:?}:\n{}",
+                self.stderr
+            );
         }
         self
     }
@@ -512,7 +517,7 @@ impl CommandOutput {
     /// Parses stdout as JSON.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.stdout)
-            .unwrap_or_else(|error| panic!("no JSON ({error}) in {:?}", self.stdout))
+            .unwrap_or_else(|error| panic!("invalid JSON ({error}): {:?}", self.stdout))
     }
 }
 
@@ -546,20 +551,20 @@ fn exec_info(command: &Command) -> &str {
     let mut variables = command.get_envs();
     let info = variables.find_map(|(name, value)| value.filter(|_| name == EXEC_INFO));
     info.and_then(|info| info.to_str())
-        .expect("the command has this setting")
+        .expect("the command sets KUBERNETES_EXEC_INFO")
 }
 
-/// The plugin's directory for data that goes in neither the home directory nor the kernel keyring.
+/// Returns the tmpfs directory that the plugin uses when it cannot write to the home directory or the kernel keyring.
 fn memory_dir() -> PathBuf {
     let login = fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
     format!("/dev/shm/gatepass-{}-{login}", rustix::process::getuid().as_raw()).into()
 }
 
-/// The plugin's name in every keyring.
+/// The service name under which the plugin stores its entries in every keyring.
 const SERVICE: &str = "gatepass";
 
 fn command_output(command: &mut Command) -> Output {
     command
         .output()
-        .unwrap_or_else(|error| panic!("{command:?} does not run: {error}"))
+        .unwrap_or_else(|error| panic!("{command:?} failed to start: {error}"))
 }

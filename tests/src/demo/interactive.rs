@@ -12,31 +12,31 @@ use crate::idp::Provider;
 use crate::net::http::runtime;
 use crate::system::paths::{asset, binary, control_plane, env_var};
 
-/// Lets the user log in to `idp` until Ctrl-C. `setup` is the setup command, and `more` lists further commands to try.
+/// Lets the user log in to `idp` until Ctrl-C. `setup` is the setup command, and `extra_commands` lists further commands to try.
 pub fn run_interactive(
     dir: &Path,
     idp: &Provider,
     setup: &str,
-    more: &[&str],
-    administrator: &Path,
+    extra_commands: &[&str],
+    admin_kubeconfig: &Path,
 ) -> io::Result<()> {
-    let you = You::new(dir, idp)?;
+    let user_env = UserEnv::new(dir, idp)?;
     let runtime = runtime();
     let mut interrupt = {
         let _needed_for_signals = runtime.enter();
         signal(SignalKind::interrupt())?
     };
-    you.print_instructions(setup, more, administrator)?;
+    user_env.print_instructions(setup, extra_commands, admin_kubeconfig)?;
     runtime.block_on(interrupt.recv());
     print_line("\nStopping …")
 }
 
 /// The interactive user's files.
-struct You {
+struct UserEnv {
     dir: PathBuf,
 }
 
-impl You {
+impl UserEnv {
     fn new(dir: &Path, idp: &Provider) -> io::Result<Self> {
         for part in ["bin", "config/gatepass", "state"] {
             fs::create_dir_all(dir.join(part))?;
@@ -47,13 +47,13 @@ impl You {
         ] {
             symlink(std::path::absolute(target)?, dir.join("bin").join(name))?;
         }
-        let you = Self { dir: dir.to_owned() };
-        fs::write(dir.join("env"), you.environment())?;
-        fs::write(dir.join("config/gatepass/config.yaml"), you.config(idp))?;
+        let user_env = Self { dir: dir.to_owned() };
+        fs::write(dir.join("env"), user_env.environment())?;
+        fs::write(dir.join("config/gatepass/config.yaml"), user_env.config(idp))?;
         let browser = dir.join("bin/browser");
-        fs::write(&browser, you.browser(idp)?)?;
+        fs::write(&browser, user_env.browser(idp)?)?;
         fs::set_permissions(&browser, fs::Permissions::from_mode(0o755))?;
-        Ok(you)
+        Ok(user_env)
     }
 
     /// Returns the script that the user's shell sources.
@@ -82,23 +82,23 @@ impl You {
     /// Returns the browser script. Chromium gets a separate profile that trusts only the provider's key; other browsers show a warning.
     /// Without a display, the login runs unattended. The script restores the user's own XDG directories first.
     fn browser(&self, idp: &Provider) -> io::Result<String> {
-        let mut own = String::new();
+        let mut restore_xdg = String::new();
         for name in ["XDG_CONFIG_HOME", "XDG_STATE_HOME"] {
             match env_var(name) {
-                Some(value) => own.push_str(&format!("export {name}={}\n", quote(Path::new(&value)))),
-                None => own.push_str(&format!("unset {name}\n")),
+                Some(value) => restore_xdg.push_str(&format!("export {name}={}\n", quote(Path::new(&value)))),
+                None => restore_xdg.push_str(&format!("unset {name}\n")),
             }
         }
         let pin = fs::read_to_string(&idp.pin_file)?;
         Ok(format!(
-            "#!/bin/sh\n{own}\
+            "#!/bin/sh\n{restore_xdg}\
              if [ -z \"$DISPLAY$WAYLAND_DISPLAY\" ]; then\n\
              \x20 echo 'No display: alice logs in unattended.' >&2\n\
              \x20 exec python3 {unattended} --user alice --ca {ca} \"$1\" >{log} 2>&1\n\
              fi\n\
              for browser in chromium chromium-browser google-chrome; do\n\
              \x20 if command -v \"$browser\" >/dev/null; then\n\
-             \x20   # Root's Chromium starts only without its sandbox.\n\
+             \x20   # Chromium runs as root only with its sandbox disabled.\n\
              \x20   [ \"$(id -u)\" != 0 ] || set -- --no-sandbox \"$1\"\n\
              \x20   exec \"$browser\" --user-data-dir={profile} --no-first-run --ignore-certificate-errors-spki-list={pin} \"$@\" >{log} 2>&1\n\
              \x20 fi\n\
@@ -112,24 +112,29 @@ impl You {
         ))
     }
 
-    fn print_instructions(&self, setup: &str, more: &[&str], administrator: &Path) -> io::Result<()> {
+    fn print_instructions(
+        &self,
+        setup: &str,
+        extra_commands: &[&str],
+        admin_kubeconfig: &Path,
+    ) -> io::Result<()> {
         let env = format!(". {}", quote(&self.dir.join("env")));
         print_line("\nReady. In another terminal, run:\n")?;
         [&env, setup, "kubectl auth whoami", "kubectl get pods"]
             .iter()
-            .chain(more)
+            .chain(extra_commands)
             .chain(&["kubectl gatepass status", "kubectl gatepass logout"])
             .try_for_each(|line| print_line(format!("   $ {line}")))?;
         print_line(format!(
-            "\nThe first line adds kubectl and the plugin to that terminal's PATH. Your own settings are not changed.\n\
+            "\nThe first command adds kubectl and the plugin to that terminal's PATH. Your own settings are not changed.\n\
              The identity provider knows user alice with password alice-pw, and user bob with password bob-pw.\n\n\
              Your browser does not trust the provider's certificate. Chromium and Chrome open with a profile that trusts it;\n\
              other browsers show a warning that you can accept. Without a display, alice logs in unattended.\n\n\
              To revoke alice's access and close her open connections, run this as the cluster administrator:\n   \
              KUBECONFIG={} kubectl gatepass revoke --user alice\n\n\
              All logs are under {}\n\
-             Ctrl-C here ends all of it.",
-            quote(administrator),
+             Ctrl-C here stops all components.",
+            quote(admin_kubeconfig),
             self.dir.parent().unwrap_or(&self.dir).display(),
         ))
     }

@@ -29,17 +29,17 @@ pub struct CiPlatform {
 impl CiPlatform {
     /// Starts a platform with its files in `dir`.
     pub fn start(dir: &Path) -> Self {
-        std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+        std::fs::create_dir_all(dir).expect("the test directory is writable");
         let test_ca = TestCa::new("test platform");
         let server = test_ca.server();
         let (ca_file, pin_file) = (dir.join("ca.crt"), dir.join("tls.spki"));
-        std::fs::write(&ca_file, test_ca.pem()).expect("the scratch directory is writable");
-        std::fs::write(&pin_file, &server.pin).expect("the scratch directory is writable");
+        std::fs::write(&ca_file, test_ca.pem()).expect("the test directory is writable");
+        std::fs::write(&pin_file, &server.pin).expect("the test directory is writable");
         let (listener, port) = listen();
         let issuer = format!("https://localhost:{port}");
         let idp = Arc::new(fakes::Idp::new(&issuer));
         let job = Arc::new(Mutex::new(json!({})));
-        let (signer, running, keys) = (Arc::clone(&idp), Arc::clone(&job), published(&idp));
+        let (signer, running, keys) = (Arc::clone(&idp), Arc::clone(&job), jwks(&idp));
         let router = Router::new().fallback(move |request: Request| {
             let job = running.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let (status, body) = respond(&signer, &keys, &job, &request);
@@ -95,7 +95,7 @@ fn token(idp: &fakes::Idp, audience: &str, job: &Value) -> String {
 }
 
 /// Builds a JWKS with several RSA keys, as GitHub and GitLab publish it. The first key is not in use yet.
-fn published(idp: &fakes::Idp) -> Value {
+fn jwks(idp: &fakes::Idp) -> Value {
     let jwk = |kid: &str, key: &fakes::SigningKey| {
         let mut jwk = key.public_jwk();
         for (name, value) in [("kid", kid), ("alg", "RS256"), ("use", "sig")] {
@@ -121,9 +121,9 @@ fn respond(idp: &fakes::Idp, keys: &Value, job: &Value, request: &Request) -> (u
     match path {
         "/keys" => (200, keys.clone()),
         "/idtoken" => {
-            let shown = request.headers().get("authorization");
-            if shown.is_none_or(|shown| shown != &format!("Bearer {REQUEST_TOKEN}")) {
-                return (401, json!({"message": "this is no job"}));
+            let authorization = request.headers().get("authorization");
+            if authorization.is_none_or(|authorization| authorization != &format!("Bearer {REQUEST_TOKEN}")) {
+                return (401, json!({"message": "invalid request token"}));
             }
             let query = request.uri().query().unwrap_or_default();
             let mut query = form_urlencoded::parse(query.as_bytes());

@@ -9,7 +9,7 @@ use crate::system::clock::Clock;
 use crate::system::paths::{asset, nanoidp_python};
 use crate::system::process::ManagedProcess;
 
-/// A running nanoidp, with the same client and accounts as the other provider. Its ID tokens identify an account only by `sub`, which is
+/// A running nanoidp, with the same client and accounts as [`super::Idp`]. Its ID tokens identify an account only by `sub`, which is
 /// the account name.
 pub struct NanoIdp {
     provider: Provider,

@@ -1,7 +1,7 @@
 //! A manual client for the certificate exchange. It logs in to the real identity provider with a session key that the test holds, and sends
 //! the real issuer requests in which any field can be made invalid.
 //!
-//! It was written only from the protocol specification (`docs/reference/protocol.md`), so it is also an independent second client.
+//! This client was written only from the protocol specification (`docs/reference/protocol.md`), so it is also an independent second client.
 
 use std::process::Command;
 
@@ -19,9 +19,9 @@ use rcgen::{CertificateParams, KeyPair};
 
 /// The keys and tokens of one login session.
 pub struct ManualLogin {
-    /// The session key, and the salt of the nonce.
+    /// The session key, and the salt from which the OIDC nonce is derived.
     pub keys: fakes::ClientSession,
-    /// The ID token from the login, which is also the login token.
+    /// The ID token from the login. It contains the nonce, so it also serves as the protocol's `loginToken`.
     pub id_token: String,
     pub access_token: String,
 }
@@ -34,7 +34,7 @@ pub struct Request {
 }
 
 impl ManualLogin {
-    /// Logs `user` in at `idp` with Gatepass's own client.
+    /// Logs `user` in at `idp` with Gatepass's OAuth client ID.
     pub fn new(idp: &Idp, user: &str) -> Self {
         Self::at(idp, user, unix_time())
     }
@@ -70,8 +70,8 @@ impl ManualLogin {
                 String::from_utf8_lossy(&out.stderr)
             )
         });
-        let landed = Url::parse(last["final"].as_str().expect("a final URL")).expect("a URL");
-        let code = landed
+        let final_url = Url::parse(last["final"].as_str().expect("a final URL")).expect("a URL");
+        let code = final_url
             .query_pairs()
             .find(|(name, _)| name == "code")
             .expect("a code")
@@ -114,18 +114,18 @@ impl ManualLogin {
 
     /// Generates a key and requests a certificate for it from `upstream`, one of the issuer's listeners.
     pub fn credential_at(&self, upstream: &str, issuer: &Issuer) -> Result<Identity, IssuerResponse> {
-        let key = KeyPair::generate().expect("a key can be made");
+        let key = KeyPair::generate().expect("key generation succeeds");
         let csr = CertificateParams::default().serialize_request(&key);
-        let csr = csr.and_then(|csr| csr.pem()).expect("a request can be made");
+        let csr = csr.and_then(|csr| csr.pem()).expect("the CSR can be encoded");
         let (proof, body) = self.request(issuer).member("csr", csr).signed(&self.keys.key);
-        let verdict = post(&issuer.http, upstream, Some(&proof), body);
-        match verdict.body["certificate"].as_str() {
+        let response = post(&issuer.http, upstream, Some(&proof), body);
+        match response.body["certificate"].as_str() {
             Some(certificate) => Ok(Identity {
                 certificate: certificate.to_owned(),
                 key: key.serialize_pem(),
                 pin: String::new(),
             }),
-            None => Err(verdict),
+            None => Err(response),
         }
     }
 }
@@ -174,7 +174,7 @@ pub struct IssuerResponse {
     pub body: Value,
 }
 
-/// POSTs exactly these bytes to the certificates endpoint under `url`.
+/// POSTs `body` verbatim to the certificates endpoint under `url`.
 pub fn post(http: &Http, url: &str, proof: Option<&str>, body: Vec<u8>) -> IssuerResponse {
     let mut headers = vec![("content-type", "application/json")];
     headers.extend(proof.map(|proof| (PROOF_HEADER, proof)));
@@ -208,7 +208,7 @@ impl IssuerResponse {
         );
         assert!(
             self.body.get("certificate").is_none(),
-            "a refusal carries no certificate"
+            "an error response must not contain a certificate"
         );
     }
 }

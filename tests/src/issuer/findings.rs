@@ -1,4 +1,4 @@
-//! Reads the issuer's findings about audit events from its log.
+//! Reads findings from the issuer's log. A finding reports that an unexpected, revoked or break-glass certificate was used.
 
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::issuer::Issuer;
 use crate::net::pki::{self, Identity};
 
-/// Configures the expected usernames and groups.
+/// Sets `audit.expected`, so that the issuer reports certificates with other usernames or groups.
 pub fn set_expected_users(config: &mut Value) {
     config["audit"]["expected"] = json!({"usernames": ["alice", "bob"], "groups": ["dev", "ops"]});
 }

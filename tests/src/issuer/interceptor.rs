@@ -12,7 +12,7 @@ use crate::issuer::IssuerSetup;
 use crate::net::http::Http;
 use crate::net::server::{listen, serve};
 
-/// A request as the issuer's operator sees it.
+/// A recorded request, with the data that the issuer's operator could read.
 #[derive(Clone, Debug)]
 pub struct RecordedRequest {
     /// Method and path.
@@ -29,34 +29,38 @@ pub type ResponseRewriter = dyn Fn(&str, u16, Value) -> Option<(u16, Value)> + S
 pub struct Interceptor {
     port: u16,
     recorded: Arc<Mutex<Vec<RecordedRequest>>>,
-    lie: Arc<Mutex<Option<Arc<ResponseRewriter>>>>,
+    rewriter: Arc<Mutex<Option<Arc<ResponseRewriter>>>>,
 }
 
 impl Interceptor {
     /// Listens on a free port in front of `issuer`, using the issuer's serving certificate.
     pub fn start(issuer: &IssuerSetup) -> Self {
-        let read = |name: &str| std::fs::read(issuer.dir.join(name)).expect("init wrote it");
+        let read = |name: &str| std::fs::read(issuer.dir.join(name)).expect("`init` wrote the file");
         let http = Http::trusting(&String::from_utf8_lossy(&read("serving-ca.crt")));
         let upstream = issuer.upstream();
         let recorded = Arc::new(Mutex::new(Vec::new()));
-        let lie = Arc::new(Mutex::new(None::<Arc<ResponseRewriter>>));
-        let (keep, lies) = (Arc::clone(&recorded), Arc::clone(&lie));
+        let rewriter = Arc::new(Mutex::new(None::<Arc<ResponseRewriter>>));
+        let (requests, shared_rewriter) = (Arc::clone(&recorded), Arc::clone(&rewriter));
         let router = Router::new().fallback(move |request: axum::extract::Request| {
-            let (keep, http, upstream) = (Arc::clone(&keep), http.clone(), upstream.clone());
-            let lie = lies.lock().expect("no thread panics while it holds this").clone();
-            async move { forward(request, &keep, &http, &upstream, lie.as_deref()).await }
+            let (requests, http, upstream) = (Arc::clone(&requests), http.clone(), upstream.clone());
+            let rewriter = shared_rewriter.lock().expect("the mutex is not poisoned").clone();
+            async move { forward(request, &requests, &http, &upstream, rewriter.as_deref()).await }
         });
         let (listener, port) = listen();
         serve(listener, router, &read("serving.crt"), &read("serving.key"));
-        Self { port, recorded, lie }
+        Self {
+            port,
+            recorded,
+            rewriter,
+        }
     }
 
-    /// Applies `lie` to all later responses.
+    /// Applies `rewriter` to all later responses.
     pub fn rewrite_responses(
         &self,
-        lie: impl Fn(&str, u16, Value) -> Option<(u16, Value)> + Send + Sync + 'static,
+        rewriter: impl Fn(&str, u16, Value) -> Option<(u16, Value)> + Send + Sync + 'static,
     ) {
-        *self.lie.lock().expect("no thread panics while it holds this") = Some(Arc::new(lie));
+        *self.rewriter.lock().expect("the mutex is not poisoned") = Some(Arc::new(rewriter));
     }
 
     pub fn url(&self) -> String {
@@ -65,22 +69,24 @@ impl Interceptor {
 
     /// Returns the requests received so far.
     pub fn recorded(&self) -> Vec<RecordedRequest> {
-        self.recorded
-            .lock()
-            .expect("no thread panics while it holds this")
-            .clone()
+        self.recorded.lock().expect("the mutex is not poisoned").clone()
     }
 }
 
 async fn forward(
     request: axum::extract::Request,
-    keep: &Mutex<Vec<RecordedRequest>>,
+    requests: &Mutex<Vec<RecordedRequest>>,
     http: &Http,
     upstream: &str,
-    lie: Option<&ResponseRewriter>,
+    rewriter: Option<&ResponseRewriter>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let body = body.collect().await.expect("a whole request").to_bytes().to_vec();
+    let body = body
+        .collect()
+        .await
+        .expect("the request body is complete")
+        .to_bytes()
+        .to_vec();
     let header = |name: &str| {
         head.headers
             .get(name)
@@ -89,8 +95,9 @@ async fn forward(
     };
     let proof = header(gatepass_api::PROOF_HEADER);
     let line = format!("{} {}", head.method, head.uri.path());
-    keep.lock()
-        .expect("no thread panics while it holds this")
+    requests
+        .lock()
+        .expect("the mutex is not poisoned")
         .push(RecordedRequest {
             line,
             proof: proof.clone(),
@@ -103,9 +110,9 @@ async fn forward(
         .send_async(head.method.as_str(), &url, &headers, body)
         .await
         .expect("the issuer responds");
-    if let Some(lie) = lie {
+    if let Some(rewriter) = rewriter {
         let line = format!("{} {}", head.method, head.uri.path());
-        match lie(&line, reply.status, reply.json()) {
+        match rewriter(&line, reply.status, reply.json()) {
             Some((status, body)) => (reply.status, reply.body) = (status, body.to_string().into_bytes()),
             None => std::future::pending().await,
         }
@@ -116,5 +123,5 @@ async fn forward(
     }
     response
         .body(Body::from(reply.body))
-        .expect("a response can be made")
+        .expect("the response is valid")
 }

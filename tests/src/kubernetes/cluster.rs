@@ -67,19 +67,15 @@ impl Cluster {
 
     /// Starts another API server for the same cluster, with the webhook configuration in `files`.
     pub fn another_api_server(&self, dir: &Path, files: &Path) -> Self {
-        let bundle = self
-            .client_cas
-            .lock()
-            .expect("no thread panics while it holds this")
-            .clone();
+        let bundle = self.client_cas.lock().expect("the mutex is not poisoned").clone();
         let cas = TestCa::new("more test administrators");
         Self::start_api_server(dir, None, self.etcd_url.clone(), cas, &bundle, Some(files))
     }
 
-    /// Starts another API server for the same cluster that authenticates ID tokens itself. `jwt` is the list of that name in its
+    /// Starts another API server for the same cluster that authenticates ID tokens itself. `jwt` becomes the `jwt` list of its
     /// AuthenticationConfiguration.
     pub fn another_with_jwt_auth(&self, dir: &Path, jwt: &Value) -> Self {
-        std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+        std::fs::create_dir_all(dir).expect("the test directory is writable");
         let configuration = json!({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt,
         });
@@ -128,14 +124,14 @@ impl Cluster {
     ) -> Self {
         let port = free_port();
         let url = format!("https://localhost:{port}");
-        let (own, files) = (dir.to_owned(), files.map(Path::to_owned));
+        let (owned_dir, files) = (dir.to_owned(), files.map(Path::to_owned));
         Self::serve(
             dir,
             url,
             admin_ca,
             client_cas,
             (etcd, etcd_url.clone()),
-            move || api_server(&own, port, &etcd_url, files.as_deref()),
+            move || api_server(&owned_dir, port, &etcd_url, files.as_deref()),
         )
     }
 
@@ -148,16 +144,16 @@ impl Cluster {
         (etcd, etcd_url): (Option<ManagedProcess>, String),
         start: impl Fn() -> ManagedProcess + Send + Sync + 'static,
     ) -> Self {
-        std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+        std::fs::create_dir_all(dir).expect("the test directory is writable");
         let control_plane_ca = TestCa::new("test control plane");
         control_plane_ca.server().write(dir, "apiserver");
         let ca = control_plane_ca.pem();
-        std::fs::write(dir.join("ca.crt"), &ca).expect("the scratch directory is writable");
+        std::fs::write(dir.join("ca.crt"), &ca).expect("the test directory is writable");
         let admin = admin_ca.client("test-admin", "system:masters");
         admin.write(dir, "admin");
         let (private, public) = pki::key_pair();
-        std::fs::write(dir.join("service-accounts.key"), private).expect("the scratch directory is writable");
-        std::fs::write(dir.join("service-accounts.pub"), public).expect("the scratch directory is writable");
+        std::fs::write(dir.join("service-accounts.key"), private).expect("the test directory is writable");
+        std::fs::write(dir.join("service-accounts.pub"), public).expect("the test directory is writable");
         let client_cas = format!("{}{client_cas}", admin_ca.pem());
         write_atomically(&dir.join("client-ca.crt"), &client_cas);
         write_kubeconfig(&dir.join("admin.kubeconfig"), &url, &ca, &admin);
@@ -166,7 +162,7 @@ impl Cluster {
         until("the API server is ready (see kube-apiserver.log)", || {
             assert!(
                 apiserver.exit_status().is_none(),
-                "the API server ended: see the logs in {}",
+                "the API server exited: see the logs in {}",
                 dir.display()
             );
             http.is_ok(&format!("{url}/readyz")).then_some(())
@@ -188,10 +184,7 @@ impl Cluster {
 
     /// Stops the API server, calls `meanwhile`, and starts it again.
     pub fn without_api_server(&self, meanwhile: impl FnOnce()) {
-        let mut apiserver = self
-            .apiserver
-            .lock()
-            .expect("no thread panics while it holds this");
+        let mut apiserver = self.apiserver.lock().expect("the mutex is not poisoned");
         apiserver.stop();
         meanwhile();
         *apiserver = (self.start)();
@@ -200,20 +193,16 @@ impl Cluster {
     /// Sends a signal to the API server. `STOP` makes it unresponsive until `CONT`.
     pub fn signal(&self, signal: &str) {
         let apiserver = self.apiserver.lock();
-        apiserver
-            .expect("no thread panics while it holds this")
-            .signal(signal);
+        apiserver.expect("the mutex is not poisoned").signal(signal);
     }
 
     /// Returns the CPU time that the API server has used so far.
     pub fn cpu_time(&self) -> Duration {
         let apiserver = self.apiserver.lock();
-        apiserver
-            .expect("no thread panics while it holds this")
-            .cpu_time()
+        apiserver.expect("the mutex is not poisoned").cpu_time()
     }
 
-    /// Sends a signal to etcd. The API server keeps serving what it can without etcd.
+    /// Sends a signal to etcd. The API server keeps serving the requests that do not need etcd.
     pub fn signal_etcd(&self, signal: &str) {
         self.etcd
             .as_ref()
@@ -232,7 +221,7 @@ impl Cluster {
 
     /// Returns the API server's log so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.join("kube-apiserver.log")).expect("the log is there")
+        std::fs::read_to_string(self.dir.join("kube-apiserver.log")).expect("the log file exists")
     }
 
     /// Returns the kubeconfig that `gatepass-issuer init` generates for an out-of-cluster issuer. All issuers share it.
@@ -274,13 +263,13 @@ impl Cluster {
 
     /// Returns an interruptible link to the API server, and an issuer kubeconfig that connects through it.
     pub fn link(&self) -> (Link, PathBuf) {
-        let line = Link::to(self.port());
-        let text = std::fs::read_to_string(self.issuer_kubeconfig()).expect("init wrote it");
-        let file = self.dir.join(format!("line-{}.kubeconfig", line.port));
-        let url = format!("https://localhost:{}", line.port);
+        let link = Link::to(self.port());
+        let text = std::fs::read_to_string(self.issuer_kubeconfig()).expect("`init` wrote the file");
+        let file = self.dir.join(format!("link-{}.kubeconfig", link.port));
+        let url = format!("https://localhost:{}", link.port);
         write_atomically(&file, &text.replace(&self.url, &url));
         std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("the file was just written");
-        (line, file)
+        (link, file)
     }
 
     /// Applies a Revocation object.
@@ -316,7 +305,7 @@ impl Cluster {
     pub fn kubeconfig_for(&self, identity: &Identity) -> PathBuf {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let path = self.dir.join(format!("person-{number}.kubeconfig"));
+        let path = self.dir.join(format!("user-{number}.kubeconfig"));
         write_kubeconfig(&path, &self.url, &self.ca, identity);
         path
     }
@@ -333,16 +322,16 @@ impl Cluster {
 
     /// Applies `deploy/break-glass`, which gives break-glass certificates full permissions, and waits until it takes effect.
     pub fn bind_break_glass(&self) {
-        // If two tests applied it concurrently, one could fail with "already exists".
-        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-        let alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        // If two tests applied the manifests concurrently, one could fail with "already exists".
+        static APPLY_LOCK: Mutex<()> = Mutex::new(());
+        let guard = APPLY_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let directory = root().join("deploy/break-glass").display().to_string();
         self.admin_ok(&["apply", "-k", &directory]);
-        drop(alone);
+        drop(guard);
         until("the binding takes effect", || {
-            let question = ["auth", "can-i", "*", "*", "--all-namespaces"];
-            let who = ["--as=break-glass:anybody", "--as-group=gatepass:break-glass"];
-            let out = self.admin(&[&question[..], &who].concat());
+            let can_i = ["auth", "can-i", "*", "*", "--all-namespaces"];
+            let impersonation = ["--as=break-glass:anybody", "--as-group=gatepass:break-glass"];
+            let out = self.admin(&[&can_i[..], &impersonation].concat());
             out.status.success().then_some(())
         });
     }
@@ -369,7 +358,7 @@ impl Cluster {
     /// Lets `group` get, list and watch pods in the default namespace, and waits until that takes effect.
     pub fn allow_list_pods(&self, group: &str) {
         let name = format!("{group}-may-list-pods");
-        // The `view` role would be empty: a controller aggregates its rules, and none runs here.
+        // The `view` role would be empty: kube-controller-manager aggregates its rules, and does not run here.
         let role = [
             "create",
             "role",
@@ -381,7 +370,7 @@ impl Cluster {
         for args in [&role[..], &binding] {
             let out = self.admin(args);
             let output = String::from_utf8_lossy(&out.stderr);
-            // Another test may have created it already.
+            // Another test may have created the object already.
             assert!(
                 out.status.success() || output.contains("already exists"),
                 "{output}"
@@ -426,7 +415,8 @@ fn api_server(dir: &Path, port: u16, etcd_url: &str, files: Option<&Path>) -> Ma
         format!("--etcd-servers={etcd_url}"),
         format!("--secure-port={port}"),
         "--bind-address=127.0.0.1".into(),
-        // Use a documentation address. Otherwise the API server looks for a local address, and finds none if there is no route.
+        // Advertise an address reserved for documentation (RFC 5737). Without this flag, the API server looks for a local address, and
+        // fails if the host has no route.
         "--advertise-address=192.0.2.1".into(),
         format!("--cert-dir={}", at("certs")),
         format!("--tls-cert-file={}", at("apiserver.crt")),
@@ -469,7 +459,7 @@ fn api_server(dir: &Path, port: u16, etcd_url: &str, files: Option<&Path>) -> Ma
 }
 
 fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
-    std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+    std::fs::create_dir_all(dir).expect("the test directory is writable");
     let url = format!("http://127.0.0.1:{}", free_port());
     let mut etcd = Command::new(control_plane("etcd"));
     etcd.args([
@@ -485,7 +475,7 @@ fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
     until("etcd is healthy (see etcd.log)", || {
         assert!(
             etcd.exit_status().is_none(),
-            "etcd ended: see {}",
+            "etcd exited: see {}",
             dir.join("etcd.log").display()
         );
         http.is_ok(&format!("{url}/health")).then_some(())

@@ -44,10 +44,10 @@ impl<'a> Release<'a> {
     }
 
     /// Runs a Helm command that takes the chart as an argument.
-    pub fn helm(&self, command: &str, more: &str) -> String {
+    pub fn helm(&self, command: &str, extra_args: &str) -> String {
         let values = self.values();
         self.shell(&format!(
-            "helm {command} gatepass deploy/chart --namespace {} {values} {more}",
+            "helm {command} gatepass deploy/chart --namespace {} {values} {extra_args}",
             self.namespace
         ))
     }
@@ -66,7 +66,7 @@ impl<'a> Release<'a> {
         shell.envs(self.environment()).output().expect("sh runs")
     }
 
-    /// The variables with which a shell runs Helm and kubectl as the administrator.
+    /// Returns the environment variables that let a shell run Helm and kubectl as the administrator.
     pub fn environment(&self) -> [(&'static str, String); 2] {
         let programs = node("helm").parent().expect("a directory").display().to_string();
         [
@@ -75,9 +75,9 @@ impl<'a> Release<'a> {
         ]
     }
 
-    /// Waits until the pods of earlier revisions have ended, so that exactly `replicas` are left.
+    /// Waits until the pods of earlier revisions have terminated, so that exactly `replicas` pods are left.
     pub fn wait_for_pods(&self, replicas: usize) {
-        until("the old replicas are gone", || {
+        until("the old replicas have terminated", || {
             (self.kubectl("get pods -o name").lines().count() == replicas).then_some(())
         });
     }
@@ -88,8 +88,9 @@ impl<'a> Release<'a> {
     }
 
     /// Reads an object from the release's namespace.
-    pub fn get(&self, what: &str) -> Value {
-        serde_json::from_str(&self.kubectl(&format!("get -o json {what}"))).expect("kubectl prints JSON")
+    pub fn get(&self, object_name: &str) -> Value {
+        serde_json::from_str(&self.kubectl(&format!("get -o json {object_name}")))
+            .expect("kubectl prints JSON")
     }
 
     /// Returns the data of the Secret that holds the issuer's keys.

@@ -116,7 +116,7 @@ impl Node {
         let files = self.dir.join("headlamp");
         copy_with_libraries(&files, &program("busybox"), "/bin/cp");
         fs::create_dir(files.join("headlamp")).expect("the test directory is writable");
-        succeed(
+        run_ok(
             Command::new("cp")
                 .arg("-r")
                 .arg(headlamp())
@@ -129,7 +129,7 @@ impl Node {
         );
     }
 
-    /// Loads an image with BusyBox and these host files. Each file keeps its path from `/usr` onwards.
+    /// Loads an image with BusyBox and these host files. A file's path in the image is its host path from the last `/usr/` onwards.
     pub fn load_programs(&self, name: &str, programs: &[&Path]) {
         let files = self.dir.join(name);
         copy_with_libraries(&files, &program("busybox"), "/bin/busybox");
@@ -142,7 +142,7 @@ impl Node {
             );
         }
         fs::create_dir(files.join("tmp")).expect("the test directory is writable");
-        succeed(
+        run_ok(
             Command::new("chroot")
                 .arg(&files)
                 .args(["/bin/busybox", "--install", "-s", "/bin"]),
@@ -155,22 +155,22 @@ impl Node {
     }
 
     /// Stops a node component with a signal, after which it restarts. This affects all tests on the node.
-    pub fn restart(&self, part: &str, signal: &str) {
-        let kill = format!("kill -s {signal} $(cat /run/node/{part}.pid)");
-        succeed(self.inside("sh").args(["-c", &kill]));
+    pub fn restart(&self, component: &str, signal: &str) {
+        let kill = format!("kill -s {signal} $(cat /run/node/{component}.pid)");
+        run_ok(self.inside("sh").args(["-c", &kill]));
     }
 
     /// Returns a directory on a 64 MB file system that disappears with the node.
     pub fn small_disk(&self) -> PathBuf {
         let mount = "mkdir /run/disk && mount -t tmpfs -o size=64m tmpfs /run/disk";
-        succeed(self.inside("sh").args(["-c", mount]));
+        run_ok(self.inside("sh").args(["-c", mount]));
         format!("/proc/{}/root/run/disk", self.pid()).into()
     }
 
     fn load_busybox(&self) {
         until("containerd is ready (see containerd.log)", || {
-            let asked = self.inside("ctr").arg("version").output();
-            asked.expect("nsenter runs").status.success().then_some(())
+            let out = self.inside("ctr").arg("version").output();
+            out.expect("nsenter runs").status.success().then_some(())
         });
         self.load_programs("busybox:1", &[]);
     }
@@ -182,7 +182,7 @@ impl Node {
         let tar = |archive: &str, from: &Path, content: &[&str]| {
             let mut tar = Command::new("tar");
             tar.args(["--owner=0", "--group=0", "-cf"]).arg(at(archive));
-            succeed(tar.arg("-C").arg(from).args(content));
+            run_ok(tar.arg("-C").arg(from).args(content));
         };
         tar("layer.tar", files, &["."]);
         let layer = fs::read(at("layer.tar")).expect("the file was just written");
@@ -198,7 +198,7 @@ impl Node {
             &["manifest.json", "config.json", "layer.tar"],
         );
         let archive = File::open(at("image.tar")).expect("the file was just written");
-        succeed(
+        run_ok(
             self.inside("ctr")
                 .args(["--namespace=k8s.io", "images", "import", "--all-platforms", "-"])
                 .stdin(archive),
@@ -206,7 +206,7 @@ impl Node {
     }
 }
 
-fn succeed(command: &mut Command) {
+fn run_ok(command: &mut Command) {
     let out = command.output().expect("the program is installed");
     assert!(
         out.status.success(),

@@ -1,4 +1,4 @@
-//! A small blocking HTTP client for the harness itself: readiness, the identity provider's control API, raw requests.
+//! A small blocking HTTP client for the harness itself, used for readiness checks, the identity provider's control API and raw requests.
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -22,7 +22,7 @@ impl HttpResponse {
     /// Parses the body as JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body)
-            .unwrap_or_else(|error| panic!("no JSON ({error}) in {}", String::from_utf8_lossy(&self.body)))
+            .unwrap_or_else(|error| panic!("invalid JSON ({error}): {}", String::from_utf8_lossy(&self.body)))
     }
 }
 
@@ -64,7 +64,7 @@ impl Http {
             .redirect(redirect::Policy::none())
             .timeout(HANG_TIMEOUT)
             .build()
-            .expect("a client can be made");
+            .expect("the client configuration is valid");
         Self { client }
     }
 
@@ -82,7 +82,7 @@ impl Http {
             .redirect(redirect::Policy::none())
             .timeout(HANG_TIMEOUT)
             .build()
-            .expect("a client can be made");
+            .expect("the client configuration is valid");
         Self { client }
     }
 
@@ -148,7 +148,7 @@ impl Http {
 
     /// POSTs JSON, asserts status 200, and parses the JSON response.
     pub fn post_json(&self, url: &str, body: &serde_json::Value) -> serde_json::Value {
-        // Do not reuse connections: Node closes one after five idle seconds, even if a request is already in transit.
+        // Do not reuse connections: Node.js closes one after five idle seconds, even if a request is already in transit.
         let headers = [("content-type", "application/json"), ("connection", "close")];
         let response = self
             .send("POST", url, &headers, body.to_string().into_bytes())
@@ -163,15 +163,15 @@ impl Http {
     }
 }
 
-/// Returns a free port that nothing else takes before the caller binds it. The port is below the kernel's ephemeral range, in a block
-/// reserved for this process.
+/// Returns a free port. The port is below the kernel's ephemeral range, in a block reserved for this process, so no other test or
+/// outgoing connection takes it before the caller binds it.
 pub fn free_port() -> u16 {
     const BLOCK: u16 = 2_000;
     /// A process reserves a block by listening on its first port.
-    static OURS: OnceLock<(TcpListener, u16)> = OnceLock::new();
+    static RESERVED: OnceLock<(TcpListener, u16)> = OnceLock::new();
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
-    let (_, first) = OURS.get_or_init(|| {
+    let (_, first) = RESERVED.get_or_init(|| {
         let mut blocks = (12_000..32_000).step_by(BLOCK.into());
         let free = blocks.find_map(|first| Some((listen(first)?, first)));
         free.expect("a block of ports is free")

@@ -39,7 +39,7 @@ pub struct IngressConfig<'a> {
 /// A running proxy. Its connections to the issuer come from 127.0.0.1.
 pub struct Ingress {
     pub port: u16,
-    /// The CA of the certificate that it presents if it terminates TLS, in PEM.
+    /// The CA of the certificate that the proxy presents when it terminates TLS, in PEM.
     pub public_ca: String,
     _process: ManagedProcess,
 }
@@ -161,7 +161,7 @@ impl IngressConfig<'_> {
                 format!("bind 127.0.0.1:{port}\n  server issuer 127.0.0.1:{upstream} send-proxy-v2 {extra}")
             }
         };
-        // Each thread would have its own connections to the issuer.
+        // Use one thread, because each HAProxy thread keeps its own pool of connections to the issuer.
         let config = format!(
             "global\n  nbthread 1\n  maxconn 200\nlisten issuer\n  timeout connect 1m\n  timeout client 1h\n  timeout server 1h\n  {section}\n"
         );
@@ -173,9 +173,10 @@ impl IngressConfig<'_> {
 }
 
 impl Ingress {
-    /// Starts a proxy for the issuer at the port `upstream`, whose certificate `backend_ca` signed. Its files and log are in `dir`.
+    /// Starts a proxy for the issuer at the port `upstream`. `backend_ca` is the CA of the issuer's serving certificate. The proxy's
+    /// files and log are in `dir`.
     pub fn start(dir: &Path, config: IngressConfig<'_>, upstream: u16, backend_ca: &str) -> Self {
-        std::fs::create_dir_all(dir).expect("the scratch directory is writable");
+        std::fs::create_dir_all(dir).expect("the test directory is writable");
         let (ca, port) = (TestCa::new("public CA"), free_port());
         let public = ca.server();
         public.write(dir, "public");
@@ -196,7 +197,11 @@ impl Ingress {
             StopSignal::Kill,
         );
         until("the proxy listens", || {
-            assert!(process.exit_status().is_none(), "see {}", log.display());
+            assert!(
+                process.exit_status().is_none(),
+                "the proxy exited: see {}",
+                log.display()
+            );
             TcpStream::connect(("127.0.0.1", port)).ok()
         });
         Self {

@@ -58,14 +58,19 @@ pub fn start_hosts<const N: usize>(dir: &Path, names: [&str; N]) -> [Host; N] {
 
 impl Host {
     fn start(dir: &Path, hosts: &str) -> Self {
-        fs::create_dir_all(dir).expect("the scratch directory is writable");
+        fs::create_dir_all(dir).expect("the test directory is writable");
         fs::write(dir.join("hosts"), hosts).expect("the test directory is writable");
         let mut boot = Command::new(program("unshare"));
         boot.args(["--net", "--mount", "--propagation", "private", "sh", "-euc", BOOT])
             .arg(dir);
-        let namespaces =
-            ManagedProcess::spawn("a machine", &boot, &dir.join("boot.log"), None, StopSignal::Kill);
-        let pid = until("the machine is up (see boot.log)", || {
+        let namespaces = ManagedProcess::spawn(
+            "a virtual host",
+            &boot,
+            &dir.join("boot.log"),
+            None,
+            StopSignal::Kill,
+        );
+        let pid = until("the virtual host is up (see boot.log)", || {
             fs::read_to_string(dir.join("pid")).ok()
         });
         Self {
@@ -77,16 +82,16 @@ impl Host {
 
     /// Wraps a command so that it runs on this host.
     pub fn command(&self, command: &Command) -> Command {
-        let mut there = Command::new(program("nsenter"));
-        there.args(["--target", &self.pid, "--net", "--mount", "env", "--chdir"]);
-        there.arg(command.get_current_dir().unwrap_or(&self.dir));
-        there.arg(command.get_program()).args(command.get_args());
-        there.envs(
+        let mut wrapped = Command::new(program("nsenter"));
+        wrapped.args(["--target", &self.pid, "--net", "--mount", "env", "--chdir"]);
+        wrapped.arg(command.get_current_dir().unwrap_or(&self.dir));
+        wrapped.arg(command.get_program()).args(command.get_args());
+        wrapped.envs(
             command
                 .get_envs()
                 .filter_map(|(name, value)| Some((name, value?))),
         );
-        there
+        wrapped
     }
 
     /// Replaces the host's system CA bundle with the PEM certificate `ca`.

@@ -10,9 +10,9 @@ use crate::net::http::runtime;
 
 /// Forwards bytes in both directions while connected.
 pub struct Link {
-    /// The port it listens on.
+    /// The port on which the link listens.
     pub port: u16,
-    whole: watch::Sender<bool>,
+    connected: watch::Sender<bool>,
 }
 
 impl Link {
@@ -30,50 +30,50 @@ impl Link {
             .local_addr()
             .expect("a bound listener has an address")
             .port();
-        let (whole, is_whole) = watch::channel(true);
+        let (connected, is_connected) = watch::channel(true);
         runtime().spawn(async move {
-            while let Ok((inward, _)) = listener.accept().await {
-                let is_whole = is_whole.clone();
+            while let Ok((client, _)) = listener.accept().await {
+                let is_connected = is_connected.clone();
                 tokio::spawn(async move {
-                    let Ok(outward) = TcpStream::connect(upstream).await else {
+                    let Ok(server) = TcpStream::connect(upstream).await else {
                         return;
                     };
-                    let ((mut here, mut to_here), (mut there, mut to_there)) =
-                        (inward.into_split(), outward.into_split());
+                    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+                        (client.into_split(), server.into_split());
                     tokio::select! {
-                        () = relay(&mut here, &mut to_there, is_whole.clone()) => {}
-                        () = relay(&mut there, &mut to_here, is_whole) => {}
+                        () = relay(&mut from_client, &mut to_server, is_connected.clone()) => {}
+                        () = relay(&mut from_server, &mut to_client, is_connected) => {}
                     }
                 });
             }
         });
-        Self { port, whole }
+        Self { port, connected }
     }
 
     /// Stops forwarding without closing any connection.
     pub fn disconnect(&self) {
-        self.whole.send_replace(false);
+        self.connected.send_replace(false);
     }
 
     /// Resumes forwarding, including the data sent while disconnected.
     pub fn reconnect(&self) {
-        self.whole.send_replace(true);
+        self.connected.send_replace(true);
     }
 }
 
 async fn relay(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
-    mut is_whole: watch::Receiver<bool>,
+    mut is_connected: watch::Receiver<bool>,
 ) {
     let mut bytes = vec![0; 16 * 1024];
     while let Ok(count @ 1..) = from.read(&mut bytes).await {
-        if is_whole.wait_for(|is_whole| *is_whole).await.is_err()
+        if is_connected.wait_for(|is_connected| *is_connected).await.is_err()
             || to.write_all(&bytes[..count]).await.is_err()
         {
             return;
         }
     }
-    // Hold back the EOF too while disconnected.
-    let _ = is_whole.wait_for(|is_whole| *is_whole).await;
+    // While the link is disconnected, delay the EOF as well as the data.
+    let _ = is_connected.wait_for(|is_connected| *is_connected).await;
 }

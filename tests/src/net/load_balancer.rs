@@ -10,15 +10,16 @@ use tokio::net::{TcpSocket, TcpStream};
 use crate::net::http::runtime;
 use crate::net::server::listen;
 
-/// The address from which an ingress sees users connect. It differs from the ingress's own, so that audit records tell them apart.
+/// The source address of client connections to an ingress. It differs from the ingress's own address, so that a test can check which
+/// of the two an audit record contains.
 pub const CLIENT_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 
 /// Forwards connections unchanged and counts them, so that a test can assert that no network request was made.
 ///
-/// Connections are distributed round-robin, like a Kubernetes Service. A replica that refuses a connection is skipped, as it would be once
-/// the Service learns that it is terminating. An accepted connection stays with its replica.
+/// Connections are distributed round-robin, like a Kubernetes Service. A replica that refuses a connection is skipped, like a terminating
+/// pod that has been removed from the Service's endpoints. An accepted connection stays with its replica.
 pub struct LoadBalancer {
-    /// The port it listens on.
+    /// The port on which the load balancer listens.
     pub port: u16,
     connections: Arc<AtomicU64>,
     upstreams: Arc<Mutex<Vec<u16>>>,
@@ -34,10 +35,7 @@ pub async fn connect_as_client(port: u16) -> io::Result<TcpStream> {
 
 /// Connects to the next replica that listens.
 async fn connect(upstreams: &Mutex<Vec<u16>>, turn: &AtomicUsize) -> Option<TcpStream> {
-    let upstreams = upstreams
-        .lock()
-        .expect("no thread panics while it holds this")
-        .clone();
+    let upstreams = upstreams.lock().expect("the mutex is not poisoned").clone();
     let first = turn.fetch_add(1, Ordering::Relaxed);
     for at in 0..upstreams.len() {
         let port = upstreams[(first + at) % upstreams.len()];
@@ -55,23 +53,27 @@ impl LoadBalancer {
         let connections = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&connections);
         let upstreams = Arc::new(Mutex::new(vec![upstream]));
-        let (known, turn) = (Arc::clone(&upstreams), Arc::new(AtomicUsize::new(0)));
+        let (replicas, turn) = (Arc::clone(&upstreams), Arc::new(AtomicUsize::new(0)));
         let ingress = Arc::new(OnceLock::new());
-        let chosen = Arc::clone(&ingress);
+        let shared_ingress = Arc::clone(&ingress);
         runtime().spawn(async move {
-            while let Ok((mut inward, _)) = listener.accept().await {
+            while let Ok((mut client, _)) = listener.accept().await {
                 count.fetch_add(1, Ordering::SeqCst);
-                let (known, turn, ingress) = (Arc::clone(&known), Arc::clone(&turn), chosen.get().copied());
+                let (replicas, turn, ingress) = (
+                    Arc::clone(&replicas),
+                    Arc::clone(&turn),
+                    shared_ingress.get().copied(),
+                );
                 tokio::spawn(async move {
-                    let outward = match ingress {
+                    let server = match ingress {
                         Some(port) => connect_as_client(port).await.ok(),
-                        None => connect(&known, &turn).await,
+                        None => connect(&replicas, &turn).await,
                     };
                     // If no replica is up, the client sees its connection close, as with any proxy.
-                    let Some(mut outward) = outward else {
+                    let Some(mut server) = server else {
                         return;
                     };
-                    let _ = tokio::io::copy_bidirectional(&mut inward, &mut outward).await;
+                    let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
                 });
             }
         });
@@ -92,7 +94,7 @@ impl LoadBalancer {
     pub fn add_upstream(&self, upstream: u16) {
         self.upstreams
             .lock()
-            .expect("no thread panics while it holds this")
+            .expect("the mutex is not poisoned")
             .push(upstream);
     }
 

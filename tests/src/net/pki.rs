@@ -34,9 +34,9 @@ impl TestCa {
         let mut params = base(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().expect("a key can be made");
+        let key = KeyPair::generate().expect("key generation succeeds");
         Self {
-            issuer: CertifiedIssuer::self_signed(params, key).expect("a certificate can be made"),
+            issuer: CertifiedIssuer::self_signed(params, key).expect("certificate signing succeeds"),
         }
     }
 
@@ -70,8 +70,8 @@ impl TestCa {
 
     /// Issues a client certificate for `name`, with one organization attribute per group.
     pub fn client_in(&self, name: &str, groups: &[&str]) -> Identity {
-        // openssl limits an attribute to 64 characters, and the group that identifies a session is longer. So use rcgen for two
-        // groups: it can repeat the organization attribute once, if the second is given by its OID.
+        // Use rcgen for exactly two groups, because openssl limits an attribute to 64 characters and a session marker group is longer.
+        // rcgen can write two organization attributes if the second is specified by its OID.
         if let [first, second] = groups {
             let mut params = base(name);
             let again = DnType::CustomDnType(vec![2, 5, 4, 10]);
@@ -90,10 +90,10 @@ impl TestCa {
 
     fn sign(&self, mut params: CertificateParams) -> Identity {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        let key = KeyPair::generate().expect("a key can be made");
+        let key = KeyPair::generate().expect("key generation succeeds");
         let certificate = params
             .signed_by(&key, &self.issuer)
-            .expect("a certificate can be made");
+            .expect("certificate signing succeeds");
         let pin = BASE64.encode(digest::digest(&digest::SHA256, &key.subject_public_key_info()).as_ref());
         Identity {
             certificate: certificate.pem(),
@@ -107,19 +107,18 @@ impl Identity {
     /// Writes `<name>.crt` and `<name>.key` into `dir`.
     pub fn write(&self, dir: &Path, name: &str) {
         std::fs::write(dir.join(format!("{name}.crt")), &self.certificate)
-            .expect("the scratch directory is writable");
-        std::fs::write(dir.join(format!("{name}.key")), &self.key)
-            .expect("the scratch directory is writable");
+            .expect("the test directory is writable");
+        std::fs::write(dir.join(format!("{name}.key")), &self.key).expect("the test directory is writable");
     }
 }
 
-/// Issues a client certificate from any CA, for a subject in openssl's notation. rcgen cannot repeat an attribute.
+/// Issues a client certificate from any CA, for a subject in openssl's notation. It uses openssl because rcgen cannot repeat an attribute.
 pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let at = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(at("ca.crt"), ca).expect("the file is writable");
     std::fs::write(at("ca.key"), ca_key).expect("the file is writable");
-    let made = std::process::Command::new("openssl")
+    let out = std::process::Command::new("openssl")
         .args([
             "req",
             "-x509",
@@ -141,8 +140,8 @@ pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
         .args(["-keyout", &at("key"), "-out", &at("crt")])
         .output()
         .expect("openssl runs");
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let read = |name: &str| std::fs::read_to_string(at(name)).expect("openssl wrote it");
+    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    let read = |name: &str| std::fs::read_to_string(at(name)).expect("openssl wrote the file");
     Identity {
         certificate: read("crt"),
         key: read("key"),
@@ -152,7 +151,7 @@ pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
 
 /// Runs openssl with `input` on stdin and returns its stdout.
 pub fn openssl(args: &[&str], input: &str) -> String {
-    String::from_utf8(openssl_bytes(args, input)).expect("text")
+    String::from_utf8(openssl_bytes(args, input)).expect("UTF-8 text")
 }
 
 /// Like `openssl`, for binary output.
@@ -166,10 +165,12 @@ pub fn openssl_bytes(args: &[&str], input: &str) -> Vec<u8> {
         .spawn()
         .expect("openssl runs");
     let mut stdin = child.stdin.take().expect("the stream is piped");
-    stdin.write_all(input.as_bytes()).expect("openssl reads");
+    stdin
+        .write_all(input.as_bytes())
+        .expect("openssl reads its stdin");
     drop(stdin);
-    let output = child.wait_with_output().expect("openssl ends");
-    assert!(output.status.success(), "openssl {args:?}");
+    let output = child.wait_with_output().expect("openssl exits");
+    assert!(output.status.success(), "openssl {args:?} failed");
     output.stdout
 }
 
@@ -179,7 +180,7 @@ fn escaped(text: &str) -> String {
 
 /// Generates the private and public key for service account tokens, in PEM.
 pub fn key_pair() -> (String, String) {
-    let key = KeyPair::generate().expect("a key can be made");
+    let key = KeyPair::generate().expect("key generation succeeds");
     (key.serialize_pem(), key.public_key_pem())
 }
 

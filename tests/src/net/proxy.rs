@@ -9,42 +9,41 @@ use tokio::net::TcpStream;
 use crate::net::http::runtime;
 use crate::net::server::listen;
 
-/// Connects to loopback, whichever host name the client requests.
+/// A running proxy. It connects every client to the requested port on loopback, regardless of the requested host name.
 pub struct Proxy {
-    /// Host and port.
+    /// The `host:port` on which the proxy listens.
     pub address: String,
-    asked: Arc<Mutex<Vec<String>>>,
+    targets: Arc<Mutex<Vec<String>>>,
 }
 
 impl Proxy {
     /// Starts a proxy on a free port.
     pub fn start() -> Self {
         let (listener, port) = listen();
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let keep = Arc::clone(&asked);
+        let targets = Arc::new(Mutex::new(Vec::new()));
+        let shared_targets = Arc::clone(&targets);
         runtime().spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(relay(client, Arc::clone(&keep)));
+                tokio::spawn(relay(client, Arc::clone(&shared_targets)));
             }
         });
         Self {
             address: format!("127.0.0.1:{port}"),
-            asked,
+            targets,
         }
     }
 
     /// Returns the distinct `host:port` targets requested since the last call.
     pub fn take_targets(&self) -> Vec<String> {
-        let mut asked =
-            std::mem::take(&mut *self.asked.lock().expect("no thread panics while it holds this"));
-        asked.sort();
-        asked.dedup();
-        asked
+        let mut targets = std::mem::take(&mut *self.targets.lock().expect("the mutex is not poisoned"));
+        targets.sort();
+        targets.dedup();
+        targets
     }
 }
 
-async fn relay(mut client: TcpStream, asked: Arc<Mutex<Vec<String>>>) -> io::Result<()> {
-    let (target, welcome) = match client.read_u8().await? {
+async fn relay(mut client: TcpStream, targets: Arc<Mutex<Vec<String>>>) -> io::Result<()> {
+    let (target, success_reply) = match client.read_u8().await? {
         5 => (socks(&mut client).await?, &b"\x05\0\0\x01\0\0\0\0\0\0"[..]),
         _ => (connect(&mut client).await?, &b"HTTP/1.1 200 OK\r\n\r\n"[..]),
     };
@@ -52,12 +51,9 @@ async fn relay(mut client: TcpStream, asked: Arc<Mutex<Vec<String>>>) -> io::Res
         .rsplit(':')
         .next()
         .and_then(|port| port.parse::<u16>().ok());
-    asked
-        .lock()
-        .expect("no thread panics while it holds this")
-        .push(target);
+    targets.lock().expect("the mutex is not poisoned").push(target);
     let mut server = TcpStream::connect(("127.0.0.1", port.ok_or(io::ErrorKind::InvalidData)?)).await?;
-    client.write_all(welcome).await?;
+    client.write_all(success_reply).await?;
     copy_bidirectional(&mut client, &mut server).await?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! An HTTPS webhook receiver that a test can make slow, unavailable or rate-limiting.
+//! An HTTPS webhook receiver that a test can make slow or unavailable, or make return rate-limit errors.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -49,7 +49,7 @@ struct Script {
     received: Vec<Received>,
 }
 
-/// Connections are refused until [`Receiver::start`] is called.
+/// A webhook receiver. It refuses connections until [`Receiver::start`] is called.
 pub struct Receiver {
     pub address: SocketAddr,
     pub ca: TestCa,
@@ -85,7 +85,7 @@ impl Receiver {
         serve(listener.expect("the port is free"), router, certificate, key);
     }
 
-    /// Sets the next responses. All later ones are 200.
+    /// Sets the next responses. After those, the receiver responds with 200.
     pub fn reply(&self, replies: &[Reply]) {
         lock(&self.script).replies.extend(replies);
     }
@@ -101,10 +101,10 @@ impl Receiver {
 }
 
 fn lock(script: &Mutex<Script>) -> MutexGuard<'_, Script> {
-    script.lock().expect("no thread panicked with the lock")
+    script.lock().expect("the mutex is not poisoned")
 }
 
-/// Echoes the URL, as the error pages of many web frameworks do.
+/// Records a request and sends the next scripted reply. The response body echoes the URL, as the error pages of many web frameworks do.
 async fn receive(
     State(script): State<Arc<Mutex<Script>>>,
     uri: Uri,

@@ -18,7 +18,7 @@ pub fn roots(bundle: &str) -> RootCertStore {
     for certificate in CertificateDer::pem_slice_iter(bundle.as_bytes()) {
         roots
             .add(certificate.expect("the harness writes PEM"))
-            .expect("the harness makes certificates");
+            .expect("the certificate is a valid trust anchor");
     }
     roots
 }

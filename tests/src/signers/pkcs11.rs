@@ -21,9 +21,9 @@ pub struct Pkcs11Token {
     /// The directory that contains the token's files.
     pub dir: PathBuf,
     module: PathBuf,
-    /// A separate directory, because socket paths must be short.
+    /// The directory for Unix sockets. It is outside `dir`, because socket paths must be short.
     sockets: TempDir,
-    /// The agent is the last entry.
+    /// The SSH agent is the last process in this list.
     processes: Vec<ManagedProcess>,
 }
 
@@ -47,7 +47,7 @@ impl Pkcs11Token {
     }
 
     fn empty(dir: &Path, module: PathBuf) -> Self {
-        fs::create_dir_all(dir.join("tokens")).expect("the scratch directory is writable");
+        fs::create_dir_all(dir.join("tokens")).expect("the test directory is writable");
         write_atomically(
             &dir.join("softhsm.conf"),
             &format!("directories.tokendir = {}/tokens\n", dir.display()),
@@ -86,7 +86,9 @@ impl Pkcs11Token {
             None,
             StopSignal::Kill,
         ));
-        until(name, || self.sockets.path().join(name).exists().then_some(()));
+        until(&format!("the {name} socket exists"), || {
+            self.sockets.path().join(name).exists().then_some(())
+        });
     }
 
     fn command(&self, lines: &str) -> Command {
@@ -118,7 +120,7 @@ impl Pkcs11Token {
             stderr,
         } = self.command(lines).output().expect("sh runs");
         assert!(status.success(), "{lines}: {}", String::from_utf8_lossy(&stderr));
-        String::from_utf8(stdout).expect("text")
+        String::from_utf8(stdout).expect("UTF-8 text")
     }
 
     /// The agent's socket.

@@ -12,47 +12,51 @@ use crate::system::process::poll_delay;
 /// Splits secrets into fragments that reveal a leak even if a log truncates or wraps the value. The fragments are a JWT's payload and
 /// signature (the header is not secret), each line of a PEM body, and any other value as a whole.
 pub fn fragments(values: impl IntoIterator<Item = String>) -> BTreeSet<String> {
-    let mut pieces = BTreeSet::new();
+    let mut fragments = BTreeSet::new();
     for value in values {
         let parts: Vec<_> = value.split('.').collect();
         if value.contains("-----BEGIN") {
-            pieces.extend(
+            fragments.extend(
                 value
                     .lines()
                     .filter(|line| !line.starts_with("-----"))
                     .map(str::to_owned),
             );
         } else if parts.len() == 3 && parts[0].starts_with("eyJ") {
-            pieces.extend(parts[1..].iter().map(|part| (*part).to_owned()));
+            fragments.extend(parts[1..].iter().map(|part| (*part).to_owned()));
         } else {
-            pieces.insert(value);
+            fragments.insert(value);
         }
     }
     // Shorter fragments could match by chance.
-    pieces.retain(|piece| piece.len() >= 16);
-    pieces
+    fragments.retain(|fragment| fragment.len() >= 16);
+    fragments
 }
 
-/// Reports each of `pieces` that occurs in `text`, labelled with `name`.
-pub fn in_text(name: &str, text: &str, pieces: &BTreeSet<String>) -> Vec<String> {
-    let found = pieces.iter().filter(|piece| text.contains(piece.as_str()));
-    found.map(|piece| format!("{name}: {}…", &piece[..8])).collect()
+/// Reports each of `fragments` that occurs in `text`, labelled with `name`.
+pub fn in_text(name: &str, text: &str, fragments: &BTreeSet<String>) -> Vec<String> {
+    let found = fragments
+        .iter()
+        .filter(|fragment| text.contains(fragment.as_str()));
+    found
+        .map(|fragment| format!("{name}: {}…", &fragment[..8]))
+        .collect()
 }
 
-/// Reports each of `pieces` that occurs in a file under `dir`, skipping files for which `expected` returns true.
-pub fn in_files(dir: &Path, pieces: &BTreeSet<String>, expected: &dyn Fn(&Path) -> bool) -> Vec<String> {
+/// Reports each of `fragments` that occurs in a file under `dir`, skipping files for which `expected` returns true.
+pub fn in_files(dir: &Path, fragments: &BTreeSet<String>, expected: &dyn Fn(&Path) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
-        let kind = entry.file_type().expect("the kind of an entry is known");
+        let kind = entry.file_type().expect("the file type is readable");
         if kind.is_dir() {
-            found.extend(in_files(&path, pieces, expected));
+            found.extend(in_files(&path, fragments, expected));
         } else if kind.is_file() && !expected(&path) {
             let bytes = fs::read(&path).unwrap_or_default();
             found.extend(in_text(
                 &path.display().to_string(),
                 &String::from_utf8_lossy(&bytes),
-                pieces,
+                fragments,
             ));
         }
     }
@@ -87,6 +91,6 @@ impl CommandLineMonitor {
     /// Stops polling and returns every command line seen.
     pub fn finish(self) -> BTreeSet<String> {
         self.stop.store(true, Ordering::SeqCst);
-        self.thread.join().expect("the watch does not panic")
+        self.thread.join().expect("the polling thread does not panic")
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use crate::system::paths::env_var;
 use crate::system::process::{ManagedProcess, StopSignal, within};
 
-/// Set in the process that runs inside the namespace.
-const ISOLATED_DIR_VAR: &str = "GATEPASS_E2E_ALONE";
+/// The environment variable that holds the test's directory. It is set only in the process that runs inside the namespace.
+const ISOLATED_DIR_VAR: &str = "GATEPASS_E2E_ISOLATED_DIR";
 
 /// Brings up the loopback interface, which is down in a new namespace, mounts the test's `hosts` file if there is one, and executes its
 /// arguments. It uses Python because Debian does not install `ip` by default.
@@ -20,27 +20,28 @@ const BOOT: &str = r#"
 import fcntl, os, socket, struct, subprocess, sys
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
 fcntl.ioctl(socket.socket(), SIOCSIFFLAGS, struct.pack("16sh", b"lo", IFF_UP))
-hosts = os.environ["GATEPASS_E2E_ALONE"] + "/hosts"
+hosts = os.environ["GATEPASS_E2E_ISOLATED_DIR"] + "/hosts"
 if os.path.exists(hosts):
     subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
 os.execv(sys.argv[1], sys.argv[1:])
 "#;
 
-/// Re-runs the calling test in a new namespace with the directory `dir`, and returns false once it has passed there. Inside the namespace,
-/// verifies that the network is unreachable and returns true, so that the test body runs.
+/// Returns whether the caller should run the test body. The first call re-runs the calling test in a new network namespace, with `dir` as
+/// its directory, and returns false once that run has passed. In the re-run, the call verifies that the network is unreachable and returns
+/// true.
 #[must_use]
 pub fn run_isolated(dir: &Path) -> bool {
     if env_var(ISOLATED_DIR_VAR).is_some() {
         assert_isolated();
         return true;
     }
-    let me = std::env::current_exe().expect("a running program has a path");
+    let executable = std::env::current_exe().expect("a running program has a path");
     let thread = std::thread::current();
-    let name = thread.name().expect("a test's thread has its name");
+    let name = thread.name().expect("a test's thread is named after the test");
     let mut command = unshare();
     command
         .args(["python3", "-c", BOOT])
-        .arg(me)
+        .arg(executable)
         .args([
             "--exact",
             name,
@@ -49,25 +50,25 @@ pub fn run_isolated(dir: &Path) -> bool {
             "--test-threads=1",
         ])
         .env(ISOLATED_DIR_VAR, dir);
-    let log = dir.join("within.log");
-    let mut child = ManagedProcess::spawn("the test within", &command, &log, None, StopSignal::Term);
+    let log = dir.join("isolated.log");
+    let mut child = ManagedProcess::spawn("the isolated test", &command, &log, None, StopSignal::Term);
     let status = within(
         Duration::from_secs(300),
-        &format!("{name} has ended within (see {})", log.display()),
+        &format!("the isolated run of {name} has exited (see {})", log.display()),
         || child.exit_status(),
     );
     let output = fs::read_to_string(&log).expect("the file was just written");
-    // Check the count too, because a name that matches no test also exits successfully.
+    // Check the number of passed tests too, because the test binary also succeeds if the name matches no test.
     assert!(
         status.success() && output.contains("test result: ok. 1 passed"),
-        "{name} failed within a namespace of its own:\n{output}"
+        "{name} failed in its network namespace:\n{output}"
     );
     false
 }
 
 /// Returns whether this process is the isolated run for `dir`.
 pub fn is_isolated_in(dir: &Path) -> bool {
-    env_var(ISOLATED_DIR_VAR).is_some_and(|begun| *begun == *dir)
+    env_var(ISOLATED_DIR_VAR).is_some_and(|isolated_dir| *isolated_dir == *dir)
 }
 
 /// Builds an `unshare` command that runs a program without any network, including loopback.
@@ -75,7 +76,7 @@ pub fn unshare() -> Command {
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount"]);
     if !is_root() {
-        // A non-root user needs a user namespace for this.
+        // A non-root user can create network and mount namespaces only inside a user namespace.
         command.args(["--user", "--map-root-user"]);
     }
     command.arg("--");
@@ -83,7 +84,7 @@ pub fn unshare() -> Command {
 }
 
 pub(crate) fn is_root() -> bool {
-    fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0)
+    fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0)
 }
 
 fn assert_isolated() {
@@ -93,13 +94,21 @@ fn assert_isolated() {
         .filter_map(|line| line.split_once(':'))
         .map(|(name, _)| name.trim())
         .collect();
-    assert_eq!(interfaces, ["lo"], "an interface beside loopback");
+    assert_eq!(
+        interfaces,
+        ["lo"],
+        "the namespace must have only a loopback interface"
+    );
     let routes = fs::read_to_string("/proc/net/route").expect("this path exists on Linux");
-    assert_eq!(routes.lines().skip(1).count(), 0, "a route: {routes}");
+    assert_eq!(
+        routes.lines().skip(1).count(),
+        0,
+        "the namespace must have no routes: {routes}"
+    );
     for address in ["192.0.2.1:443", "198.51.100.1:53", "10.0.0.1:6443"] {
         let address = address.parse().expect("an address");
-        let error =
-            TcpStream::connect_timeout(&address, Duration::from_secs(5)).expect_err("nothing listens there");
+        let error = TcpStream::connect_timeout(&address, Duration::from_secs(5))
+            .expect_err("the network must be unreachable");
         assert_eq!(error.kind(), ErrorKind::NetworkUnreachable, "{address}: {error}");
     }
 }

@@ -21,7 +21,7 @@ impl OutputBuffer {
             let mut buffer = [0; 4096];
             // Reading a terminal returns an error once its other end is closed.
             while let Ok(count @ 1..) = from.read(&mut buffer) {
-                let mut bytes = into.lock().expect("no thread panics while it holds this");
+                let mut bytes = into.lock().expect("the mutex is not poisoned");
                 bytes.extend_from_slice(&buffer[..count]);
             }
         });
@@ -39,7 +39,7 @@ impl OutputBuffer {
 
     /// Returns all output, regardless of the read position.
     pub(crate) fn contents(&self) -> String {
-        let bytes = self.bytes.lock().expect("no thread panics while it holds this");
+        let bytes = self.bytes.lock().expect("the mutex is not poisoned");
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
@@ -48,7 +48,7 @@ impl OutputBuffer {
         self.contents().get(self.read..).unwrap_or_default().to_owned()
     }
 
-    /// Advances past the earliest occurrence of any of `patterns`. Returns that text's index and the output before it.
+    /// Advances past the earliest occurrence of any of `patterns`. Returns that pattern's index and the output before it.
     pub(crate) fn read_to(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
         let unread = self.unread();
         let found = patterns.iter().enumerate();

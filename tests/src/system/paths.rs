@@ -35,10 +35,10 @@ pub fn unix_time() -> i64 {
         .expect("the clock is past 1970")
         .as_secs()
         .try_into()
-        .expect("seconds fit")
+        .expect("the time fits in an i64")
 }
 
-/// A program of the control plane. `KUBEBUILDER_ASSETS` takes precedence over what `tests/setup` has installed.
+/// A program of the control plane. `KUBEBUILDER_ASSETS` takes precedence over the programs that `tests/setup` installs.
 pub fn control_plane(program: &str) -> PathBuf {
     match env_var("KUBEBUILDER_ASSETS") {
         Some(dir) => installed(PathBuf::from(dir).join(program)),
@@ -90,7 +90,7 @@ pub fn node_modules() -> PathBuf {
     installed(root().join("target/idp"))
 }
 
-/// The Python that has the packages of the second identity provider, and the Kubernetes client.
+/// The Python interpreter that has nanoidp (the second identity provider) and the Kubernetes client installed.
 pub fn nanoidp_python() -> PathBuf {
     extended("nanoidp/bin/python3")
 }
@@ -104,7 +104,7 @@ pub fn program(name: &str) -> PathBuf {
         .unwrap_or_else(|| panic!("{name} is not installed: run tests/setup"))
 }
 
-/// A library, where Debian installs it.
+/// Finds a shared library in the subdirectories of `/usr/lib`, where Debian installs it.
 pub fn library(name: &str) -> PathBuf {
     let dirs = std::fs::read_dir("/usr/lib").expect("this path exists on Linux");
     let found = dirs
@@ -118,12 +118,12 @@ pub fn faketime() -> PathBuf {
     library("faketime/libfaketimeMT.so.1")
 }
 
-/// `bao`, or the `python3` that has moto.
+/// A program for the external signer tests: `bao` (OpenBao), or the `python3` that has moto (an AWS emulator) installed.
 pub fn signers(program: &str) -> PathBuf {
     extended(&format!("signers/bin/{program}"))
 }
 
-/// `weed` or `asciinema`.
+/// A program for the session recording tests: `weed` (SeaweedFS) or `asciinema`.
 pub fn seaweedfs(program: &str) -> PathBuf {
     extended(&format!("seaweedfs/bin/{program}"))
 }
@@ -146,12 +146,18 @@ pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
     let start = format!("```{language}\n");
     text.split(&start)
         .skip(1)
-        .map(|block| block.split("\n```").next().expect("a block ends").to_owned())
+        .map(|block| {
+            block
+                .split("\n```")
+                .next()
+                .expect("the code block is closed")
+                .to_owned()
+        })
         .collect()
 }
 
-/// A path under `target/` that only the extended tier installs. `make test` rejects it even if it exists, so that a test in the wrong tier
-/// also fails for its author.
+/// Returns a path under `target/` that only `make test-extended` installs. Under `make test`, this panics even if the path exists, so that
+/// a test that is not marked as extended also fails on its author's machine.
 fn extended(path: &str) -> PathBuf {
     assert!(
         env_var("GATEPASS_TIER").is_none_or(|tier| tier != "standard"),
@@ -170,21 +176,21 @@ fn installed(path: PathBuf) -> PathBuf {
 pub fn binary(name: &str) -> PathBuf {
     #[expect(
         clippy::disallowed_methods,
-        reason = "the harness is the edge: `make demo` and `make bench` set it"
+        reason = "`make demo` and `make bench` select the binaries with this variable"
     )]
-    let shipped = std::env::var_os("GATEPASS_BIN");
-    let dir = match shipped {
+    let override_dir = std::env::var_os("GATEPASS_BIN");
+    let dir = match override_dir {
         Some(dir) => std::path::absolute(dir).expect("a path"),
         None => {
-            let me = std::env::current_exe().expect("a running program has a path");
-            let dir = me.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
+            let executable = std::env::current_exe().expect("a running program has a path");
+            let dir = executable.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
             dir.expect("the binary has a parent directory").to_owned()
         }
     };
     let path = dir.join(name);
     assert!(
         path.is_file(),
-        "{} is missing: build it first (`make e2e` does)",
+        "{} is missing: build it first, for example with `make e2e`",
         path.display()
     );
     path

@@ -7,11 +7,12 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Runs `"$@"` until it exits or stdin closes. The test holds the other end of stdin, so the kernel closes it however the test ends. `Drop`
-/// is not enough, because statics are never dropped and a killed test drops nothing.
+/// Runs `"$@"` until it exits or stdin closes. The test holds the other end of stdin, which the kernel closes whenever the test exits.
+/// `Drop` is not enough, because statics are never dropped and a killed test drops nothing.
 ///
-/// `$0` is the stop signal. SIGCONT follows it, because a suspended program handles signals only once it resumes. The watcher ignores
-/// signals sent to the whole process group, as by `timeout`; otherwise a program that is slow to exit would be left running.
+/// `$0` is the stop signal. SIGCONT follows it, because a suspended program handles signals only once it resumes. The subshell that
+/// watches stdin ignores signals that tools such as `timeout` send to the whole process group. If those signals killed the subshell, a
+/// program that is slow to exit would be left running.
 const SUPERVISOR_SCRIPT: &str = r#"
 exec 3<&0
 "$@" </dev/null 3<&- & child=$!
@@ -19,7 +20,7 @@ exec 3<&0
 wait "$child"
 "#;
 
-/// How long the harness waits before it assumes a hang. No busy machine should reach it.
+/// How long the harness waits before it assumes a hang. It is long enough that a slow test on a busy machine does not time out.
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The signal that stops a program.
@@ -27,7 +28,7 @@ pub const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 pub enum StopSignal {
     /// SIGTERM, which lets the program clean up.
     Term,
-    /// SIGKILL, for programs with no state worth waiting for.
+    /// SIGKILL, for programs that need no graceful shutdown.
     Kill,
 }
 
@@ -45,9 +46,9 @@ impl ManagedProcess {
         program: &Command,
         log: &Path,
         stdout: Option<Stdio>,
-        farewell: StopSignal,
+        stop_signal: StopSignal,
     ) -> Self {
-        let signal = match farewell {
+        let signal = match stop_signal {
             StopSignal::Term => "TERM",
             StopSignal::Kill => "KILL",
         };
@@ -79,7 +80,7 @@ impl ManagedProcess {
             // Use a separate process group, so that Ctrl-C reaches only the parent, which stops its children in order.
             .process_group(0)
             .spawn()
-            .unwrap_or_else(|error| panic!("{name} does not start: {error}"));
+            .unwrap_or_else(|error| panic!("{name} failed to start: {error}"));
         Self {
             name: name.to_owned(),
             child,
@@ -93,14 +94,20 @@ impl ManagedProcess {
 
     /// Returns the exit status if the process has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("a child can be waited for")
+        self.child
+            .try_wait()
+            .expect("the child's exit status is available")
     }
 
     /// Sends a signal to the program. `STOP` makes it unresponsive but leaves its connections open.
     pub fn signal(&self, signal: &str) {
         let mut kill = Command::new("kill");
         kill.args(["-s", signal, &self.program()]);
-        assert!(kill.status().expect("kill runs").success(), "{} ended", self.name);
+        assert!(
+            kill.status().expect("kill runs").success(),
+            "cannot signal {}: it has exited",
+            self.name
+        );
     }
 
     /// Returns the program's anonymous resident memory in KB. Code is excluded, because the kernel pages it in and out at will.
@@ -109,7 +116,7 @@ impl ManagedProcess {
         let status = status.expect("the program runs");
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
         let number = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
-        number.expect("Linux reports it in KB")
+        number.expect("Linux reports RssAnon in kB")
     }
 
     /// Returns the CPU time that the program's running threads have used, in user and kernel mode.
@@ -167,7 +174,7 @@ impl ManagedProcess {
     pub fn stop(&mut self) -> ExitStatus {
         drop(self.child.stdin.take());
         let name = self.name.clone();
-        until(&format!("{name} ends"), || self.exit_status())
+        until(&format!("{name} exits"), || self.exit_status())
     }
 }
 
@@ -202,16 +209,19 @@ pub fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
 
 /// Polls `probe` until it yields a value. The test fails with `what` after `limit`.
 ///
-/// Use it only for a wait longer than [`HANG_TIMEOUT`], or where the limit is the check: a timer or an expiry would eventually
-/// satisfy the condition in a broken product too. In that case, name the timer in a comment.
+/// Prefer [`until`]. Use this function only for a wait longer than [`HANG_TIMEOUT`], or when the test depends on the limit because a timer
+/// or an expiry would eventually satisfy the condition even if the product were broken. In that case, name the timer in a comment.
 pub fn within<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(value) = probe() {
             return value;
         }
-        assert!(start.elapsed() < limit, "waited {limit:?} in vain until {what}");
-        // Many probes start a process. Backing off in proportion keeps a measured wait within an eighth of the true one.
+        assert!(
+            start.elapsed() < limit,
+            "timed out after {limit:?} waiting until {what}"
+        );
+        // Back off, because many probes start a process. Pausing for an eighth of the elapsed time keeps a measured wait accurate.
         pause((start.elapsed() / 8).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
@@ -225,7 +235,7 @@ pub(crate) fn poll_delay() {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the pause between two looks at a condition that has a deadline"
+    reason = "this is the interval between polls of a condition that has a deadline"
 )]
 fn pause(duration: Duration) {
     std::thread::sleep(duration);
@@ -240,18 +250,18 @@ pub fn write_secret(path: &Path, text: &str) {
 
 /// Writes an executable script that can be run immediately.
 pub fn install_script(path: &Path, text: &str) {
-    // Write from a separate process. Otherwise another test's child could inherit the open file, and executing it would fail.
+    // Write from a separate process. Otherwise another test's child could inherit the open file, and executing the script would fail
+    // with "Text file busy".
     let mut install = Command::new("sh");
     install.args(["-c", r#"printf %s "$0" | install /dev/stdin "$1""#, text]);
-    assert!(install.arg(path).status().expect("there is a shell").success());
+    assert!(install.arg(path).status().expect("sh runs").success());
 }
 
 /// Writes `text` to `path`, so that a reader never sees a partial file.
 pub fn write_atomically(path: &Path, text: &str) {
     let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary).expect("the scratch directory is writable");
-    file.write_all(text.as_bytes())
-        .expect("the scratch directory has room");
+    let mut file = File::create(&temporary).expect("the test directory is writable");
+    file.write_all(text.as_bytes()).expect("the disk has free space");
     drop(file);
     std::fs::rename(&temporary, path).expect("a file can be renamed within its directory");
 }

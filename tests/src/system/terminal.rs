@@ -47,13 +47,13 @@ pub struct TerminalOutput {
 impl Terminal {
     /// Starts `program` with all standard streams on the terminal. It does not inherit the test's environment.
     pub fn start(program: &Command) -> Self {
-        let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
+        let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
             .expect("a pseudo-terminal is available");
-        grantpt(&ours).expect("the test owns the pseudo-terminal");
-        unlockpt(&ours).expect("the test owns the pseudo-terminal");
-        let path = ptsname(&ours, Vec::new()).expect("the pseudo-terminal has a name");
-        set_size(&ours, COLUMNS.get(), ROWS.get());
-        let theirs = || -> Stdio {
+        grantpt(&controller).expect("the test owns the pseudo-terminal");
+        unlockpt(&controller).expect("the test owns the pseudo-terminal");
+        let path = ptsname(&controller, Vec::new()).expect("the pseudo-terminal has a name");
+        set_size(&controller, COLUMNS.get(), ROWS.get());
+        let open_device = || -> Stdio {
             let path = path.to_str().expect("a path in /dev/pts");
             let file = File::options().read(true).write(true).open(path);
             file.expect("the terminal can be opened").into()
@@ -76,15 +76,15 @@ impl Terminal {
             command.current_dir(dir);
         }
         let child = command
-            .stdin(theirs())
-            .stdout(theirs())
-            .stderr(theirs())
+            .stdin(open_device())
+            .stdout(open_device())
+            .stderr(open_device())
             .spawn()
             .expect("setsid starts");
         // `command` holds the terminal's other end open, which would prevent EOF.
         drop(command);
-        let keyboard = File::from(ours);
-        let screen = keyboard.try_clone().expect("a file can be held twice");
+        let keyboard = File::from(controller);
+        let screen = keyboard.try_clone().expect("a file handle can be duplicated");
         Self {
             screen: OutputBuffer::collect(screen),
             child,
@@ -112,8 +112,8 @@ impl Terminal {
     /// Waits for `text` after the previous match, and returns the output in between.
     pub fn wait_for(&mut self, text: &str) -> String {
         let found = self.wait_for_any(&[text]);
-        let (_, before) =
-            found.unwrap_or_else(|| panic!("it has ended without {text:?}:\n{}", self.output()));
+        let (_, before) = found
+            .unwrap_or_else(|| panic!("the program exited without printing {text:?}:\n{}", self.output()));
         before
     }
 
@@ -122,16 +122,16 @@ impl Terminal {
         let start = Instant::now();
         loop {
             // Check for EOF before reading, so that the program's final output is not missed.
-            let over = self.screen.is_closed();
+            let is_closed = self.screen.is_closed();
             if let Some((number, before)) = self.screen.read_to(patterns) {
                 return Some((number, before.replace("\r\n", "\n")));
             }
-            if over {
+            if is_closed {
                 return None;
             }
             assert!(
                 start.elapsed() < HANG_TIMEOUT,
-                "none of {patterns:?} is shown:\n{}",
+                "timed out waiting for one of {patterns:?}:\n{}",
                 self.output()
             );
             poll_delay();
@@ -172,19 +172,24 @@ impl Terminal {
                 Input::Secret(secret) => self.type_secret(secret),
             }
         }
-        let ended = self.finish();
-        for (_, answer) in rules {
-            if let Input::Secret(secret) = answer {
-                let shown = &ended.output;
-                assert!(!shown.contains(secret), "a secret is on the screen:\n{shown}");
+        let finished = self.finish();
+        for (_, input) in rules {
+            if let Input::Secret(secret) = input {
+                let displayed = &finished.output;
+                assert!(
+                    !displayed.contains(secret),
+                    "the terminal displayed a secret:\n{displayed}"
+                );
             }
         }
-        ended
+        finished
     }
 
     /// Returns the exit status if the program has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("a child can be waited for")
+        self.child
+            .try_wait()
+            .expect("the child's exit status is available")
     }
 
     /// Waits for the program to exit.
@@ -196,12 +201,12 @@ impl Terminal {
             }
             assert!(
                 start.elapsed() < HANG_TIMEOUT,
-                "it does not end:\n{}",
+                "the program did not exit:\n{}",
                 self.output()
             );
             poll_delay();
         };
-        until("all it has written is read", || {
+        until("all of the program's output has been read", || {
             self.screen.is_closed().then_some(())
         });
         TerminalOutput {

@@ -9,7 +9,7 @@ use crate::system::paths::root;
 /// The directory of one test file.
 pub struct TestDirs {
     name: &'static str,
-    worlds: Mutex<Vec<&'static str>>,
+    used_names: Mutex<Vec<&'static str>>,
 }
 
 impl TestDirs {
@@ -17,19 +17,19 @@ impl TestDirs {
     pub const fn new(name: &'static str) -> Self {
         Self {
             name,
-            worlds: Mutex::new(Vec::new()),
+            used_names: Mutex::new(Vec::new()),
         }
     }
 
     /// Creates an empty subdirectory. Other subdirectories are kept, because a concurrent test process may be using them.
     pub fn dir(&self, name: &'static str) -> PathBuf {
-        let mut worlds = self.worlds.lock().expect("no thread panics while it holds this");
+        let mut used_names = self.used_names.lock().expect("the mutex is not poisoned");
         assert!(
-            !worlds.contains(&name),
-            "two tests of {} want the directory {name}",
+            !used_names.contains(&name),
+            "two tests of {} use the same directory name: {name}",
             self.name
         );
-        worlds.push(name);
+        used_names.push(name);
         let dir = root().join("target/e2e").join(self.name).join(name);
         // A test that was re-run in a network namespace continues in the directory that the outer run prepared.
         if dir.exists() && !netns::is_isolated_in(&dir) {

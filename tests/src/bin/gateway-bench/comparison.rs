@@ -24,23 +24,23 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
     let (_running, haproxy) = proxies::haproxy(world, &direct);
     for (protocol, name) in Protocol::BOTH {
         print_line(format!(
-            "\nClients with {name}: medians; median ratio and interquartile range; rounds; goal"
+            "\n{name} clients. Columns: gateway median, baseline median, median ratio, its interquartile range, rounds, goal"
         ))?;
-        let p50 = |way: &Endpoint| way.latency(protocol, 50);
+        let p50 = |endpoint: &Endpoint| endpoint.latency(protocol, 50);
         let (list, stream) = (
-            |way: &Endpoint| way.list(protocol),
-            |way: &Endpoint| way.stream(protocol),
+            |endpoint: &Endpoint| endpoint.list(protocol),
+            |endpoint: &Endpoint| endpoint.stream(protocol),
         );
-        let throughput = |way: &Endpoint| way.throughput(protocol, 32);
-        // Enough clients that the gateway shares connections between reads.
-        let burst = |way: &Endpoint| way.throughput(protocol, 200);
-        let row = |what, other: (&str, &Endpoint), goal, measure: &dyn Fn(&Endpoint) -> f64| {
-            row(what, &gateway, other, goal, measure)
+        let throughput = |endpoint: &Endpoint| endpoint.throughput(protocol, 32);
+        // With this many clients, the gateway multiplexes read requests over shared connections to the API server.
+        let burst = |endpoint: &Endpoint| endpoint.throughput(protocol, 200);
+        let row = |label, other: (&str, &Endpoint), goal, measure: &dyn Fn(&Endpoint) -> f64| {
+            row(label, &gateway, other, goal, measure)
         };
         row("GET, p50, ms", ("direct", &direct), "≤ 1.05", &p50)?;
         row("GET, p50, ms", ("haproxy", &haproxy), "", &p50)?;
         row("requests/s", ("haproxy", &haproxy), "≥ 1", &throughput)?;
-        row("the same, 200 clients", ("haproxy", &haproxy), "", &burst)?;
+        row("requests/s, 200 clients", ("haproxy", &haproxy), "", &burst)?;
         for program in programs("GATEWAYS").filter(|_| protocol == Protocol::Http2) {
             let (_running, name, other) = proxies::other(world, &direct, &program);
             row("GET, p50, ms", (&name, &other), "", &p50)?;
@@ -53,30 +53,30 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
 }
 
 fn row(
-    what: &str,
+    label: &str,
     gateway: &Endpoint,
     (name, other): (&str, &Endpoint),
     goal: &str,
     measure: &dyn Fn(&Endpoint) -> f64,
 ) -> io::Result<()> {
     let rounds = alternate(ROW, &[gateway, other], |endpoint| measure(endpoint));
-    let [ours, theirs] = [0, 1].map(|index| quartiles(&rounds, |round| round[index])[1]);
+    let [gateway_median, other_median] = [0, 1].map(|index| quartiles(&rounds, |round| round[index])[1]);
     let ([low, ratio, high], count) = (quartiles(&rounds, |round| round[0] / round[1]), rounds.len());
     print_line(format!(
-        "{what:<24}{ours:>9.2} gateway{theirs:>9.2} {name:<16}{ratio:>5.2}  {low:.2}–{high:.2}{count:>4}  {goal}"
+        "{label:<24}{gateway_median:>9.2} gateway{other_median:>9.2} {name:<16}{ratio:>5.2}  {low:.2}–{high:.2}{count:>4}  {goal}"
     ))
 }
 
 /// Measures the memory and connections that idle watches cost a freshly started replica.
 pub(crate) fn idle_watches(world: &World) -> io::Result<()> {
-    print_line("\n1,000 idle watches (goals: 40 KB each, 20 connections to the API server)")?;
-    let mut way = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
+    print_line("\n1,000 idle watches (goals: at most 40 KB each and 20 connections to the API server)")?;
+    let mut endpoint = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     for (protocol, name) in Protocol::BOTH {
         let replica = world.issuer.replica("fresh");
-        way.port = replica.port;
-        way.list(protocol);
+        endpoint.port = replica.port;
+        endpoint.list(protocol);
         let (memory, connections) = (replica.memory(), world.cluster.connections());
-        let _open = way.idle_watches(protocol, WATCHES);
+        let _open = endpoint.idle_watches(protocol, WATCHES);
         let each = f64::from(replica.memory() - memory) / WATCHES as f64;
         let connections = world.cluster.connections() - connections;
         print_line(format!(

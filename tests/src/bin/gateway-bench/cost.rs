@@ -1,4 +1,4 @@
-//! What the gateway costs, beside HAProxy: the time that it adds to large responses, and its own CPU time.
+//! Compares the overhead of the gateway and HAProxy: the time that each adds to large responses, and the CPU time that each uses.
 
 use std::io;
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl<'a> Route<'a> {
     }
 }
 
-/// Times a large list and a watch through HAProxy, the gateway, and the other builds of the issuer that `ISSUERS` lists.
+/// Times a large list and a watch through HAProxy, the gateway, and the other builds of the issuer that the variable `ISSUERS` lists.
 pub(crate) fn streaming(world: &World) -> io::Result<()> {
     world.cluster.add_pods(0..10_000, 10_000);
     world.cluster.add_pod("small", 10_000);
@@ -76,12 +76,12 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
         routes.push(Route::through(name, replica, gateway.clone()));
     }
     for (protocol, name) in Protocol::BOTH {
-        let what = format!("List of 10,000 pods over {name}");
-        streaming_table(world, &what, &routes, |endpoint| {
+        let title = format!("List of 10,000 pods over {name}");
+        streaming_table(world, &title, &routes, |endpoint| {
             endpoint.connect(protocol).get("")
         })?;
-        let what = format!("100 MB of a watch over {name}");
-        streaming_table(world, &what, &routes, |endpoint| {
+        let title = format!("100 MB of a watch over {name}");
+        streaming_table(world, &title, &routes, |endpoint| {
             endpoint.connect(protocol).read_watch()
         })?;
     }
@@ -91,7 +91,7 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
 /// The first route is the baseline. `download` returns the number of bytes read.
 fn streaming_table(
     world: &World,
-    what: &str,
+    title: &str,
     routes: &[Route<'_>],
     download: impl Fn(&Endpoint) -> usize,
 ) -> io::Result<()> {
@@ -105,7 +105,7 @@ fn streaming_table(
         [took, proxy, api_server.as_secs_f64() / gigabytes(bytes)]
     });
     print_line(format!(
-        "\n{what}, {} rounds (goal: ≤ 1.05)\n  seconds  ratio  quartiles  CPU s/GB: proxy  API server",
+        "\n{title}, {} rounds (goal: ratio to direct access ≤ 1.05)\n  seconds  ratio  quartiles  CPU s/GB: proxy  API server",
         rounds.len()
     ))?;
     for (index, Route { name, .. }) in routes.iter().enumerate() {
@@ -136,13 +136,13 @@ pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
         routes.push(Route::through(name, &replica, endpoint));
     }
     for (protocol, name) in Protocol::BOTH {
-        let what = format!("µs per small GET over {name}, {CLIENTS} clients");
-        cpu_table(&what, &routes, |route| {
+        let title = format!("µs per small GET over {name}, {CLIENTS} clients");
+        cpu_table(&title, &routes, |route| {
             let connections = route.endpoint.connect_all(protocol, CLIENTS);
             1e6 * route.cpu_per_unit(|| connections.get_concurrently(REQUESTS_PER_CLIENT) as f64)
         })?;
-        let what = format!("seconds per GB of a list over {name}");
-        cpu_table(&what, &routes, |route| {
+        let title = format!("seconds per GB of a list over {name}");
+        cpu_table(&title, &routes, |route| {
             let mut connection = route.endpoint.connect(protocol);
             route.cpu_per_unit(|| gigabytes(connection.get("")))
         })?;
@@ -151,10 +151,10 @@ pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
 }
 
 /// The first route is the baseline.
-fn cpu_table(what: &str, routes: &[Route<'_>], measure: impl Fn(&Route<'_>) -> f64) -> io::Result<()> {
+fn cpu_table(title: &str, routes: &[Route<'_>], measure: impl Fn(&Route<'_>) -> f64) -> io::Result<()> {
     let rounds = alternate(CPU_TABLE, routes, measure);
     print_line(format!(
-        "\nCPU {what}, {} rounds\n   median  ratio  quartiles",
+        "\nCPU {title}, {} rounds\n   median  ratio  quartiles",
         rounds.len()
     ))?;
     for (index, Route { name, .. }) in routes.iter().enumerate() {

@@ -57,7 +57,7 @@ impl Endpoint {
         Self::with_credential(world, machine, "both")
     }
 
-    /// Like `through_gateway`, with this value of `get-credential --credential`.
+    /// Like `through_gateway`, but passes `form` to `get-credential --credential`.
     pub(crate) fn with_credential(world: &World, machine: &Machine, form: &str) -> Self {
         let mut command = machine.get_credential_command_at_gateway(&world.issuer);
         let printed = machine
@@ -79,13 +79,14 @@ impl Endpoint {
         }
     }
 
-    /// Sends the same token as `beside`. The API server ignores the token if it accepts the certificate.
-    pub(crate) fn direct(world: &World, beside: &Self) -> Self {
+    /// Returns an endpoint for the API server itself. It sends the same token as `gateway`, so that requests have the same size. The API
+    /// server ignores the token if it accepts the certificate.
+    pub(crate) fn direct(world: &World, gateway: &Self) -> Self {
         Self {
             port: world.cluster.port(),
             ca: world.cluster.ca.clone(),
             identity: Some(world.cluster.sign_for("alice", &["dev"])),
-            token: beside.token.clone(),
+            token: gateway.token.clone(),
         }
     }
 
@@ -115,7 +116,7 @@ impl Endpoint {
             })
         });
         Connection {
-            sender: sender.expect("the server takes a connection"),
+            sender: sender.expect("the server accepts the connection"),
             token: self.token.clone(),
         }
     }
@@ -126,11 +127,11 @@ impl Endpoint {
 
     /// Opens idle watches on as few connections as the protocol allows.
     pub(crate) fn idle_watches(&self, protocol: Protocol, count: usize) -> Vec<Response<Incoming>> {
-        let on_each = if protocol == Protocol::Http2 { 100 } else { 1 };
+        let per_connection = if protocol == Protocol::Http2 { 100 } else { 1 };
         let mut watches = Vec::new();
         while watches.len() < count {
             let mut connection = self.connect(protocol);
-            watches.extend((0..on_each).map(|_| connection.watch()));
+            watches.extend((0..per_connection).map(|_| connection.watch()));
         }
         watches
     }
@@ -224,11 +225,11 @@ impl Connection {
     }
 }
 
-/// Reads until the body ends or `enough` bytes have arrived. Returns the number of bytes read.
-fn read(mut response: Response<Incoming>, enough: usize) -> usize {
+/// Reads until the body ends or `limit` bytes have arrived. Returns the number of bytes read.
+fn read(mut response: Response<Incoming>, limit: usize) -> usize {
     let reading = runtime().spawn(async move {
         let mut read = 0;
-        while read < enough
+        while read < limit
             && let Some(frame) = response.frame().await
         {
             read += frame

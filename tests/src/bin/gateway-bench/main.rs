@@ -38,16 +38,16 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 static DIRS: TestDirs = TestDirs::new("gateway-bench");
 
 fn main() -> ExitCode {
-    let wanted: Vec<_> = std::env::args().skip(1).collect();
+    let selected: Vec<_> = std::env::args().skip(1).collect();
     run(|| {
         let _runtime_guard = runtime().enter();
         let maximum = getrlimit(Resource::Nofile).maximum;
         let current = maximum;
         setrlimit(Resource::Nofile, Rlimit { current, maximum })?;
         for (name, measure) in PARTS {
-            if wanted.is_empty() || wanted.iter().any(|wanted| wanted == name) {
+            if selected.is_empty() || selected.iter().any(|part| part == name) {
                 let mut world = World::behind_gateway_with(&DIRS, name, &[]);
-                // Each part uses one gateway token, and may run longer than the default lifetime of ten minutes.
+                // Each part uses one gateway token, and may run longer than a token's default lifetime of ten minutes.
                 world.idp.set(&json!({"ttl": {"IdToken": 3600}}));
                 world.issuer.edit(|config| {
                     config["certificate"]["ttl"] = "1h".into();

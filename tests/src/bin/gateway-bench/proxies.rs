@@ -52,8 +52,8 @@ listen api-server
     )
 }
 
-/// Runs `PROGRAM PORT IDENTITY-PROVIDER CLIENT-ID` in a directory that contains the files listed below. Requests present the certificate of
-/// `direct` and an ID token.
+/// Starts a third-party gateway as `PROGRAM PORT IDENTITY-PROVIDER CLIENT-ID`, in a directory that contains the files listed below.
+/// Requests to it present the certificate of `direct` and an ID token.
 pub(crate) fn other(world: &World, direct: &Endpoint, program: &Path) -> (ManagedProcess, String, Endpoint) {
     for (name, file) in [
         ("serving.crt", world.issuer.dir().join("serving.crt")),
@@ -74,7 +74,7 @@ pub(crate) fn other(world: &World, direct: &Endpoint, program: &Path) -> (Manage
     ));
     let mut command = Command::new(program);
     command.args([&port.to_string(), &world.idp.issuer, CLIENT_ID]);
-    let (process, way) = start(
+    let (process, endpoint) = start(
         world,
         command,
         Endpoint {
@@ -84,11 +84,11 @@ pub(crate) fn other(world: &World, direct: &Endpoint, program: &Path) -> (Manage
         },
     );
     let name = program.file_name().expect("a program").display().to_string();
-    (process, name, way)
+    (process, name, endpoint)
 }
 
-fn start(world: &World, mut command: Command, mut way: Endpoint) -> (ManagedProcess, Endpoint) {
-    way.ca.clone_from(&world.issuer.serving_ca);
+fn start(world: &World, mut command: Command, mut endpoint: Endpoint) -> (ManagedProcess, Endpoint) {
+    endpoint.ca.clone_from(&world.issuer.serving_ca);
     let log = world.dir.join("proxies.log");
     let process = ManagedProcess::spawn(
         "a proxy",
@@ -97,16 +97,16 @@ fn start(world: &World, mut command: Command, mut way: Endpoint) -> (ManagedProc
         None,
         StopSignal::Kill,
     );
-    let (identity, token) = way
+    let (identity, token) = endpoint
         .identity
         .as_ref()
-        .zip(way.token.as_ref())
+        .zip(endpoint.token.as_ref())
         .expect("the endpoint has a certificate and a token");
-    let http = Http::with_client_cert(&way.ca, &identity.certificate, &identity.key);
-    let url = format!("https://localhost:{}{PODS}/small", way.port);
-    until("the proxy serves (see proxies.log)", || {
+    let http = Http::with_client_cert(&endpoint.ca, &identity.certificate, &identity.key);
+    let url = format!("https://localhost:{}{PODS}/small", endpoint.port);
+    until("the proxy is ready (see proxies.log)", || {
         let response = http.send("GET", &url, &[("authorization", token)], Vec::new());
         response.ok().filter(|response| response.status == 200)
     });
-    (process, way)
+    (process, endpoint)
 }

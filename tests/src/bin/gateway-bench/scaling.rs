@@ -22,12 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// Prints the results of `measure` at the typical load and at ten times that load.
 fn compare<const N: usize>(
     load: &str,
-    usual: usize,
+    typical: usize,
     names: [&str; N],
     mut measure: impl FnMut(usize) -> [f64; N],
 ) -> io::Result<()> {
-    let (low, high) = (measure(usual), measure(10 * usual));
-    print_line(format!("\n{load:<44}{usual:>9}{:>9}  growth", 10 * usual))?;
+    let (low, high) = (measure(typical), measure(10 * typical));
+    print_line(format!("\n{load:<44}{typical:>9}{:>9}  growth", 10 * typical))?;
     for ((name, low), high) in names.into_iter().zip(low).zip(high) {
         print_line(format!("  {name:<42}{low:>9.2}{high:>9.2}{:>8.1}", high / low))?;
     }
@@ -38,24 +38,24 @@ fn megabytes(kilobytes: u32) -> f64 {
     f64::from(kilobytes) / 1e3
 }
 
-/// Sends one more request and prints the gateway's rejection message.
-fn refusal(way: &Endpoint) -> io::Result<()> {
-    let response = way.connect(Http2).open("/small");
+/// Sends a request that exceeds the gateway's limit, and prints the rejection message.
+fn print_rejection(endpoint: &Endpoint) -> io::Result<()> {
+    let response = endpoint.connect(Http2).open("/small");
     assert!(response.status().is_client_error());
     let body = runtime()
         .block_on(response.collect())
         .expect("the body is complete");
     let status: serde_json::Value = serde_json::from_slice(&body.to_bytes())?;
-    print_line(format!("  one more: {}", status["message"]))
+    print_line(format!("  one more request is rejected: {}", status["message"]))
 }
 
 pub(crate) fn pods(world: &World) -> io::Result<()> {
     let gateway = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let direct = Endpoint::direct(world, &gateway);
-    let names = ["list, s", "the same without the gateway, s", "issuer, MB"];
+    let names = ["list, s", "list without the gateway, s", "issuer memory, MB"];
     compare("pods of 2 KB", 10_000, names, |count| {
         world.cluster.add_pods(0..count, 1000);
-        let best = |way: &Endpoint| way.list(Http2).min(way.list(Http2));
+        let best = |endpoint: &Endpoint| endpoint.list(Http2).min(endpoint.list(Http2));
         [best(&gateway), best(&direct), megabytes(world.issuer.memory())]
     })
 }
@@ -63,15 +63,15 @@ pub(crate) fn pods(world: &World) -> io::Result<()> {
 pub(crate) fn watches(world: &World) -> io::Result<()> {
     world.cluster.add_pod("small", 0);
     let active_users = (0..11).map(|number| {
-        let name = format!("person-{number}");
+        let name = format!("user-{number}");
         world.idp.user(&name, &json!({"groups": ["dev"]}));
         Endpoint::through_gateway(world, &world.machine_without_desktop(&name))
     });
     let (active_users, mut open) = (active_users.collect::<Vec<_>>(), Vec::new());
     let names = [
-        "to open 1,000 more, s",
+        "opening the last 1,000 watches, s",
         "another user's GET, p50, ms",
-        "issuer, MB",
+        "issuer memory, MB",
     ];
     compare("watches, each with a connection", 1000, names, |count| {
         let mut took = 0.0;
@@ -86,32 +86,32 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
         ]
     })?;
     let _last_watch = active_users[10].idle_watches(Http1, 1);
-    refusal(&active_users[10])?;
+    print_rejection(&active_users[10])?;
     world.cluster.revoke("all", &json!({"target": {"group": "dev"}}));
     let took = seconds(|| {
-        within(TIMEOUT, "all have ended", || {
+        within(TIMEOUT, "all watches are closed", || {
             let metrics = world.issuer.metrics();
             metrics
                 .contains("gatepass_gateway_open_requests 0\n")
                 .then_some(())
         });
     });
-    print_line(format!("  a revocation closes them all in {took:.2} s"))
+    print_line(format!("  a revocation closes all watches in {took:.2} s"))
 }
 
 pub(crate) fn revocations(world: &World) -> io::Result<()> {
     world.cluster.add_pod("small", 0);
-    let mut way = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
-    let names = ["start of a replica, s", "GET, p50, ms", "issuer, MB"];
+    let mut endpoint = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
+    let names = ["replica startup, s", "GET, p50, ms", "issuer memory, MB"];
     compare("revocations", 10_000, names, |count| {
-        let checked = json!({"conditions": [{"type": "Accepted", "status": "True", "reason": "Checked"}]});
+        let accepted = json!({"conditions": [{"type": "Accepted", "status": "True", "reason": "Checked"}]});
         let objects = (0..count).map(|number| {
             let name = format!("left-{number}");
             let mut object = revocation(
                 &name,
                 &json!({"target": {"user": name}, "reason": "left the company"}),
             );
-            object["status"] = checked.clone();
+            object["status"] = accepted.clone();
             object
         });
         let path = "/apis/gatepass.dev/v1alpha1/revocations";
@@ -121,8 +121,8 @@ pub(crate) fn revocations(world: &World) -> io::Result<()> {
         let mut replica = None;
         let start = seconds(|| replica = Some(world.issuer.replica("fresh")));
         let replica = replica.expect("the replica has started");
-        way.port = replica.port;
-        [start, way.latency(Http2, 50), megabytes(replica.memory())]
+        endpoint.port = replica.port;
+        [start, endpoint.latency(Http2, 50), megabytes(replica.memory())]
     })
 }
 
@@ -139,23 +139,23 @@ pub(crate) fn groups(world: &World) -> io::Result<()> {
     let names = [
         "login, s",
         "GET, p50, ms",
-        "to open 500 watches, s",
-        "issuer with them, MB",
+        "opening 500 watches, s",
+        "issuer memory with 500 watches, MB",
     ];
     compare("groups of a user", 100, names, |count| {
         let machine = user(count);
         let login = seconds(|| drop(machine.get_credential(&world.issuer).expect_ok()));
-        let (way, mut open) = (Endpoint::through_gateway(world, &machine), Vec::new());
+        let (endpoint, mut open) = (Endpoint::through_gateway(world, &machine), Vec::new());
         let (latency, took) = (
-            way.latency(Http2, 50),
-            seconds(|| open = way.idle_watches(Http2, 500)),
+            endpoint.latency(Http2, 50),
+            seconds(|| open = endpoint.idle_watches(Http2, 500)),
         );
         [login, latency, took, megabytes(world.issuer.memory())]
     })?;
     let refused = user(2000).get_credential(&world.issuer).expect_refused(&[]);
     let message = refused.stderr.lines().rfind(|line| line.contains("groups"));
     print_line(format!(
-        "  with 2,000: {}",
+        "  login with 2,000 groups: {}",
         message.expect("the error mentions groups")
     ))
 }
@@ -164,7 +164,7 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
     let alice = world.machine_via_gateway("alice");
     alice.configure(|config| config["log"] = "warn".into());
     alice.whoami();
-    let at_once = |count, kubeconfig: Option<PathBuf>| {
+    let run_concurrently = |count, kubeconfig: Option<PathBuf>| {
         // Each process waits for EOF on stdin, so that all start at the same time.
         let mut kubectl = alice.command("sh");
         kubectl.args(["-c", "read _; exec kubectl get --raw=/api >/dev/null"]);
@@ -173,22 +173,22 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
             .stdin(Stdio::piped());
         let mut all: Vec<_> = (0..count).map(|_| kubectl.spawn().expect("sh runs")).collect();
         seconds(|| {
-            all.iter_mut().for_each(|one| drop(one.stdin.take()));
-            for mut one in all {
-                assert!(one.wait().is_ok_and(|status| status.success()));
+            all.iter_mut().for_each(|child| drop(child.stdin.take()));
+            for mut child in all {
+                assert!(child.wait().is_ok_and(|status| status.success()));
             }
         })
     };
     let names = [
-        "until the last response, s",
-        "the same without Gatepass, s",
+        "time until all finish, s",
+        "time without Gatepass, s",
         "certificates issued",
     ];
-    compare("kubectls at one expiry", 50, names, |count| {
+    compare("concurrent kubectls, expired credential", 50, names, |count| {
         alice.forget_credential();
         let before = world.issuer.issued();
-        let took = at_once(count, None);
-        let direct = at_once(count, Some(world.cluster.admin_kubeconfig()));
+        let took = run_concurrently(count, None);
+        let direct = run_concurrently(count, Some(world.cluster.admin_kubeconfig()));
         [took, direct, (world.issuer.issued() - before) as f64]
     })
 }

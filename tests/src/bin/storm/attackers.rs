@@ -14,11 +14,11 @@ use serde_json::json;
 
 use crate::{Scenario, pause};
 
-/// A gateway that receives no revocation updates keeps serving for 30 s.
-const LONGEST_DELAY: Duration = Duration::from_secs(32);
+/// The longest time that an attacker may keep access. A gateway that receives no revocation updates keeps serving for 30 s.
+const MAX_ACCESS_DURATION: Duration = Duration::from_secs(32);
 const MAX_REVOCATION_DELAY: Duration = Duration::from_secs(2);
 
-struct Loot {
+struct StolenCredential {
     key: Identity,
     /// Connections opened before the revocation. Only the newest attacker keeps them, so that the load does not grow during the run.
     connected: Option<Http>,
@@ -30,29 +30,37 @@ struct Loot {
 
 #[derive(Default)]
 pub(crate) struct AttackStats {
-    loot: Vec<Loot>,
-    tries: usize,
+    stolen: Vec<StolenCredential>,
+    requests: usize,
     /// Requests that succeeded with the token but without its key.
     without_key: usize,
 }
 
 pub(crate) fn attack(scenario: &Scenario, replicas: &[String]) -> AttackStats {
-    let (stolen, loot) = channel();
+    let (sender, receiver) = channel();
     std::thread::scope(|scope| {
-        let trying = scope.spawn(|| keep_trying(scenario, replicas, loot));
+        let trying = scope.spawn(|| keep_trying(scenario, replicas, receiver));
         for number in (0..).take_while(|_| scenario.is_running()) {
-            // The interval does not divide a minute, so revocations hit every phase of a fault.
+            // Faults start once a minute. This interval does not divide a minute, so revocations occur in every phase of a fault.
             pause(17.0);
-            if let Some(loot) = rob(scenario, replicas, &format!("robbed-{number}"), number % 2 == 0) {
-                let _storm_is_over = stolen.send(loot);
+            if let Some(stolen) =
+                steal_credential(scenario, replicas, &format!("victim-{number}"), number % 2 == 0)
+            {
+                let _receiver_may_have_exited = sender.send(stolen);
             }
         }
         trying.join().expect("the thread does not panic")
     })
 }
 
-/// Returns `None` if a fault prevents the user from opening a shell.
-fn rob(scenario: &Scenario, replicas: &[String], name: &str, by_logout: bool) -> Option<Loot> {
+/// Creates a user, opens a shell, copies the user's credential, and then logs the user out or revokes them. Returns `None` if a fault
+/// prevents the user from opening the shell.
+fn steal_credential(
+    scenario: &Scenario,
+    replicas: &[String],
+    name: &str,
+    by_logout: bool,
+) -> Option<StolenCredential> {
     let machine = scenario.new_user(name, None);
     let mut shell = machine.start_kubectl(&["exec", "-i", "shell", "--", "sh", "-c", "echo open >&2; cat"]);
     let is_open = within(
@@ -72,10 +80,10 @@ fn rob(scenario: &Scenario, replicas: &[String], name: &str, by_logout: bool) ->
         revoke(scenario, name, &machine);
     }
     let revoked = Instant::now();
-    within(Duration::from_secs(300), "the thief's shell has ended", || {
+    within(Duration::from_secs(300), "the attacker's shell is closed", || {
         shell.exit_status()
     });
-    Some(Loot {
+    Some(StolenCredential {
         key,
         connected: Some(connected),
         token,
@@ -96,42 +104,42 @@ fn revoke(scenario: &Scenario, name: &str, machine: &Machine) {
     });
 }
 
-fn keep_trying(scenario: &Scenario, replicas: &[String], new: Receiver<Loot>) -> AttackStats {
-    let (mut thefts, without_key) = (
+fn keep_trying(scenario: &Scenario, replicas: &[String], new: Receiver<StolenCredential>) -> AttackStats {
+    let (mut stats, without_key) = (
         AttackStats::default(),
         Http::trusting(&scenario.issuer.serving_ca),
     );
     for round in (0..).take_while(|_| scenario.is_running()) {
         pause(0.25);
-        thefts.loot.extend(new.try_iter());
-        let Some(newest) = thefts.loot.len().checked_sub(1) else {
+        stats.stolen.extend(new.try_iter());
+        let Some(newest) = stats.stolen.len().checked_sub(1) else {
             continue;
         };
-        for older in &mut thefts.loot[..newest] {
+        for older in &mut stats.stolen[..newest] {
             older.connected = None;
         }
-        for which in [newest, round % (newest + 1)] {
-            let loot = &mut thefts.loot[which];
-            let with_key = loot
+        for index in [newest, round % (newest + 1)] {
+            let stolen = &mut stats.stolen[index];
+            let with_key = stolen
                 .connected
                 .clone()
-                .unwrap_or_else(|| client(scenario, &loot.key));
+                .unwrap_or_else(|| client(scenario, &stolen.key));
             for replica in replicas {
-                let after = loot.revoked.elapsed();
-                if is_accepted(&with_key, replica, &loot.token) {
-                    loot.lasted = loot.lasted.max(after);
+                let after = stolen.revoked.elapsed();
+                if is_accepted(&with_key, replica, &stolen.token) {
+                    stolen.lasted = stolen.lasted.max(after);
                     if after > MAX_REVOCATION_DELAY {
                         scenario.log(&format!(
                             "  an attacker had access {after:.1?} after the revocation"
                         ));
                     }
                 }
-                thefts.without_key += usize::from(is_accepted(&without_key, replica, &loot.token));
-                thefts.tries += 2;
+                stats.without_key += usize::from(is_accepted(&without_key, replica, &stolen.token));
+                stats.requests += 2;
             }
         }
     }
-    thefts
+    stats
 }
 
 fn client(scenario: &Scenario, key: &Identity) -> Http {
@@ -143,31 +151,43 @@ fn is_accepted(http: &Http, replica: &str, token: &str) -> bool {
         format!("{replica}/api/v1/namespaces/default/pods/shell"),
         [("authorization", token)],
     );
-    let asking = http.send_async("GET", &url, &headers, Vec::new());
-    let response = runtime().block_on(async { tokio::time::timeout(MAX_REVOCATION_DELAY, asking).await });
+    let request = http.send_async("GET", &url, &headers, Vec::new());
+    let response = runtime().block_on(async { tokio::time::timeout(MAX_REVOCATION_DELAY, request).await });
     matches!(response, Ok(Ok(response)) if response.status == 200)
 }
 
 impl AttackStats {
     pub(crate) fn all_blocked(&self) -> bool {
-        !self.loot.is_empty()
+        !self.stolen.is_empty()
             && self.without_key == 0
-            && self.loot.iter().all(|loot| loot.lasted < LONGEST_DELAY)
+            && self
+                .stolen
+                .iter()
+                .all(|stolen| stolen.lasted < MAX_ACCESS_DURATION)
     }
 }
 
 impl fmt::Display for AttackStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lasted = || self.loot.iter().map(|loot| loot.lasted);
+        let lasted = || self.stolen.iter().map(|stolen| stolen.lasted);
         let (late, longest) = (
             lasted().filter(|lasted| *lasted > MAX_REVOCATION_DELAY).count(),
             lasted().max(),
         );
-        writeln!(f, "\n{} thieves tried {} times.", self.loot.len(), self.tries)?;
-        writeln!(f, "Requests that passed without the key: {}", self.without_key)?;
+        writeln!(
+            f,
+            "\n{} attackers sent {} requests.",
+            self.stolen.len(),
+            self.requests
+        )?;
+        writeln!(
+            f,
+            "Requests accepted with a stolen token but without its key: {}",
+            self.without_key
+        )?;
         write!(
             f,
-            "Attackers with a shell or a request later than {MAX_REVOCATION_DELAY:?} after the revocation: {late}. The latest: {:.1?}",
+            "Attackers who still had access {MAX_REVOCATION_DELAY:?} after the revocation: {late}. Longest access after a revocation: {:.1?}",
             longest.unwrap_or_default()
         )
     }

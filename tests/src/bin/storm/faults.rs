@@ -14,7 +14,7 @@ const FAULT_SECONDS: f64 = 30.0;
 
 pub(crate) struct FaultInjector<'a> {
     pub(crate) scenario: &'a Scenario,
-    /// Two of the three replicas.
+    /// The two replicas that are killed and get clock jumps. The third, `Scenario::issuer`, keeps running.
     pub(crate) replicas: [Replica; 2],
     /// The disk that holds the audit log of all replicas.
     pub(crate) disk: PathBuf,
@@ -41,8 +41,8 @@ impl FaultInjector<'_> {
 
     fn fault(&mut self, minute: usize) -> io::Result<()> {
         let scenario = self.scenario;
-        let jump = |whose: &str, clock: &Clock, seconds: i64| {
-            scenario.log(&format!("{whose} jump by {seconds} s"));
+        let jump = |clock_name: &str, clock: &Clock, seconds: i64| {
+            scenario.log(&format!("{clock_name} jump by {seconds} s"));
             clock.set(seconds);
             pause(FAULT_SECONDS);
             clock.set(0);

@@ -21,8 +21,8 @@ use e2e::system::test_dirs::TestDirs;
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("storm");
-/// Equal to the lifetime of a gateway token in this test.
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
+/// The longest time that a user may be without access. It equals the lifetime of a gateway token in this test.
+const MAX_LOCKOUT: Duration = Duration::from_secs(60);
 
 /// The environment that users and attackers share.
 struct Scenario {
@@ -51,14 +51,14 @@ fn storm() -> Result<(), Box<dyn Error>> {
         node.admin_ok(&command.split(' ').collect::<Vec<_>>());
     }
     let disk = node.small_disk();
-    let prepared = IssuerSetup::init(&dir.join("issuer"), "storm", &idp);
-    prepared.enable_gateway();
-    prepared.edit(|config| {
+    let setup = IssuerSetup::init(&dir.join("issuer"), "storm", &idp);
+    setup.enable_gateway();
+    setup.edit(|config| {
         config["certificate"]["ttl"] = "1m".into();
         config["audit"]["file"] = json!(disk.join("audit.jsonl"));
     });
     idp.set(&json!({"ttl": {"IdToken": 120}}));
-    let issuer = prepared.for_cluster(&node).serve();
+    let issuer = setup.for_cluster(&node).serve();
     let [server_clock, client_clock] = ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
     let replicas = ["second", "third"].map(|name| issuer.replica_at(name, &server_clock));
     let mut addresses = vec![issuer.upstream()];
@@ -78,19 +78,19 @@ fn storm() -> Result<(), Box<dyn Error>> {
         server_clock,
         client_clock: &client_clock,
     };
-    let (memory, waits, thefts) = std::thread::scope(|scope| {
+    let (memory, user_stats, attack_stats) = std::thread::scope(|scope| {
         let working = scope.spawn(|| users::work(&scenario, &client_clock));
         let stealing = scope.spawn(|| attackers::attack(&scenario, &addresses));
         (injector.run(), working.join(), stealing.join())
     });
-    let (waits, thefts) = (
-        waits.expect("the thread does not panic"),
-        thefts.expect("the thread does not panic"),
+    let (user_stats, attack_stats) = (
+        user_stats.expect("the thread does not panic"),
+        attack_stats.expect("the thread does not panic"),
     );
 
     print_line("\nuser                       successes  failures  longest time between two successes")?;
-    waits.iter().try_for_each(print_line)?;
-    print_line(&thefts)?;
+    user_stats.iter().try_for_each(print_line)?;
+    print_line(&attack_stats)?;
     let memory = memory?;
     let highest = |part: &[u32]| part.iter().copied().max().unwrap_or_default();
     let (first, second) = memory.split_at(memory.len() / 2);
@@ -98,10 +98,10 @@ fn storm() -> Result<(), Box<dyn Error>> {
     print_line(format!(
         "Peak issuer memory: {first} KB in the first half, {second} KB in the second"
     ))?;
-    if !thefts.all_blocked() {
+    if !attack_stats.all_blocked() {
         return Err("an attacker gained access".into());
     }
-    if waits.iter().any(|wait| wait.longest > LONGEST_WAIT) {
+    if user_stats.iter().any(|user| user.longest > MAX_LOCKOUT) {
         return Err("a user was locked out for more than a minute".into());
     }
     if second > first + first / 10 {
@@ -116,9 +116,10 @@ impl Scenario {
     }
 
     /// Prints a line with the elapsed time.
-    fn log(&self, what: &str) {
+    fn log(&self, message: &str) {
         let seconds = self.began.elapsed().as_secs();
-        print_line(format!("{:>3}:{:02}  {what}", seconds / 60, seconds % 60)).expect("stdout is writable");
+        print_line(format!("{:>3}:{:02}  {message}", seconds / 60, seconds % 60))
+            .expect("stdout is writable");
     }
 
     /// Creates a user in the group `dev`.
@@ -132,7 +133,10 @@ impl Scenario {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "how long a fault or a pause lasts")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "faults and pauses last a fixed time, so there is no condition to poll"
+)]
 fn pause(seconds: f64) {
     std::thread::sleep(Duration::from_secs_f64(seconds));
 }

@@ -64,17 +64,17 @@ pub(crate) fn work(scenario: &Scenario, client_clock: &Clock) -> Vec<UserStats> 
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let mut client = client.spawn().expect("the program runs");
-    let tallies = std::thread::scope(|scope| {
+    let all_stats = std::thread::scope(|scope| {
         let threads = JOBS.map(|(name, job)| scope.spawn(move || repeat(scenario, name, job, client_clock)));
         threads.map(|user| user.join().expect("the thread does not panic"))
     });
     client.wait().expect("the client exits when stdin closes");
-    tallies.into()
+    all_stats.into()
 }
 
 fn repeat(scenario: &Scenario, name: &'static str, job: Job, client_clock: &Clock) -> UserStats {
     let machine = scenario.new_user(name, Some(client_clock));
-    let mut tally = UserStats {
+    let mut stats = UserStats {
         name,
         successes: 0,
         failures: 0,
@@ -83,23 +83,23 @@ fn repeat(scenario: &Scenario, name: &'static str, job: Job, client_clock: &Cloc
     let (mut last, mut last_error) = (Instant::now(), String::new());
     while scenario.is_running() {
         let run = job(&machine);
-        tally.longest = tally.longest.max(last.elapsed());
+        stats.longest = stats.longest.max(last.elapsed());
         if run.ok {
             if last.elapsed() > Duration::from_secs(15) {
                 scenario.log(&format!(
-                    "  {name}: recovered after {:.0?}. {last_error}",
+                    "  user {name}: recovered after {:.0?}. {last_error}",
                     last.elapsed()
                 ));
             }
             (last, last_error) = (Instant::now(), String::new());
-            tally.successes += 1;
+            stats.successes += 1;
         } else {
             last_error = run.stderr.chars().take_while(|c| *c != '\n').take(140).collect();
-            tally.failures += 1;
+            stats.failures += 1;
         }
         pause(4.0);
     }
-    tally
+    stats
 }
 
 impl fmt::Display for UserStats {

@@ -147,15 +147,15 @@ pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Bro
         Browser::Idle => String::new(),
         _ => format!("exec {} \"$@\"\n", quote_path(&dir.join("bin/simulated-user"))),
     };
-    write_noting_browser(dir, &then);
+    write_logging_browser(dir, &then);
 }
 
 /// Writes a `bin/browser` that logs each URL without opening it.
 pub(super) fn write_noop_browser(dir: &Path) {
-    write_noting_browser(dir, "");
+    write_logging_browser(dir, "");
 }
 
-fn write_noting_browser(dir: &Path, then: &str) {
+fn write_logging_browser(dir: &Path, then: &str) {
     let log = dir.join("browser.log");
     let browser = format!("#!/bin/sh\nprintf '%s\\n' \"$*\" >> {}\n{then}", quote_path(&log));
     write_script(dir, "browser", &browser);

@@ -10,7 +10,7 @@ use super::desktop::{quote, quote_path};
 use super::{CommandOutput, Machine};
 
 impl Machine {
-    /// Starts kubectl in its own terminal. kubectl passes stdin to a plugin and reports `interactive` only if stdin is a terminal. Stdout
+    /// Starts kubectl in its own terminal, because kubectl runs a credential plugin interactively only if stdin is a terminal. Stdout
     /// and stderr go to separate files, so that they are not interleaved.
     pub fn start_kubectl(&self, args: &[&str]) -> RunningCommand {
         self.start("kubectl", args)
@@ -69,14 +69,20 @@ impl RunningCommand {
         read(&self.err)
     }
 
-    /// Returns the exit status if the program has exited. It follows the shell's convention, so Ctrl-C gives 130.
+    /// Returns the exit status if the program has exited. The status follows the shell's convention, so it is 130 after Ctrl-C.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("a child can be waited for")
+        self.child
+            .try_wait()
+            .expect("the child's exit status is available")
     }
 
     /// Closes the input and waits for the program to exit.
     pub fn finish(mut self, machine: &Machine) -> CommandOutput {
-        let ok = self.child.wait().expect("a child can be waited for").success();
+        let ok = self
+            .child
+            .wait()
+            .expect("the child's exit status is available")
+            .success();
         machine.record(
             &self.line,
             CommandOutput {

@@ -21,7 +21,7 @@ impl Machine {
                 program.display()
             );
             let _ = fs::remove_file(self.dir.join("bin").join(name));
-            // Wine applies the same terminal settings, but input may arrive before it does.
+            // Run `stty` first: Wine applies the same terminal settings itself, but input may arrive before Wine has started.
             let script = format!(
                 "#!/bin/sh\n[ ! -t 0 ] || stty -icanon -icrnl -echo\n\
                  export WINEPREFIX={} WINEDEBUG=-all WINEPATH={} XDG_CONFIG_HOME=Z:$XDG_CONFIG_HOME XDG_STATE_HOME=Z:$XDG_STATE_HOME\n\
@@ -32,7 +32,7 @@ impl Machine {
             );
             write_script(&self.dir, name, &script);
         }
-        // Wine passes URLs to the host's desktop.
+        // Wine opens URLs with the host's `xdg-open`, so redirect that to the test browser.
         write_script(
             &self.dir,
             "xdg-open",

@@ -10,20 +10,21 @@ use crate::net::http::Http;
 use crate::system::process::within;
 
 /// Objects per transaction. etcd allows 128 operations and 1.5 MB.
-const AT_ONCE: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 impl Cluster {
-    /// Creates a pod through the API server. It is never scheduled, and has an annotation of `annotation` bytes.
-    pub fn add_pod(&self, name: &str, annotation: usize) {
+    /// Creates a pod through the API server. It is never scheduled, and has an annotation of `annotation_size` bytes.
+    pub fn add_pod(&self, name: &str, annotation_size: usize) {
         self.admin_ok(&["create", "serviceaccount", "default"]);
         let file = self.dir.join("pod.json");
-        std::fs::write(&file, pod(name, annotation).to_string()).expect("the scratch directory is writable");
+        std::fs::write(&file, pod(name, annotation_size).to_string())
+            .expect("the test directory is writable");
         self.admin_ok(&["create", "-f", &file.display().to_string()]);
     }
 
     /// Like `add_pod`, but writes numbered pods directly to etcd.
-    pub fn add_pods(&self, numbers: Range<usize>, annotation: usize) {
-        let pods = numbers.map(|number| pod(&format!("p{number}"), annotation));
+    pub fn add_pods(&self, numbers: Range<usize>, annotation_size: usize) {
+        let pods = numbers.map(|number| pod(&format!("p{number}"), annotation_size));
         self.write_to_etcd("pods/default", "/api/v1/namespaces/default/pods", pods);
     }
 
@@ -31,7 +32,7 @@ impl Cluster {
     pub fn write_to_etcd(&self, prefix: &str, path: &str, objects: impl Iterator<Item = Value>) {
         let (http, mut objects, mut name) = (Http::plain(), objects.peekable(), String::new());
         while objects.peek().is_some() {
-            let puts = objects.by_ref().take(AT_ONCE).map(|mut object| {
+            let puts = objects.by_ref().take(BATCH_SIZE).map(|mut object| {
                 let metadata = &mut object["metadata"];
                 name = metadata["name"].as_str().expect("a name").to_owned();
                 metadata["uid"] = name.clone().into();
@@ -43,17 +44,21 @@ impl Cluster {
             http.post_json(&format!("{}/v3/kv/txn", self.etcd_url), &transaction);
         }
         let cached = format!("{path}?resourceVersion=0&fieldSelector=metadata.name={name}");
-        within(Duration::from_secs(300), "the API server has them", || {
-            let list = self.admin(&["get", "--raw", &cached]).stdout;
-            String::from_utf8_lossy(&list).contains(&name).then_some(())
-        });
+        within(
+            Duration::from_secs(300),
+            "the API server's cache contains the new objects",
+            || {
+                let list = self.admin(&["get", "--raw", &cached]).stdout;
+                String::from_utf8_lossy(&list).contains(&name).then_some(())
+            },
+        );
     }
 }
 
-fn pod(name: &str, annotation: usize) -> Value {
+fn pod(name: &str, annotation_size: usize) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": name, "namespace": "default", "annotations": {"a": "x".repeat(annotation)}},
+        "metadata": {"name": name, "namespace": "default", "annotations": {"a": "x".repeat(annotation_size)}},
         "spec": {"schedulerName": "nobody", "automountServiceAccountToken": false, "containers": [{"name": "c", "image": "i"}]},
     })
 }

@@ -16,17 +16,14 @@ use crate::system::process::{until, write_atomically};
 
 /// Presents no client certificate, and records the CA names that the server accepts.
 #[derive(Debug, Default)]
-struct Listener {
+struct CaNameRecorder {
     subjects: Mutex<Vec<Vec<u8>>>,
 }
 
-impl ResolvesClientCert for Listener {
+impl ResolvesClientCert for CaNameRecorder {
     fn resolve(&self, subjects: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let mut kept = self
-            .subjects
-            .lock()
-            .expect("no thread panics while it holds this");
-        *kept = subjects.iter().map(|subject| subject.to_vec()).collect();
+        let mut recorded = self.subjects.lock().expect("the mutex is not poisoned");
+        *recorded = subjects.iter().map(|subject| subject.to_vec()).collect();
         None
     }
 
@@ -39,20 +36,13 @@ impl Cluster {
     /// Adds a client CA to the bundle, and waits until the API server has reloaded it.
     pub fn trust_client_ca(&self, pem: &str) {
         {
-            let mut bundle = self
-                .client_cas
-                .lock()
-                .expect("no thread panics while it holds this");
+            let mut bundle = self.client_cas.lock().expect("the mutex is not poisoned");
             bundle.push_str(pem);
             write_atomically(&self.client_ca_file(), &bundle);
         }
         until("the API server has read the client CA bundle", || {
             // Other tests may change the bundle concurrently.
-            let bundle = self
-                .client_cas
-                .lock()
-                .expect("no thread panics while it holds this")
-                .clone();
+            let bundle = self.client_cas.lock().expect("the mutex is not poisoned").clone();
             (self.advertised_cas() == subjects(&bundle)).then_some(())
         });
     }
@@ -65,22 +55,22 @@ impl Cluster {
     /// Returns the client CA names from the API server's handshake. The API server trusts a new bundle before it advertises it, so every
     /// listed CA is already trusted.
     fn advertised_cas(&self) -> Vec<Vec<u8>> {
-        let listener = Arc::new(Listener::default());
+        let recorder = Arc::new(CaNameRecorder::default());
         let config = ClientConfig::builder_with_provider(tls_provider())
             .with_safe_default_protocol_versions()
             .expect("the crypto provider supports the default TLS versions")
             .with_root_certificates(roots(&self.ca))
-            .with_client_cert_resolver(Arc::clone(&listener) as Arc<dyn ResolvesClientCert>);
+            .with_client_cert_resolver(Arc::clone(&recorder) as Arc<dyn ResolvesClientCert>);
         let name = ServerName::try_from("localhost").expect("a name");
         let mut tls = ClientConnection::new(Arc::new(config), name).expect("a usable configuration");
         let address = self.url.trim_start_matches("https://");
         let mut tcp = TcpStream::connect(address).expect("the API server listens");
         tls.complete_io(&mut tcp)
             .expect("a handshake without a certificate succeeds");
-        let mut listed = listener
+        let mut listed = recorder
             .subjects
             .lock()
-            .expect("no thread panics while it holds this")
+            .expect("the mutex is not poisoned")
             .clone();
         listed.sort();
         listed

@@ -25,9 +25,12 @@ impl Image {
                 ["USER", user] => config["User"] = user.into(),
                 ["ENTRYPOINT", program] => {
                     config["Entrypoint"] =
-                        serde_json::from_str(program).expect("the form that needs no shell");
+                        serde_json::from_str(program).expect("ENTRYPOINT is in exec (JSON) form");
                 }
-                _ => panic!("{}: this harness does not know {line}", file.display()),
+                _ => panic!(
+                    "{}: the test harness does not support this instruction: {line}",
+                    file.display()
+                ),
             }
         }
         Self { copies, config }
