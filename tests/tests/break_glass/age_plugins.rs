@@ -14,7 +14,7 @@ const HOSTILE: &str = "touch \u{1b}[2J\u{202e}\u{9b}8m me";
 /// `HOSTILE` after escaping.
 const ESCAPED: &str = "touch \\u{1b}[2J\\u{202e}\\u{9b}8m me";
 
-/// Starts `open` in Alice's terminal, with her share and that of `other`.
+/// Starts `open` in Alice's terminal, with her share and the share of the holder named `other`.
 fn open(quorum: &Quorum, other: &str) -> Terminal {
     let shares = quorum.shares(&["alice", other]);
     let args: Vec<_> = OPEN
@@ -22,7 +22,7 @@ fn open(quorum: &Quorum, other: &str) -> Terminal {
         .chain(shares.iter().map(String::as_str))
         .collect();
     let mut ceremony = quorum.participant("alice").start_in_terminal(&args);
-    // The API server in these tests trusts no kit.
+    // The API server in these tests does not trust the kit, so `open` prompts for confirmation.
     ceremony.wait_for("Ask the quorum anyway?");
     ceremony.type_line("yes");
     ceremony
@@ -32,14 +32,14 @@ fn open(quorum: &Quorum, other: &str) -> Terminal {
 #[ignore = "extended: needs age"]
 fn post_quantum_share_opens_once_plugin_is_installed() {
     let dir = DIRS.dir("quorum");
-    let table = Participant::new(&dir, "table", KeyKind::X25519);
-    table.configure_cluster(DIRS.shared_cluster(), "https://localhost:1");
+    let creator = Participant::new(&dir, "creator", KeyKind::X25519);
+    creator.configure_cluster(DIRS.shared_cluster(), "https://localhost:1");
     let holders = vec![
         Participant::new(&dir, "alice", KeyKind::PostQuantum),
         Participant::new(&dir, "bob", KeyKind::Passphrase),
     ];
     let names: Vec<_> = holders.iter().map(Participant::holder_arg).collect();
-    let missing = table.start_in_terminal(&[
+    let missing = creator.start_in_terminal(&[
         "init",
         "--threshold",
         "2",
@@ -57,8 +57,8 @@ fn post_quantum_share_opens_once_plugin_is_installed() {
         "{}",
         missing.output
     );
-    install_pq(&table.machine);
-    let quorum = Quorum::create(&table, holders, &[]);
+    install_pq(&creator.machine);
+    let quorum = Quorum::create(&creator, holders, &[]);
 
     let mut ceremony = open(&quorum, "bob");
     ceremony.wait_for("Could not find 'age-plugin-pq' on the PATH");
@@ -74,15 +74,15 @@ fn post_quantum_share_opens_once_plugin_is_installed() {
 #[test]
 fn tolerates_failing_or_hostile_plugin() {
     const PIN: &str = "428571";
-    let dir = DIRS.dir("asking");
-    let table = Participant::new(&dir, "table", KeyKind::X25519);
-    table.configure_cluster(DIRS.shared_cluster(), "https://localhost:1");
-    install_fake(&table.machine, "");
+    let dir = DIRS.dir("hostile");
+    let creator = Participant::new(&dir, "creator", KeyKind::X25519);
+    creator.configure_cluster(DIRS.shared_cluster(), "https://localhost:1");
+    install_fake(&creator.machine, "");
     let holders = vec![
         Participant::new(&dir, "alice", KeyKind::Plugin),
         Participant::new(&dir, "bob", KeyKind::X25519),
     ];
-    let quorum = Quorum::create(&table, holders, &[]);
+    let quorum = Quorum::create(&creator, holders, &[]);
     let alice = quorum.participant("alice");
     install_fake(&alice.machine, "exit 1");
     let mut ceremony = open(&quorum, "bob");

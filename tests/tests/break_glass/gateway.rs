@@ -63,7 +63,7 @@ impl Client {
     }
 
     #[track_caller]
-    fn is_refused(&self, status: u16, reason: &str) {
+    fn assert_refused(&self, status: u16, reason: &str) {
         let response = self.get(SECRETS, &[]);
         let body = response.json().to_string();
         assert!(response.status == status && body.contains(reason), "{body}");
@@ -77,10 +77,11 @@ impl Client {
     }
 }
 
-/// The gateway ends a watch by closing its connection. A watch that the API server ends is a complete response, which fails this.
+/// Waits until the gateway closes the watch's connection. Panics if the response completes normally, because that means that the
+/// API server ended the watch.
 fn wait_until_closed(watch: Response) {
     let body = runtime().block_on(async { tokio::time::timeout(TIMEOUT, watch.bytes()).await });
-    body.expect("the watch ends")
+    body.expect("the watch is closed before the timeout")
         .expect_err("the gateway closed the connection");
 }
 
@@ -138,9 +139,9 @@ fn rejects_unknown_kit_or_invalid_validity_period() {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "refusals");
     let quorum = configure(&issuer);
-    Client::new(&Quorum::new(&issuer.url, None), &issuer).is_refused(401, "is not listed");
-    Client::expiring_at(unix_time(), &quorum, &issuer).is_refused(401, "has expired");
-    Client::expiring_at(unix_time() + 7200, &quorum, &issuer).is_refused(401, "not valid yet");
+    Client::new(&Quorum::new(&issuer.url, None), &issuer).assert_refused(401, "is not listed");
+    Client::expiring_at(unix_time(), &quorum, &issuer).assert_refused(401, "has expired");
+    Client::expiring_at(unix_time() + 7200, &quorum, &issuer).assert_refused(401, "not valid yet");
 }
 
 #[test]
@@ -167,7 +168,7 @@ fn a_watch_ends_with_its_certificate() {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "expiry");
     let quorum = configure(&issuer);
-    // On a slow machine, a certificate can expire before its watch has started.
+    // On a slow machine, a certificate can expire before its watch has started, so retry with longer lifetimes.
     let open = [3, 10, 60].into_iter().find_map(|seconds| {
         let not_after = unix_time() + seconds;
         let watch = Client::expiring_at(not_after, &quorum, &issuer).watch();
@@ -188,7 +189,7 @@ fn removing_a_kit_ends_its_sessions() {
     assert_eq!(watch.status(), 200);
     let new = Client::new(&configure(&issuer), &issuer);
     wait_until_closed(watch);
-    old.is_refused(401, "is not listed");
+    old.assert_refused(401, "is not listed");
     assert_eq!(new.get(SECRETS, &[]).status, 200);
 }
 
@@ -208,9 +209,9 @@ fn only_its_credential_id_revokes_a_certificate() {
     cluster.revoke("break-glass-user", &user);
     let credential = json!({"target": {"credentialId": stolen.credential_id}, "reason": "key copied"});
     cluster.revoke("break-glass-credential", &credential);
-    // Revocations arrive in order, so both are in force now.
+    // The issuer receives revocations in order, so both are in effect once the second one closes the watch.
     wait_until_closed(watch);
-    stolen.is_refused(403, "access was revoked: key copied");
+    stolen.assert_refused(403, "access was revoked: key copied");
     assert_eq!(
         findings_for(&issuer, &stolen.credential_id),
         ["break-glass-used", "known-bad-credential"]

@@ -17,17 +17,17 @@ use crate::break_glass::offline::share;
 
 static DIRS: TestDirs = TestDirs::new("key_exposure");
 
-/// Reconstructs the CA's private scalar from all shares. Only this test does so.
+/// Reconstructs the CA's private scalar from all shares. The Gatepass binaries never do this.
 #[expect(
     clippy::disallowed_methods,
-    reason = "to look for the key, one has to know it; no program of ours can compute it"
+    reason = "the test needs the key in order to search for it; the Gatepass binaries never reconstruct it"
 )]
 fn ca_key(shares: &[Share]) -> Vec<u8> {
     let keys: Vec<KeyPackage> = shares.iter().map(|share| share.key().clone()).collect();
-    let key = reconstruct(&keys).expect("a quorum");
-    let own = frost_ed25519::VerifyingKey::from(&key);
+    let key = reconstruct(&keys).expect("the shares form a quorum");
+    let public_key = frost_ed25519::VerifyingKey::from(&key);
     assert_eq!(
-        &own,
+        &public_key,
         shares[0].key().verifying_key(),
         "the reconstructed key is the CA's"
     );
@@ -41,7 +41,7 @@ fn encodings(scalar: &[u8]) -> Vec<Vec<u8>> {
     for bytes in [scalar, &reversed] {
         encodings.push(HEXLOWER.encode(bytes).into_bytes());
         encodings.push(HEXUPPER.encode(bytes).into_bytes());
-        // The scalar inside a longer Base64 string, at each of the three alignments, without the characters that depend on adjacent bytes.
+        // Inside a longer Base64 string, the scalar can have three alignments. Omit the characters that depend on adjacent bytes.
         for shift in 0..3 {
             let shifted = [&[0; 2][..shift], bytes].concat();
             let whole = bytes.len() + shift;
@@ -72,9 +72,9 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Returns the files that contain any needle. Also searches without whitespace, because ASCII armor wraps lines.
+/// Returns the files that contain any of `needles`. Also searches each file with its whitespace removed, because ASCII armor wraps lines.
 fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf> {
-    let holds = |path: &&PathBuf| {
+    let contains_needle = |path: &&PathBuf| {
         let bytes = fs::read(path).expect("the path is readable");
         let joined: Vec<u8> = bytes
             .iter()
@@ -86,7 +86,7 @@ fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf>
             .iter()
             .any(|needle| within(&bytes, needle) || within(&joined, needle))
     };
-    files.iter().filter(holds).cloned().collect()
+    files.iter().filter(contains_needle).cloned().collect()
 }
 
 /// Asserts that the memory of a process contains `shares` but not the key. `what` names the process in failure messages.
@@ -96,18 +96,18 @@ fn assert_key_absent(what: &str, process: u32, key: &[u8], shares: &[&Share]) {
     let found = count(process, &scalars.collect::<Vec<_>>());
     assert!(
         found.iter().all(|count| *count > 0),
-        "{what}: the shares are there: {found:?}"
+        "{what}: the scan did not find every share in memory: {found:?}"
     );
     let found = count(process, &encodings(key));
     assert!(
         found.iter().all(|count| *count == 0),
-        "{what}: the key is there: {found:?}"
+        "{what}: the CA key is in memory: {found:?}"
     );
 }
 
 #[test]
 fn ca_key_never_appears_in_files_or_memory() {
-    let dir = DIRS.dir("nowhere");
+    let dir = DIRS.dir("scan");
     let quorum = Quorum::new(&dir);
     let shares = ["alice", "bob", "carol"].map(|name| share(quorum.participant(name)));
     let key = ca_key(&shares);
@@ -126,7 +126,7 @@ fn ca_key_never_appears_in_files_or_memory() {
     assert_eq!(
         count(bob.pid(), &others),
         [0, 0],
-        "bob's machine never has another's share"
+        "Bob's process must not contain another holder's share"
     );
     requester.send(&quorum.approve_request("carol", &request).1);
     requester.finish().expect_ok();
@@ -150,14 +150,14 @@ fn ca_key_never_appears_in_files_or_memory() {
         assert_eq!(
             files_containing(&all, &encodings(&scalar)),
             BTreeSet::new(),
-            "not encrypted"
+            "a file contains an unencrypted share"
         );
     }
     // Positive control: the search finds a planted key.
     let planted = dir.join("planted");
     let base64 = BASE64.encode(&[b"{\"key\":", &*key, b"}"].concat());
     let (one, two) = base64.split_at(25);
-    fs::write(&planted, format!("{one}\n{two}\n")).expect("the scratch directory is writable");
+    fs::write(&planted, format!("{one}\n{two}\n")).expect("the test directory is writable");
     assert_eq!(
         files_containing(&files(&dir), &encodings(&key)),
         BTreeSet::from([planted.clone()])

@@ -30,12 +30,12 @@ fn doctor(participant: &Participant) -> Vec<Value> {
 #[test]
 fn drill_verifies_shares_without_granting_access() {
     let dir = DIRS.dir("drill");
-    // The break-glass group has no binding yet.
+    // The break-glass group has no ClusterRoleBinding yet.
     let cluster = &Cluster::start(&DIRS.dir("drill-cluster"));
-    let table = Participant::new(&dir, "table", KeyKind::X25519);
-    table.configure_cluster(cluster, "https://localhost:1");
+    let creator = Participant::new(&dir, "creator", KeyKind::X25519);
+    creator.configure_cluster(cluster, "https://localhost:1");
     let holders = ["alice", "bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
-    let quorum = Quorum::create(&table, holders.into(), &[]);
+    let quorum = Quorum::create(&creator, holders.into(), &[]);
     let alice = quorum.participant("alice");
     // Alice is an administrator whose kubeconfig does not use the plugin.
     let kubeconfig = fs::read_to_string(cluster.admin_kubeconfig()).expect("a kubeconfig");
@@ -121,9 +121,9 @@ fn emergency_session_is_audited_after_issuer_outage() {
     let alice = Participant::on(world.machine("alice"), "alice", KeyKind::X25519);
     alice.machine.whoami();
     let bob = Participant::new(&world.dir, "bob", KeyKind::X25519);
-    let table = Participant::new(&world.dir, "table", KeyKind::X25519);
-    table.configure_cluster(cluster, &world.issuer.url);
-    let quorum = Quorum::create(&table, vec![alice, bob], &[]);
+    let creator = Participant::new(&world.dir, "creator", KeyKind::X25519);
+    creator.configure_cluster(cluster, &world.issuer.url);
+    let quorum = Quorum::create(&creator, vec![alice, bob], &[]);
     quorum.trusted_by(cluster);
     let alice = quorum.participant("alice");
     let open = || {
@@ -137,28 +137,29 @@ fn emergency_session_is_audited_after_issuer_outage() {
             .to_owned()
     };
     let wait_for_finding = |world: &World, id: &str| {
-        until("the audit sink reports the session", || {
+        until("the issuer reports a finding for the emergency session", || {
             (findings_for(&world.issuer, id) == ["break-glass-used"]).then_some(())
         });
     };
 
     world.issuer.halt();
     let id = open();
-    let who = || {
+    let username = || {
         alice
             .kubectl_in_emergency_session(&["auth", "whoami", "-o", "json"])
             .json()["status"]["userInfo"]["username"]
             .clone()
     };
-    assert_eq!(who(), "break-glass:alice");
+    assert_eq!(username(), "break-glass:alice");
     world.issuer.resume();
     // The emergency session keeps its permissions when the issuer recovers.
-    assert_eq!(who(), "break-glass:alice");
+    assert_eq!(username(), "break-glass:alice");
     wait_for_finding(&world, &id);
     alice.run(&["close"]).expect_ok();
     assert_eq!(alice.machine.whoami()["username"], "alice");
 
-    // After a long outage the API server has stopped retrying its audit events, so `close` presents the certificate once more.
+    // After a long outage the API server has stopped retrying its audit events, so `close` uses the certificate once more to cause
+    // a finding.
     world.issuer.halt();
     let id = open();
     world.issuer.resume();
@@ -198,7 +199,7 @@ fn reports_fifos_with_hostile_names_safely() {
         std::os::unix::fs::DirBuilderExt::mode(&mut mode, 0o700);
         mode.recursive(true)
             .create(dir)
-            .expect("the scratch directory is writable");
+            .expect("the test directory is writable");
         alice
             .machine
             .run(alice.machine.command("mkfifo").arg(dir.join(file)))
@@ -220,14 +221,14 @@ fn reports_fifos_with_hostile_names_safely() {
         doctor.contains(": it is a pipe, a socket or a device, not a regular file"),
         "{doctor}"
     );
-    let mut kubectls = alice.machine.command("kubectl-gatepass");
-    kubectls.arg("get-credential").env(
+    let mut get_credential = alice.machine.command("kubectl-gatepass");
+    get_credential.arg("get-credential").env(
         "KUBERNETES_EXEC_INFO",
         r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":false}}"#,
     );
     let served = alice
         .machine
-        .run(&mut kubectls)
+        .run(&mut get_credential)
         .expect_refused(&[": it is a pipe, a socket or a device, not a regular file"]);
     for output in [status, doctor, served.stderr] {
         assert!(!output.lines().any(|line| line.starts_with("bob: ")), "{output}");

@@ -28,7 +28,7 @@ const DEAD_ISSUER: &str = "https://localhost:1";
 const HOUR: i64 = 3600;
 const NO_ENTRY: &str = "no kubeconfig context runs kubectl-gatepass for https://";
 
-/// Asserts that kubectl authenticates as the user who opened the emergency session, and prints the notice every time.
+/// Asserts that kubectl authenticates as the user who opened the emergency session, and that every command prints the session's notice.
 fn assert_access(participant: &Participant) {
     let whoami = participant.kubectl_in_emergency_session(&["auth", "whoami", "-o", "json"]);
     let user = &whoami.json()["status"]["userInfo"];
@@ -60,17 +60,17 @@ fn assert_no_access(participant: &Participant) {
 }
 
 /// Whether any file under `dir` contains a private key.
-fn private_key_below(dir: &Path) -> bool {
-    let marks = BTreeSet::from(["PRIVATE KEY-----".to_owned()]);
-    !leaks::in_files(dir, &marks, &|_| false).is_empty()
+fn contains_private_key(dir: &Path) -> bool {
+    let needles = BTreeSet::from(["PRIVATE KEY-----".to_owned()]);
+    !leaks::in_files(dir, &needles, &|_| false).is_empty()
 }
 
 #[test]
 fn local_quorum_grants_access_until_expiry_or_close() {
-    if !run_isolated(&DIRS.dir("side")) {
+    if !run_isolated(&DIRS.dir("local-netns")) {
         return;
     }
-    let dir = DIRS.dir("side-by-side");
+    let dir = DIRS.dir("local");
     let cluster = Cluster::start(&dir.join("cluster"));
     let clock = Clock::new(&dir, 0);
     let machine = Machine::without_idp(&dir.join("alice"), Some(&clock), None);
@@ -111,22 +111,22 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     assert!(!opened.output.contains("BEGIN GATEPASS"), "{}", opened.output);
     assert!(!opened.output.contains(NO_ENTRY), "{}", opened.output);
     assert_access(&alice);
-    assert!(private_key_below(&alice.machine.dir.join("state")));
+    assert!(contains_private_key(&alice.machine.dir.join("state")));
     let closed = alice.run(&["close"]).expect_ok();
     assert!(
         closed.stderr.contains("is closed, and its key is deleted"),
         "{}",
         closed.stderr
     );
-    assert!(!private_key_below(&alice.machine.dir.join("state")));
+    assert!(!contains_private_key(&alice.machine.dir.join("state")));
     assert_no_access(&alice);
     alice
         .run(&["close"])
         .expect_refused(&["no emergency session is open"]);
 
     // If the kubeconfig does not use the plugin, the suggested commands give access.
-    let own = alice.machine.read_kubeconfig();
-    let mut other = own.clone();
+    let original = alice.machine.read_kubeconfig();
+    let mut other = original.clone();
     other["users"][0]["user"]["exec"]["command"] = json!("kubelogin");
     alice.machine.write_kubeconfig(&other);
     let opened = alice.start_in_terminal(&open).answer_prompts(&rules).expect_ok();
@@ -141,9 +141,9 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         .machine
         .run(shell.args(["-ec", &format!("{write}\n{then}")]));
     assert!(run.expect_ok().stderr.contains("BREAK-GLASS: "));
-    alice.machine.write_kubeconfig(&own);
+    alice.machine.write_kubeconfig(&original);
 
-    // A second emergency session replaces the first, and the output names the first one's credential.
+    // A second emergency session replaces the first, and the output shows the first session's credential ID.
     let first = emergency_sessions(&alice)[0]["credentialId"].clone();
     let opened = alice.start_in_terminal(&open).answer_prompts(&rules).expect_ok();
     let again = "to replace it? [yes/no]";
@@ -158,7 +158,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     clock.set(HOUR);
     assert_no_access(&alice);
     assert_eq!(emergency_sessions(&alice), [Value::Null; 0]);
-    assert!(!private_key_below(&alice.machine.dir.join("state")));
+    assert!(!contains_private_key(&alice.machine.dir.join("state")));
 
     // Validity follows the API server's clock, not the client's.
     clock.set(-2 * HOUR);
@@ -172,7 +172,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     assert_eq!(alice.machine.whoami()["username"], "break-glass:alice");
 }
 
-/// A prompter that answers no prompt.
+/// A `Prompter` that returns `None` for every prompt.
 struct NoPrompts;
 
 impl Prompter for NoPrompts {
@@ -196,37 +196,36 @@ pub(crate) fn share(participant: &Participant) -> Share {
     let prompter = Arc::new(NoPrompts) as Arc<dyn Prompter>;
     let keys =
         read_identities("key", participant.secret().as_bytes(), &prompter).expect("the harness made the key");
-    let file = fs::read_to_string(participant.file(SHARE)).expect("the share file is there");
+    let file = fs::read_to_string(participant.file(SHARE)).expect("the share file exists");
     Share::decrypt(&file, &keys, prompter.as_ref()).expect("the share is encrypted to that key")
 }
 
 #[test]
 fn last_remote_holder_needs_one_round_trip() {
-    if !run_isolated(&DIRS.dir("far")) {
+    if !run_isolated(&DIRS.dir("remote-netns")) {
         return;
     }
-    let dir = DIRS.dir("apart");
+    let dir = DIRS.dir("remote");
     let cluster = Cluster::start(&dir.join("cluster"));
-    let table = Participant::new(&dir, "table", KeyKind::X25519);
-    table.configure_cluster(&cluster, DEAD_ISSUER);
+    let creator = Participant::new(&dir, "creator", KeyKind::X25519);
+    creator.configure_cluster(&cluster, DEAD_ISSUER);
     // Bob has no network access. His messages could be relayed by telephone.
     let holders = vec![
         Participant::new(&dir, "alice", KeyKind::X25519),
         Participant::new(&dir, "bob", KeyKind::SshEd25519).offline(),
         Participant::new(&dir, "carol", KeyKind::SshRsa),
     ];
-    let quorum = Quorum::create(&table, holders, &[]);
+    let quorum = Quorum::create(&creator, holders, &[]);
     quorum.trusted_by(&cluster);
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
     alice.configure_cluster(&cluster, DEAD_ISSUER);
-    // Bob has no stored kit, so he names his share file the first time, as the runbook says.
-    fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass"))
-        .expect("the kit was stored there");
+    // Bob has no stored kit, so he passes the path of his share file in the first ceremony, as the runbook says.
+    fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass")).expect("Bob has a stored kit");
 
     let mut requester = quorum.start_with_share("alice", &OPEN);
     let request = requester.next_message();
     let (approver, response) = quorum.approve_request("bob", &request);
-    // Bob's process exits before Alice's receives his response.
+    // Bob's process exits before Alice's process receives his response.
     let approved = approver.finish().expect_ok();
     requester.send(&response);
     let opened = requester.finish().expect_ok();
@@ -238,13 +237,13 @@ fn last_remote_holder_needs_one_round_trip() {
     for stderr in [&approved.stderr, &opened.stderr] {
         assert!(
             !stderr.contains("[yes/no]"),
-            "the request and the verification words imply approval: {stderr}"
+            "no confirmation prompt is expected, because making the request or typing the verification words is the approval: {stderr}"
         );
     }
     assert_access(alice);
     alice.run(&["close"]).expect_ok();
 
-    // The second time, the paths of the share files are remembered. Alice also has a different login name here.
+    // In the second ceremony, the plugin reuses the saved share file paths. Alice's OS username also differs from her holder name.
     let mut command = alice.command(&[&OPEN[..], &["--as", "alice"]].concat());
     command.env("USER", "asmith");
     let mut requester = PipedProcess::start("alice", command);
@@ -288,7 +287,7 @@ fn last_remote_holder_needs_one_round_trip() {
     assert_eq!(report.matches("; verified: signed by bob").count(), 2, "{report}");
     // A forged log claims that Carol signed.
     let log = fs::read_to_string(log_file(bob)).expect("Bob's log exists");
-    let forged = alice.file("lied");
+    let forged = alice.file("forged.log");
     fs::write(&forged, log.replace(r#""holder":"bob""#, r#""holder":"carol""#))
         .expect("the home directory is writable");
     let refused = alice.run(&["report", &path_arg(&forged)]).expect_refused(&[]);
@@ -298,13 +297,13 @@ fn last_remote_holder_needs_one_round_trip() {
         refused.stdout
     );
     // Without the kit, the report says what it could not verify.
-    let stranger = Participant::new(&dir, "stranger", KeyKind::X25519);
-    let output = stranger.run(&["report", &bobs]).expect_ok().stdout;
+    let auditor = Participant::new(&dir, "auditor", KeyKind::X25519);
+    let output = auditor.run(&["report", &bobs]).expect_ok().stdout;
     assert!(
         output.contains("not verified, because its kit is not on this machine"),
         "{output}"
     );
-    install_kit(&stranger, &quorum.file);
-    let output = stranger.run(&["report", &bobs]).expect_ok().stdout;
+    install_kit(&auditor, &quorum.file);
+    let output = auditor.run(&["report", &bobs]).expect_ok().stdout;
     assert!(output.contains("; verified: signed by bob"), "{output}");
 }

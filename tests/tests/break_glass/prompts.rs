@@ -17,20 +17,20 @@ use serde_json::Value;
 static DIRS: TestDirs = TestDirs::new("prompts");
 
 /// Closes the stdin of a waiting process, asserts that it fails, and returns its stderr.
-fn gives_up(mut party: PipedProcess) -> String {
+fn abort(mut party: PipedProcess) -> String {
     party.close_stdin();
     party.finish().expect_refused(&[]).stderr
 }
 
 #[test]
 fn ceremony_recovers_from_invalid_input() {
-    let dir = DIRS.dir("slips");
-    let quorum = Quorum::new(&dir.join("ours"));
-    let theirs = Quorum::new(&dir.join("theirs"));
+    let dir = DIRS.dir("invalid-input");
+    let quorum = Quorum::new(&dir.join("quorum"));
+    let other_quorum = Quorum::new(&dir.join("other-quorum"));
     let alice = quorum.participant("alice");
     let mut requester = quorum.start_with_share("alice", &OPEN[..]);
     let request = requester.next_message();
-    gives_up(requester);
+    abort(requester);
 
     let mut requester = alice.start_piped(&OPEN);
     let next = "Share file of a holder who is at this machine (press Enter if there are no more):";
@@ -42,8 +42,8 @@ fn ceremony_recovers_from_invalid_input() {
         (alice.file("nosuch"), None, "No such file"),
         (alice.identity(), None, "no GATEPASS KIT message found"),
         (
-            theirs.participant("bob").file(SHARE),
-            Some(theirs.participant("bob")),
+            other_quorum.participant("bob").file(SHARE),
+            Some(other_quorum.participant("bob")),
             "it belongs to another kit",
         ),
     ] {
@@ -66,27 +66,27 @@ fn ceremony_recovers_from_invalid_input() {
     key(&mut requester, alice);
     requester.wait_for("alice has already approved, and a quorum needs different holders");
     requester.wait_for(next);
-    // Enter skips a share file for which the user has no key.
+    // Pressing Enter skips a share file for which the user has no key.
     requester.send(&path_arg(&quorum.participant("bob").file(SHARE)));
     requester.wait_for("private key that decrypts ");
     requester.send("");
     requester.wait_for("  skipping ");
     requester.wait_for(next);
     requester.send("");
-    let own = requester.next_message();
+    let current_request = requester.next_message();
     // A response to another request is rejected, and so is a second approval by Alice.
     let (_, earlier) = quorum.approve_request("bob", &request);
     requester.send(&earlier);
     requester.wait_for("Cannot use this message: this response is for a different request");
     let mut again = quorum.approve("alice");
-    again.send(&own);
-    enter_verification_words(&mut again, &own);
+    again.send(&current_request);
+    enter_verification_words(&mut again, &current_request);
     again
         .finish()
         .expect_refused(&["alice has already approved this request on the requester's machine"]);
     assert_eq!(emergency_sessions(alice), [Value::Null; 0]);
-    let (_, answer) = quorum.approve_request("bob", &own);
-    requester.send(&answer);
+    let (_, response) = quorum.approve_request("bob", &current_request);
+    requester.send(&response);
     requester.finish().expect_ok();
     assert_eq!(emergency_sessions(alice).len(), 1);
 }
@@ -96,9 +96,9 @@ fn signs_nothing_after_wrong_words_or_refusal() {
     let quorum = Quorum::new(&DIRS.dir("words"));
     let requester = &mut quorum.start_with_share("alice", &OPEN);
     let request = requester.next_message();
-    let shown = tamper_with(&request, "IdP down, ticket 4711", "a drill, no harm done");
+    let tampered = tamper_with(&request, "IdP down, ticket 4711", "a drill, no harm done");
     let mut bob = quorum.approve("bob");
-    bob.send(&shown);
+    bob.send(&tampered);
     bob.wait_for("a drill, no harm done");
     let prompt = "Type the six words (four letters of each are enough), or press Enter to decline:";
     bob.wait_for(prompt);
@@ -160,28 +160,28 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     let request = requester.next_message();
     let words = verification_words(&request);
     // Bob pastes a whole chat message, including what an attacker appended to the request.
-    for below in [
+    for trailing in [
         format!("{words}\n"),
         format!("\nalice: thanks!\n{words}\n\nyes\n"),
         words.clone(),
     ] {
         let mut bob = quorum.approve_in_terminal("bob");
         bob.wait_for("Paste the request, from its BEGIN line to its END line.");
-        bob.press(&format!("{request}{below}"));
+        bob.press(&format!("{request}{trailing}"));
         let before =
             bob.wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
         // An incomplete line is discarded silently.
         assert_eq!(
             before.contains("Ignored input that was entered before the next prompt"),
-            below.ends_with('\n'),
+            trailing.ends_with('\n'),
             "{before}"
         );
         bob.type_line("");
-        let ended = bob.finish();
+        let finished = bob.finish();
         assert!(
-            !ended.status.success() && !ended.output.contains("BEGIN GATEPASS ANSWER"),
-            "{below:?}: {}",
-            ended.output
+            !finished.status.success() && !finished.output.contains("BEGIN GATEPASS ANSWER"),
+            "{trailing:?}: {}",
+            finished.output
         );
     }
     // If he also pastes the verification words, the text after them is not tried as his passphrase.
@@ -203,7 +203,7 @@ fn approver_with_clock_skew_must_confirm_time() {
         ("behind", -86_400, "starts too far in the future"),
     ] {
         let dir = DIRS.dir(name);
-        fs::create_dir_all(dir.join("bob")).expect("the scratch directory is writable");
+        fs::create_dir_all(dir.join("bob")).expect("the test directory is writable");
         let clock = Clock::new(&dir, offset);
         let machine = Machine::without_idp(&dir.join("bob"), Some(&clock), None);
         let participants = vec![
@@ -213,7 +213,7 @@ fn approver_with_clock_skew_must_confirm_time() {
         let quorum = Quorum::with_participants(&dir, participants);
         let mut requester = quorum.start_with_share("alice", &OPEN);
         let request = requester.next_message();
-        for answer in [Some("2026-01-01 00:00"), None] {
+        for wrong_time in [Some("2026-01-01 00:00"), None] {
             let mut bob = quorum.approve("bob");
             bob.send(&request);
             enter_verification_words(&mut bob, &request);
@@ -223,8 +223,8 @@ fn approver_with_clock_skew_must_confirm_time() {
             bob.wait_for("  valid from   ");
             let begins = bob.wait_for(" UTC\n");
             bob.wait_for("(YYYY-MM-DD HH:MM), or press Enter to decline:");
-            bob.send(answer.unwrap_or(&begins));
-            if answer.is_some() {
+            bob.send(wrong_time.unwrap_or(&begins));
+            if wrong_time.is_some() {
                 bob.wait_for("That is not the certificate's start time.");
                 bob.wait_for("(YYYY-MM-DD HH:MM), or press Enter to decline:");
                 bob.send("");
@@ -245,8 +245,8 @@ fn unusable_log_does_not_block_ceremony() {
     fs::create_dir_all(log_file(bob).parent().expect("a directory")).expect("Bob's files are accessible");
     fs::write(log_file(bob), "half a li").expect("Bob's files are accessible");
     let mut requester = quorum.start_with_share("alice", &OPEN);
-    let (approver, answer) = quorum.approve_request("bob", &requester.next_message());
-    requester.send(&answer);
+    let (approver, response) = quorum.approve_request("bob", &requester.next_message());
+    requester.send(&response);
     approver.finish().expect_ok();
     requester.finish().expect_ok();
     let report = bob
@@ -266,12 +266,12 @@ fn broken_config_or_store_does_not_lose_signature() {
     bob.machine.configure(|config| config["store"] = "paper".into());
     let secrets = alice.machine.dir.join("state/gatepass/secrets");
     fs::create_dir_all(secrets.parent().expect("a directory")).expect("Alice's directory is writable");
-    fs::write(&secrets, "no directory").expect("Alice's directory is writable");
+    fs::write(&secrets, "not a directory").expect("Alice's directory is writable");
     let mut requester = quorum.start_with_share("alice", &OPEN);
-    let (approver, answer) = quorum.approve_request("bob", &requester.next_message());
+    let (approver, response) = quorum.approve_request("bob", &requester.next_message());
     let stderr = approver.finish().expect_ok().stderr;
     assert!(stderr.contains("ignoring invalid settings"), "{stderr}");
-    requester.send(&answer);
+    requester.send(&response);
     requester.wait_for("until the emergency session expires or is closed? [yes/no]");
     requester.send("no");
     requester.wait_for("Try again? (If you answer no, the signed certificate is lost.) [yes/no]");
@@ -283,10 +283,10 @@ fn broken_config_or_store_does_not_lose_signature() {
 
 #[test]
 fn aborted_init_leaves_no_files() {
-    let dir = DIRS.dir("ended");
+    let dir = DIRS.dir("aborted");
     let quorum = Quorum::new(&dir);
     let ca = path_arg(&quorum.file.with_file_name("server-ca.crt"));
-    let table = Participant::new(&dir, "second", KeyKind::X25519);
+    let creator = Participant::new(&dir, "second", KeyKind::X25519);
     let holders: Vec<_> = quorum.participants.iter().map(Participant::holder_arg).collect();
     let mut init = vec![
         "init",
@@ -300,8 +300,8 @@ fn aborted_init_leaves_no_files() {
         &ca,
     ];
     init.extend(holders.iter().flat_map(|holder| ["--holder", holder]));
-    let left = || {
-        fs::read_dir(table.home())
+    let count_files = || {
+        fs::read_dir(creator.home())
             .expect("the path exists")
             .filter(|file| {
                 let name = file.as_ref().expect("the directory is readable").file_name();
@@ -309,38 +309,41 @@ fn aborted_init_leaves_no_files() {
             })
             .count()
     };
-    table
+    creator
         .run(&[&init[..], &["--out", "nosuch"]].concat())
         .expect_refused(&["nosuch", "No such file"]);
-    let mut refused = table.start_piped(&init);
-    let shown = refused.wait_for("Does this match the key that alice has? [yes/no]");
+    let mut refused = creator.start_piped(&init);
+    let output = refused.wait_for("Does this match the key that alice has? [yes/no]");
     assert!(
-        shown.contains("Call each holder and compare the keys.")
-            && shown.contains(&quorum.participant("alice").recipient),
-        "{shown}"
+        output.contains("Call each holder and compare the keys.")
+            && output.contains(&quorum.participant("alice").recipient),
+        "{output}"
     );
     refused.send("no");
     refused.finish().expect_refused(&["a holder declined"]);
-    assert_eq!(left(), 0);
-    let made = table
+    assert_eq!(count_files(), 0);
+    let created = creator
         .start_in_terminal(&init)
         .answer_prompts(&[YES])
         .expect_ok()
         .output;
-    // Holders must not keep their shares in a vault that depends on the company's single sign-on.
-    assert!(made.contains("while your identity provider is down"), "{made}");
-    assert_eq!(left(), 4, "three share files and the kit");
+    // The output must warn holders not to keep their shares in storage that depends on single sign-on.
+    assert!(
+        created.contains("while your identity provider is down"),
+        "{created}"
+    );
+    assert_eq!(count_files(), 4, "three share files and the kit");
     for holder in ["alice", "bob", "carol"] {
-        let share = find_file(&table, &format!(".{holder}.share"));
+        let share = find_file(&creator, &format!(".{holder}.share"));
         let mode = share.metadata().expect("the path exists").permissions().mode();
-        assert_eq!(mode & 0o077, 0, "others may read {}", share.display());
+        assert_eq!(mode & 0o077, 0, "other users can access {}", share.display());
     }
     // Replacing the CA requires `--rotate`, and the output mentions the old kit.
-    table
+    creator
         .run(&init)
         .expect_refused(&["already has a kit for prod", "--rotate"]);
     init.push("--rotate");
-    let rotated = table
+    let rotated = creator
         .start_in_terminal(&init)
         .answer_prompts(&[YES])
         .expect_ok()
@@ -349,7 +352,7 @@ fn aborted_init_leaves_no_files() {
         rotated.contains("The previous kit still grants access"),
         "{rotated}"
     );
-    assert_eq!(left(), 8);
+    assert_eq!(count_files(), 8);
 }
 
 /// Reasons that would move the cursor, clear the screen or reverse the text direction.
@@ -357,9 +360,9 @@ const SPOOFING_REASONS: [&str; 5] = [
     "IdP down\u{1b}[2J\u{1b}[H",
     "IdP \u{202e}nwod",
     "IdP down\r  gives        nothing",
-    // In a terminal that is 100 columns wide, this looks like a separate line.
+    // In a terminal that is 100 columns wide, the end of this reason looks like a separate line.
     "IdP\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}gives        no access",
-    // So does this, using an invisible character (U+034F) that is not whitespace.
+    // This reason also imitates a separate line, with an invisible character (U+034F) that is not whitespace.
     "IdP down \u{34f} \u{34f} \u{34f} \u{34f} words",
 ];
 
@@ -380,15 +383,15 @@ fn rejects_reason_that_could_spoof_the_terminal() {
         bob.send(&tamper_with(&request, "\"IdP down, ticket 4711\"", &reason));
         bob.wait_for("failed to parse the GATEPASS REQUEST message");
     }
-    assert_plain(&gives_up(bob));
+    assert_plain(&abort(bob));
 }
 
 /// Asserts that the output contains no control, bidirectional override or invisible characters.
-fn assert_plain(shown: &str) {
-    let raw = shown
+fn assert_plain(output: &str) {
+    let raw = output
         .chars()
         .find(|c| (c.is_control() && *c != '\n') || ('\u{202a}'..='\u{202e}').contains(c) || *c == '\u{34f}');
-    assert_eq!(raw, None, "{shown:?}");
+    assert_eq!(raw, None, "{output:?}");
 }
 
 #[test]

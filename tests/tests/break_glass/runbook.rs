@@ -17,34 +17,38 @@ const DEAD_ISSUER: &str = "https://localhost:1";
 const KEY_PASSPHRASE: &str = "correct horse battery";
 
 /// The share holders, the printed runbook, and an engineer who has only the runbook and the kit.
-struct Office {
+struct Fixture {
     quorum: Quorum,
-    page: String,
+    runbook: String,
     dave: Participant,
 }
 
-impl Office {
+impl Fixture {
     fn new(name: &'static str, cluster: &Cluster) -> Self {
         let dir = DIRS.dir(name);
-        let table = Participant::new(&dir, "table", KeyKind::X25519);
-        table.configure_cluster(cluster, DEAD_ISSUER);
+        let creator = Participant::new(&dir, "creator", KeyKind::X25519);
+        creator.configure_cluster(cluster, DEAD_ISSUER);
         let holders = vec![
             Participant::new(&dir, "bob", KeyKind::Passphrase),
             Participant::new(&dir, "carol", KeyKind::SshEd25519Locked(KEY_PASSPHRASE)),
             Participant::new(&dir, "erin", KeyKind::X25519),
         ];
-        let quorum = Quorum::create(&table, holders, &[]);
+        let quorum = Quorum::create(&creator, holders, &[]);
         quorum.trusted_by(cluster);
-        let page = table.run(&["verify", "--print"]).expect_ok().stdout;
+        let runbook = creator.run(&["verify", "--print"]).expect_ok().stdout;
         let dave = Participant::new(&dir, "dave", KeyKind::X25519);
         dave.configure_cluster(cluster, DEAD_ISSUER);
         install_kit(&dave, &quorum.file);
-        Self { quorum, page, dave }
+        Self {
+            quorum,
+            runbook,
+            dave,
+        }
     }
 
-    /// The one runbook command that contains `word`.
+    /// The runbook command that contains `word`. There must be exactly one.
     fn command(&self, word: &str) -> String {
-        let commands = runbook_commands(&self.page);
+        let commands = runbook_commands(&self.runbook);
         let with = commands
             .iter()
             .filter(|command| command.split(' ').any(|typed| typed == word));
@@ -72,16 +76,16 @@ fn copy(terminal: &mut Terminal, kind: &str) -> String {
 }
 
 /// Uses the emergency session, then closes it as the runbook says.
-fn works_and_closes(office: &Office, shell: &mut Terminal) {
-    let shown = type_command(shell, "kubectl auth whoami");
+fn use_and_close_session(fixture: &Fixture, shell: &mut Terminal) {
+    let output = type_command(shell, "kubectl auth whoami");
     assert!(
-        shown.contains("BREAK-GLASS: ") && shown.contains("break-glass:dave") && !shown.contains("rror"),
-        "{shown}"
+        output.contains("BREAK-GLASS: ") && output.contains("break-glass:dave") && !output.contains("rror"),
+        "{output}"
     );
-    let shown = type_command(shell, &office.command("close"));
-    assert!(shown.contains("is closed"), "{shown}");
-    let shown = type_command(shell, "kubectl auth whoami");
-    assert!(!shown.contains("break-glass:dave"), "{shown}");
+    let output = type_command(shell, &fixture.command("close"));
+    assert!(output.contains("is closed"), "{output}");
+    let output = type_command(shell, "kubectl auth whoami");
+    assert!(!output.contains("break-glass:dave"), "{output}");
     for secret in [PASSPHRASE, KEY_PASSPHRASE] {
         assert!(
             !shell.output().contains(secret),
@@ -95,27 +99,30 @@ fn works_and_closes(office: &Office, shell: &mut Terminal) {
 fn runbook_for_fifteen_holders_fits_one_page() {
     let dir = DIRS.dir("fifteen");
     let participants = (1..=15).map(|number| {
-        let name = format!("somebody.or.other{number}@subsidiary.company.example");
+        let name = format!("long.holder.named{number}@subsidiary.company.example");
         Participant::new(&dir, &name, KeyKind::X25519)
     });
     let quorum = Quorum::with_participants(&dir, participants.collect());
-    let page = quorum.participants[0]
+    let runbook = quorum.participants[0]
         .run(&["verify", "--print"])
         .expect_ok()
         .stdout;
     assert!(
-        page.lines().all(|line| line.len() <= 80) && page.is_ascii(),
-        "the runbook must be ASCII and fit in 80 columns:\n{page}"
+        runbook.lines().all(|line| line.len() <= 80) && runbook.is_ascii(),
+        "the runbook must be ASCII and fit in 80 columns:\n{runbook}"
     );
-    assert!(page.lines().count() <= 60, "one sheet of paper:\n{page}");
+    assert!(
+        runbook.lines().count() <= 60,
+        "the runbook must fit on one page:\n{runbook}"
+    );
 }
 
 #[test]
 fn runbook_works_with_local_holders() {
-    let office = Office::new("together", DIRS.shared_cluster());
+    let fixture = Fixture::new("local", DIRS.shared_cluster());
     // A stolen share file allows offline passphrase guessing, so the scrypt work factor must be 2^18.
-    let share =
-        fs::read_to_string(office.quorum.participant("bob").file(SHARE)).expect("Bob's files are accessible");
+    let share = fs::read_to_string(fixture.quorum.participant("bob").file(SHARE))
+        .expect("Bob's files are accessible");
     let (_, locked) = share
         .split_once("-----BEGIN AGE ENCRYPTED FILE-----\n")
         .expect("a share file");
@@ -128,41 +135,41 @@ fn runbook_works_with_local_holders() {
         "{header}"
     );
 
-    let mut shell = office.dave.shell();
-    shell.type_line(&office.command("open"));
+    let mut shell = fixture.dave.shell();
+    shell.type_line(&fixture.command("open"));
     for holder in ["bob", "carol"] {
         shell.wait_for("Share file of a holder who is at this machine");
-        shell.type_line(&path_arg(&office.quorum.participant(holder).file(SHARE)));
+        shell.type_line(&path_arg(&fixture.quorum.participant(holder).file(SHARE)));
         if holder == "bob" {
             shell.wait_for("passphrase for the share file");
             shell.type_secret(PASSPHRASE);
         } else {
             shell.wait_for("private key that decrypts");
-            shell.type_line(&path_arg(&office.quorum.participant(holder).identity()));
+            shell.type_line(&path_arg(&fixture.quorum.participant(holder).identity()));
             shell.wait_for("Type passphrase for OpenSSH key");
             shell.type_secret(KEY_PASSPHRASE);
         }
         shell.wait_for(&format!("{holder}: do you agree"));
         shell.type_line("yes");
     }
-    let shown = shell.wait_for(PROMPT);
+    let output = shell.wait_for(PROMPT);
     assert!(
-        shown.contains("Emergency session started") && !shown.contains("BEGIN GATEPASS"),
-        "{shown}"
+        output.contains("Emergency session started") && !output.contains("BEGIN GATEPASS"),
+        "{output}"
     );
-    works_and_closes(&office, &mut shell);
-    let shown = type_command(&mut shell, &office.command("report"));
+    use_and_close_session(&fixture, &mut shell);
+    let output = type_command(&mut shell, &fixture.command("report"));
     assert!(
-        shown.contains("THE GLASS WAS BROKEN") && shown.contains("verified: signed by bob, carol"),
-        "{shown}"
+        output.contains("THE GLASS WAS BROKEN") && output.contains("verified: signed by bob, carol"),
+        "{output}"
     );
 }
 
 #[test]
 fn runbook_works_with_remote_holders() {
-    let office = Office::new("elsewhere", DIRS.shared_cluster());
-    let mut shell = office.dave.shell();
-    shell.type_line(&office.command("open"));
+    let fixture = Fixture::new("remote", DIRS.shared_cluster());
+    let mut shell = fixture.dave.shell();
+    shell.type_line(&fixture.command("open"));
     shell.wait_for("Share file of a holder who is at this machine");
     shell.type_line("");
     let request = copy(&mut shell, "REQUEST");
@@ -170,45 +177,45 @@ fn runbook_works_with_remote_holders() {
     let words = verification_words(&request);
     shell.wait_for(&words);
 
-    let approve = format!("{} --share {SHARE}", office.command("approve"));
-    let mut desks = ["bob", "carol"].map(|holder| {
-        let mut desk = office.quorum.participant(holder).shell();
-        desk.type_line(&approve);
-        desk.wait_for("Paste the request");
-        desk.press(&request);
+    let approve = format!("{} --share {SHARE}", fixture.command("approve"));
+    let mut terminals = ["bob", "carol"].map(|holder| {
+        let mut terminal = fixture.quorum.participant(holder).shell();
+        terminal.type_line(&approve);
+        terminal.wait_for("Paste the request");
+        terminal.press(&request);
         // The request is shown before any prompt for a secret. The verification words are not shown: they are only read out on a call.
-        let read =
-            desk.wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
+        let read = terminal
+            .wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
         assert!(
             read.contains("IdP down, ticket 4711") && read.contains("dave") && !read.contains(&words),
             "{read}"
         );
-        desk.type_line(&words);
-        desk.wait_for(&format!("The words match: {words}"));
-        desk
+        terminal.type_line(&words);
+        terminal.wait_for(&format!("The words match: {words}"));
+        terminal
     });
-    let [bob, carol] = &mut desks;
+    let [bob, carol] = &mut terminals;
     bob.wait_for("passphrase for the share file");
     bob.type_secret(PASSPHRASE);
     carol.wait_for("private key that decrypts");
     carol.type_line("key.txt");
     carol.wait_for("Type passphrase for OpenSSH key");
     carol.type_secret(KEY_PASSPHRASE);
-    for desk in &mut desks {
-        shell.press(&copy(desk, "ANSWER"));
+    for terminal in &mut terminals {
+        shell.press(&copy(terminal, "ANSWER"));
     }
     let round_two = copy(&mut shell, "ROUND TWO");
-    // Erin also responds to the request. Answering the resulting prompt truthfully does not abort the ceremony.
-    let (_, late) = office.quorum.approve_request("erin", &request);
+    // Erin's response arrives after the quorum is complete. Answering "no" to the resulting prompt does not abort the ceremony.
+    let (_, late) = fixture.quorum.approve_request("erin", &request);
     shell.press(&late);
     shell.wait_for("Enough holders have already approved, so erin is not needed.");
     shell.type_line("no");
-    for desk in &mut desks {
-        desk.press(&round_two);
-        shell.press(&copy(desk, "ANSWER"));
-        desk.wait_for(PROMPT);
+    for terminal in &mut terminals {
+        terminal.press(&round_two);
+        shell.press(&copy(terminal, "ANSWER"));
+        terminal.wait_for(PROMPT);
     }
-    let shown = shell.wait_for(PROMPT);
-    assert!(shown.contains("Emergency session started"), "{shown}");
-    works_and_closes(&office, &mut shell);
+    let output = shell.wait_for(PROMPT);
+    assert!(output.contains("Emergency session started"), "{output}");
+    use_and_close_session(&fixture, &mut shell);
 }

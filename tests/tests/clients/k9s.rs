@@ -1,4 +1,4 @@
-//! Clients without an ordinary terminal: the real k9s, which uses the whole screen, and programs such as Lens, which have none.
+//! Clients in which the plugin cannot prompt: k9s, which uses the whole screen, and programs such as Lens, which have no terminal.
 
 use std::ffi::OsStr;
 use std::io::Write as _;
@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("k9s");
 
-/// A user whose programs may open a browser without a terminal, which is the default.
+/// The machine of a user who may run k9s. It has the default `browserWithoutTerminal` setting, so a login can start without a terminal.
 fn user_machine(world: &World, name: &'static str, browser: Browser) -> Machine {
     for object in [
         "clusterrole k9s --verb=get,list,watch --resource=namespaces,pods",
         "clusterrolebinding k9s --clusterrole=k9s --group=k9s",
     ] {
         let arguments = ["create"].into_iter().chain(object.split(' '));
-        // Another test may have created it already.
+        // Another test may have created the object already.
         world.cluster.admin(&arguments.collect::<Vec<_>>());
     }
     world.idp.user(name, &json!({"groups": ["k9s"]}));
@@ -53,7 +53,7 @@ impl<'a> K9s<'a> {
     pub(crate) fn with(machine: &'a Machine, kubeconfigs: impl AsRef<OsStr>) -> Self {
         symlink(paths::k9s(), machine.dir.join("bin/k9s")).expect("k9s is started only once");
         let config = machine.dir.join("config/k9s");
-        std::fs::create_dir_all(&config).expect("the scratch directory is writable");
+        std::fs::create_dir_all(&config).expect("the test directory is writable");
         write_atomically(&config.join("config.yaml"), "k9s: {skipLatestRevCheck: true}");
         let mut command = machine.command("k9s");
         command.arg("--splashless").env("KUBECONFIG", kubeconfigs);
@@ -70,7 +70,7 @@ impl<'a> K9s<'a> {
         until(&format!("k9s shows {fragments:?}"), || {
             let screen = self.terminal.screen();
             if screen != last {
-                writeln!(screens, "{screen}\n").expect("the scratch directory is writable");
+                writeln!(screens, "{screen}\n").expect("the test directory is writable");
                 last.clone_from(&screen);
             }
             fragments
@@ -88,7 +88,7 @@ impl<'a> K9s<'a> {
 #[test]
 #[ignore = "extended: needs k9s"]
 fn k9s_shows_setup_hint_for_untrusted_issuer() {
-    let world = World::new(&DIRS, "not-accepted");
+    let world = World::new(&DIRS, "untrusted");
     let alice = user_machine(&world, "alice", Browser::Fast);
     alice.configure(|config| config["issuers"] = json!([]));
     let mut k9s = K9s::start(&world, &alice);
@@ -151,7 +151,10 @@ fn k9s_switches_clusters_without_another_login() {
     }
     k9s.type_command("ns");
     let screen = k9s.wait_for_text(&["namespaces(all)", "kube-system"]);
-    assert!(!screen.contains("DEBUG"), "no log on the screen: {screen}");
+    assert!(
+        !screen.contains("DEBUG"),
+        "log lines must not appear on the screen: {screen}"
+    );
     assert_eq!(alice.opened_urls().len(), 1);
 }
 

@@ -1,4 +1,4 @@
-//! The kubeconfig that `setup` writes works in client libraries outside Go.
+//! The kubeconfig that `setup` writes works with client libraries other than client-go.
 
 use std::fs;
 use std::process::Command;
@@ -18,10 +18,10 @@ static DIRS: TestDirs = TestDirs::new("libraries");
 /// Longer than a credential's default lifetime.
 const EXPIRY_SECONDS: i64 = 660;
 
-/// `KUBERNETES_EXEC_INFO` from Terraform, which uses client-go and names no cluster.
+/// The `KUBERNETES_EXEC_INFO` that Terraform sets. Terraform uses client-go, but passes no cluster information.
 const TERRAFORM: &str = "{\"kind\":\"ExecCredential\",\"apiVersion\":\"client.authentication.k8s.io/v1\",\"spec\":{\"interactive\":false}}\n";
 
-/// A gateway whose clock the test moves.
+/// Starts a gateway with a fake clock and this `bearerTokens` setting.
 fn gateway(name: &'static str, bearer_tokens: &str) -> World {
     let mut world = World::at(&DIRS, name, 0);
     let gateway = json!({"bearerTokens": bearer_tokens});
@@ -36,7 +36,7 @@ fn set_clock(world: &mut World, seconds: i64) {
         .as_ref()
         .expect("the test has a fake clock")
         .set(seconds);
-    // After a jump, a running issuer refuses requests until its view of the revocations is current again.
+    // Restart the issuer, because after a clock jump it refuses requests until it has refreshed its revocation list.
     world.issuer.restart();
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn administrator(world: &World, name: &str) -> Machine {
     world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
     world.idp.user(name, &json!({}));
     let user = world.machine_without_desktop(name);
-    fs::remove_file(user.dir.join("kubeconfig")).expect("the harness wrote one");
+    fs::remove_file(user.dir.join("kubeconfig")).expect("the harness wrote a kubeconfig");
     user
 }
 
@@ -62,7 +62,7 @@ fn logged_in(world: &World, name: &str) -> Machine {
     user
 }
 
-/// The command that `setup` writes for a gateway.
+/// The exec plugin command that `setup` writes to the kubeconfig for a gateway.
 fn get_credential(world: &World, user: &Machine) -> Command {
     let mut command = user.command("kubectl-gatepass");
     command.args(["get-credential", "--issuer", &world.issuer.url, "--gateway"]);
@@ -74,10 +74,10 @@ fn status(run: CommandOutput) -> Value {
 }
 
 #[test]
-fn a_library_gets_a_certificate_that_works_alone() {
+fn library_certificate_works_without_token() {
     let mut world = gateway("certificate", "off");
     let user = logged_in(&world, "library-certificate");
-    // kubectl would still use the first credential, which has less than half of its lifetime left.
+    // The first credential has less than half of its lifetime left. kubectl would still use it, but a library gets a new one.
     set_clock(&mut world, 330);
     let printed = status(user.run(&mut get_credential(&world, &user)));
     assert_eq!(world.issuer.issued(), 2);
@@ -154,7 +154,7 @@ pub(crate) fn use_issuers_kubeconfig(world: &World, user: &Machine) {
         .args(["kubeconfig", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
     let kubeconfig = user.run(&mut issuer).expect_ok().stdout;
-    fs::write(user.dir.join("kubeconfig"), kubeconfig).expect("the scratch directory is writable");
+    fs::write(user.dir.join("kubeconfig"), kubeconfig).expect("the test directory is writable");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn only_node_client_renews_expired_certificate() {
 
 #[test]
 #[ignore = "extended: needs client libraries"]
-fn python_outlives_its_first_bearer_token() {
+fn python_renews_bearer_token() {
     let mut world = gateway("bearer", "whenNeeded");
     let user = logged_in(&world, "library-bearer");
     let mut python = Python.start(&user);
@@ -206,7 +206,7 @@ fn python_outlives_its_first_bearer_token() {
 
 #[test]
 #[ignore = "extended: needs client libraries"]
-fn a_revocation_ends_a_python_watch() {
+fn revocation_closes_python_watch() {
     for (mode, name) in [("off", "revoked-certificate"), ("whenNeeded", "revoked-bearer")] {
         let world = gateway(name, mode);
         let user = logged_in(&world, name);
@@ -218,7 +218,7 @@ fn a_revocation_ends_a_python_watch() {
         world.cluster.revoke(name, &json!({"target": {"user": name}}));
         let revoked = Instant::now();
         python.finish();
-        assert_prompt("the watch has ended", revoked.elapsed());
+        assert_prompt("the watch is closed", revoked.elapsed());
         let printed = python.run("list");
         assert!(printed.contains("access was revoked"), "{printed}");
     }

@@ -15,13 +15,13 @@ static DIRS: TestDirs = TestDirs::new("setup");
 
 #[test]
 fn one_setup_command_makes_kubectl_work() {
-    let world = World::with_setup(&DIRS, "colleague", |issuer| {
+    let world = World::with_setup(&DIRS, "one-command", |issuer| {
         issuer.advertise_cluster(DIRS.shared_cluster())
     });
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
     // The identity provider has a private CA, which the issuer advertises.
     alice.configure(|config| config["identityProviders"] = json!([]));
-    // The command from kubeadm's documentation.
+    // Compute the CA hash with the command from kubeadm's documentation.
     let script = "openssl x509 -pubkey -noout -in \"$0\" | openssl pkey -pubin -outform der | sha256sum | cut -d' ' -f1";
     let mut shell = alice.command("sh");
     shell.args(["-c", script]).arg(world.issuer.serving_ca_file());
@@ -51,7 +51,7 @@ fn one_setup_command_makes_kubectl_work() {
 
 #[test]
 fn shared_kubeconfig_works_after_one_prompt() {
-    let world = World::with_setup(&DIRS, "sent", |issuer| {
+    let world = World::with_setup(&DIRS, "shared-kubeconfig", |issuer| {
         issuer.advertise_cluster(DIRS.shared_cluster());
         issuer.edit(|config| config["cluster"]["download"] = "https://wiki.example.com/gatepass".into());
     });
@@ -62,12 +62,12 @@ fn shared_kubeconfig_works_after_one_prompt() {
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
     let file = alice.run(&mut issuer).expect_ok().stdout;
     assert!(!file.contains("null"), "{file}");
-    fs::write(alice.dir.join("kubeconfig"), file).expect("the scratch directory is writable");
+    fs::write(alice.dir.join("kubeconfig"), file).expect("the test directory is writable");
 
     let mut kubectl = alice.command("kubectl");
     kubectl.args(["auth", "whoami"]);
-    let ended = Terminal::start(&kubectl).answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
-    assert!(ended.expect_ok().output.contains("alice"));
+    let finished = Terminal::start(&kubectl).answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
+    assert!(finished.expect_ok().output.contains("alice"));
     assert_eq!(alice.opened_urls().len(), 1);
 
     alice
@@ -77,9 +77,9 @@ fn shared_kubeconfig_works_after_one_prompt() {
 
 #[test]
 fn migration_from_kubelogin_keeps_old_context() {
-    let world = World::new(&DIRS, "second");
+    let world = World::new(&DIRS, "migration");
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
-    fs::write(alice.dir.join("api.crt"), &world.cluster.ca).expect("the scratch directory is writable");
+    fs::write(alice.dir.join("api.crt"), &world.cluster.ca).expect("the test directory is writable");
     let before = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "old",
         "clusters": [{"name": "old", "cluster": {"server": world.cluster.url, "certificate-authority": "api.crt"}}],
@@ -115,10 +115,10 @@ fn migration_from_kubelogin_keeps_old_context() {
     let raw: Value = serde_json::from_str(&view(&["view", "--raw", "-o", "json"])).expect("JSON");
     for list in ["clusters", "contexts", "users"] {
         let mut entries = raw[list].as_array().expect("a list").iter();
-        let kept = entries.find(|entry| entry["name"] == before[list][0]["name"]);
-        let kept = kept.expect("the old entry is preserved");
+        let entry = entries.find(|entry| entry["name"] == before[list][0]["name"]);
+        let entry = entry.expect("the old entry is preserved");
         if list != "clusters" {
-            assert_eq!(*kept, before[list][0]);
+            assert_eq!(*entry, before[list][0]);
         }
     }
 
@@ -127,7 +127,11 @@ fn migration_from_kubelogin_keeps_old_context() {
     let file = || fs::read_to_string(alice.dir.join("kubeconfig")).expect("the path exists");
     let written = file();
     setup();
-    assert_eq!(file(), written, "nothing was left to do");
+    assert_eq!(
+        file(),
+        written,
+        "a repeated `setup` must not change the kubeconfig"
+    );
 }
 
 #[test]
@@ -137,33 +141,33 @@ fn doctor_diagnoses_kubectl_failures() {
     let line = || {
         let lines = alice.gatepass(&["doctor", "-o", "json"]).json();
         let lines = lines.as_array().expect("a list").clone();
-        let mut ours = lines.into_iter().filter(|line| line["check"] == "kubeconfig");
-        let line = ours.next().expect("a line for the context");
-        assert_eq!(ours.next(), None);
+        let mut kubeconfig_lines = lines.into_iter().filter(|line| line["check"] == "kubeconfig");
+        let line = kubeconfig_lines.next().expect("a line for the context");
+        assert_eq!(kubeconfig_lines.next(), None);
         line
     };
-    let says = |line: &Value, state: &str, expected: &str| {
-        let has = line["says"].as_str().is_some_and(|says| says.contains(expected));
-        assert!(line["state"] == state && has, "{line}");
+    let assert_line = |line: &Value, state: &str, expected: &str| {
+        let has_text = line["says"].as_str().is_some_and(|text| text.contains(expected));
+        assert!(line["state"] == state && has_text, "{line}");
     };
-    says(&line(), "warning", "you are not logged in");
+    assert_line(&line(), "warning", "you are not logged in");
     assert_eq!(alice.opened_urls(), [] as [&str; 0]);
     alice.whoami();
-    says(&line(), "ok", "authenticates you as alice");
+    assert_line(&line(), "ok", "authenticates you as alice");
 
     let mut wrong = alice.read_kubeconfig();
     wrong["clusters"][0]["cluster"]["server"] = "https://localhost:1".into();
     alice.write_kubeconfig(&wrong);
-    says(&line(), "failed", "refused");
+    assert_line(&line(), "failed", "refused");
 
-    let stranger = Cluster::start(&world.dir.join("stranger"));
+    let other_cluster = Cluster::start(&world.dir.join("other-cluster"));
     alice.kubeconfig(&[Context {
         name: "there",
-        cluster: &stranger,
+        cluster: &other_cluster,
         issuer: &world.issuer,
     }]);
     let line = line();
-    says(&line, "failed", "Unauthorized");
-    let next = line["next"].as_str().expect("a remedy");
+    assert_line(&line, "failed", "Unauthorized");
+    let next = line["next"].as_str().expect("a next step");
     assert!(next.contains("trusts the issuer's CA"), "{next}");
 }

@@ -49,7 +49,7 @@ struct Bastion<'a> {
 }
 
 impl<'a> Bastion<'a> {
-    /// Starts a host with these lines in its `sshd_config`. The client forwards only the API server's port.
+    /// Starts a host with these lines in its `sshd_config`. The SSH client forwards only the port of the kubeconfig's server.
     fn new(dir: &'static str, client: &'a Machine, sshd_config: &str) -> Self {
         // The kernel has one user keyring per UID, which all hosts share.
         static NUMBER: AtomicU32 = AtomicU32::new(47_110);
@@ -115,15 +115,15 @@ impl<'a> Bastion<'a> {
     }
 
     /// Like `shell`, but disconnects again.
-    fn visit(&self) {
-        leave(self.shell());
+    fn connect_once(&self) {
+        disconnect(self.shell());
     }
 
     /// Runs a script on the host as the given UID, as root on that host could.
     fn as_user(&self, number: u32, script: &str) -> CommandOutput {
         let number = number.to_string();
-        let mut there = Command::new(program("setpriv"));
-        there.args([
+        let mut command = Command::new(program("setpriv"));
+        command.args([
             "--reuid",
             &number,
             "--regid",
@@ -132,18 +132,18 @@ impl<'a> Bastion<'a> {
             "env",
             "-i",
         ]);
-        there.args([
+        command.args([
             "PATH=/usr/local/bin:/usr/bin:/bin",
-            "HOME=/tmp/thief",
+            "HOME=/tmp/attacker",
             "sh",
             "-c",
             script,
         ]);
-        self.client.run(&mut self.host.command(there.current_dir("/")))
+        self.client.run(&mut self.host.command(command.current_dir("/")))
     }
 }
 
-fn leave(mut shell: Terminal) {
+fn disconnect(mut shell: Terminal) {
     shell.type_line("exit");
     shell.finish();
 }
@@ -165,33 +165,46 @@ fn kubectl_on_a_host_works_without_a_login() {
     let bastion = Bastion::new("works-bastion", &alice, "");
 
     let twice = format!("{WHOAMI} && {WHOAMI} && exit 7");
-    let ended =
+    let finished =
         Terminal::start(&bastion.ssh(&[], &[&twice])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
-    assert_eq!(ended.status.code(), Some(7), "ssh's own:\n{}", ended.output);
-    assert!(ended.output.contains("I am aliceI am alice"), "{}", ended.output);
+    assert_eq!(
+        finished.status.code(),
+        Some(7),
+        "the plugin exits with ssh's exit code:\n{}",
+        finished.output
+    );
     assert!(
-        ended
-            .output
-            .contains("certificates for alice@bastion.example.com(bastion): works 1;"),
+        finished.output.contains("I am aliceI am alice"),
         "{}",
-        ended.output
+        finished.output
+    );
+    assert!(
+        finished
+            .output
+            .contains("certificates issued to alice@bastion.example.com(bastion): 1 in cluster works;"),
+        "{}",
+        finished.output
     );
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
         (1, 1),
-        "on the client"
+        "the only login is on the client"
     );
-    assert_eq!(world.issuer.issued(), 2, "one for the client, one for the host");
+    assert_eq!(
+        world.issuer.issued(),
+        2,
+        "one certificate for the client and one for the host"
+    );
 
     let record = world.issuer.audit().pop().expect("an audit record");
-    let log = fs::read_to_string(alice.dir.join("state/gatepass/ssh.log")).expect("the use is logged");
+    let log = fs::read_to_string(alice.dir.join("state/gatepass/ssh.log")).expect("ssh.log exists");
     let id = record["credentialId"].as_str().expect("a string");
     assert!(
         log.ends_with(&format!(" alice@bastion.example.com(bastion) works alice {id}\n")),
         "{log}"
     );
 
-    // The answer is remembered. This command has no terminal to prompt on.
+    // The approval is saved, so this command succeeds although it has no terminal to prompt on.
     alice.run(&mut bastion.ssh(&[], &[WHOAMI])).expect_ok();
 }
 
@@ -214,7 +227,7 @@ fn denied_cluster_stays_denied_until_asked_again() {
     alice
         .run(&mut bastion.ssh(&[], &[WHOAMI]))
         .expect_refused(&[denial]);
-    assert_eq!(world.issuer.issued(), 1, "the client's own");
+    assert_eq!(world.issuer.issued(), 1, "only the client has a certificate");
     connect(&["--ask"], "yes").expect_ok();
 }
 
@@ -234,10 +247,10 @@ fn remote_logout_deletes_certificate() {
     bastion.as_user(bastion.alice, &setup).expect_ok();
 
     let script = format!("{WHOAMI} && kubectl-gatepass status && kubectl-gatepass logout");
-    let ended =
+    let finished =
         Terminal::start(&bastion.ssh(&[], &[&script])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
-    let shown = ended.expect_ok().output;
-    assert!(shown.contains("credential     expires in"), "{shown}");
+    let output = finished.expect_ok().output;
+    assert!(output.contains("credential     expires in"), "{output}");
     let left = bastion.as_user(bastion.alice, "keyctl rlist @u").expect_ok();
     assert_eq!(left.stdout.trim(), "");
 }
@@ -248,14 +261,14 @@ fn confirm_requires_approval_on_the_client() {
     let world = World::new(&DIRS, "confirm");
     let alice = client(&world);
     let bastion = Bastion::new("confirm-bastion", &alice, "");
-    bastion.visit();
+    bastion.connect_once();
     bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
-    let answered = |program| {
+    let with_askpass = |program| {
         let mut ssh = bastion.ssh(&["--confirm"], &[WHOAMI]);
         alice.run(ssh.env("SSH_ASKPASS", program))
     };
-    answered("false").expect_refused(&["from your local machine: you declined the request"]);
-    answered("true").expect_ok();
+    with_askpass("false").expect_refused(&["from your local machine: you declined the request"]);
+    with_askpass("true").expect_ok();
     let other = format!("GATEPASS_PROFILE=other {WHOAMI}");
     alice
         .run(&mut bastion.ssh(&[], &[&other]))
@@ -268,13 +281,17 @@ fn ended_session_opens_local_browser_once() {
     let world = World::new(&DIRS, "browser");
     let alice = client(&world);
     let bastion = Bastion::new("browser-bastion", &alice, "");
-    bastion.visit();
+    bastion.connect_once();
     alice.gatepass(&["logout"]).expect_ok();
     // The browser opens at most once an hour per host, so delete the record of the last login.
     fs::remove_file(alice.dir.join("state/gatepass/attempts.json")).expect("the login was recorded");
     bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
     alice.run(&mut bastion.ssh(&[], &["kubectl __complete get pods ''"]));
-    assert_eq!(alice.opened_urls().len(), 1, "the Tab key on the host opens none");
+    assert_eq!(
+        alice.opened_urls().len(),
+        1,
+        "shell completion on the host must not open a browser"
+    );
     let run = alice.run(&mut bastion.ssh(&[], &[WHOAMI])).expect_ok();
     assert!(
         run.stderr
@@ -297,9 +314,9 @@ fn ended_session_opens_local_browser_once() {
 #[test]
 #[ignore = "extended: needs root and sshd"]
 fn ctrl_c_on_host_cancels_pending_request() {
-    let world = World::new(&DIRS, "silent");
+    let world = World::new(&DIRS, "cancel");
     let alice = client(&world);
-    let bastion = Bastion::new("silent-bastion", &alice, "");
+    let bastion = Bastion::new("cancel-bastion", &alice, "");
     let mut shell = bastion.shell();
     bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
     world.issuer.signal("STOP");
@@ -313,7 +330,7 @@ fn ctrl_c_on_host_cancels_pending_request() {
     world.issuer.signal("CONT");
     shell.type_line(&format!("{WHOAMI}; echo"));
     shell.wait_for("I am alice");
-    leave(shell);
+    disconnect(shell);
 }
 
 #[test]
@@ -325,7 +342,7 @@ fn remote_root_gains_no_lasting_access() {
     let shell = bastion.shell();
     let steal = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
     bastion.as_user(bastion.alice, &steal).expect_ok();
-    leave(shell);
+    disconnect(shell);
 
     let before = world.issuer.issued();
     bastion
@@ -343,7 +360,10 @@ fn remote_root_gains_no_lasting_access() {
     );
     let kubeconfig = fragments(["client.authentication.k8s.io".to_owned()]);
     let known = in_files(&bastion.host.path("/home"), &kubeconfig, &|_| false);
-    assert!(!known.is_empty(), "the search finds what is there");
+    assert!(
+        !known.is_empty(),
+        "positive control: the search finds the kubeconfig"
+    );
     let mut found = in_text("the kernel's keyring", &keys.stdout, &secrets);
     for place in ["/home", "/tmp", "/run"] {
         found.extend(in_files(&bastion.host.path(place), &secrets, &|_| false));
@@ -357,7 +377,7 @@ fn remote_root_gains_no_lasting_access() {
     assert_eq!(
         credentials.len(),
         2,
-        "alice's and the attacker's: {}",
+        "expected Alice's credential and the attacker's: {}",
         keys.stdout
     );
     for credential in credentials {
@@ -369,7 +389,10 @@ fn remote_root_gains_no_lasting_access() {
             .validity()
             .not_after
             .timestamp();
-        assert!(end <= unix_time() + 600, "it expires within minutes");
+        assert!(
+            end <= unix_time() + 600,
+            "the certificate expires within ten minutes"
+        );
     }
 }
 
@@ -403,7 +426,7 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     ]);
     alice.run(&mut other).expect_refused(&["gatepass-*"]);
 
-    // Root can open any socket, so it must not use Mallory's, which could serve a credential for her account.
+    // Root can open any socket. The plugin must still ignore Mallory's socket, because it could serve a credential for her account.
     let listen = |name: &str, then: &str| {
         let script = format!(
             "import os, socket; os.umask(0o77); s = socket.socket(socket.AF_UNIX); s.bind('/tmp/gatepass-{name}.sock'); s.listen(); \
@@ -411,19 +434,23 @@ fn other_users_cannot_use_or_spoof_the_socket() {
         );
         bastion.as_user(mallory, &format!("python3 -c \"{script}\""))
     };
-    let once_there = |name: &str| format!("until [ -S /tmp/gatepass-{name}.sock ]; do :; done;");
+    let wait_for_socket = |name: &str| format!("until [ -S /tmp/gatepass-{name}.sock ]; do :; done;");
     std::thread::scope(|scope| {
         scope.spawn(|| listen("m", "s.accept()").expect_refused(&["timed out"]));
         bastion
-            .as_user(0, &format!("{} {get}", once_there("m")))
+            .as_user(0, &format!("{} {get}", wait_for_socket("m")))
             .expect_refused(&["is not trusted on this machine"]);
     });
-    leave(shell);
+    disconnect(shell);
 
-    // Alice owns the socket but Mallory listens on it, as if Mallory had taken its name after a disconnect.
+    // Alice owns the socket but Mallory listens on it, as if Mallory had bound the same path after a disconnect.
     std::thread::scope(|scope| {
         scope.spawn(|| listen("n", "assert not s.accept()[0].recv(1)").expect_ok());
-        let give = format!("{} chown {} /tmp/gatepass-n.sock", once_there("n"), bastion.alice);
+        let give = format!(
+            "{} chown {} /tmp/gatepass-n.sock",
+            wait_for_socket("n"),
+            bastion.alice
+        );
         bastion.as_user(0, &give).expect_ok();
         bastion
             .as_user(bastion.alice, &format!("keyctl clear @u; {get}"))
@@ -451,14 +478,14 @@ fn shared_account_keeps_users_apart() {
     bobs.wait_for("I am bob");
     alices.type_line(&format!("{WHOAMI}; echo again"));
     alices.wait_for("I am aliceagain");
-    // Like a shell in tmux, this belongs to neither connection.
-    let apart = format!("HOME=/home/alice {WHOAMI}");
+    // Like a shell in tmux, this command belongs to neither SSH connection.
+    let detached = format!("HOME=/home/alice {WHOAMI}");
     bastion
-        .as_user(bastion.alice, &apart)
+        .as_user(bastion.alice, &detached)
         .expect_refused(&["several SSH clients are connected", "outside of tmux"]);
-    leave(bobs);
-    bastion.as_user(bastion.alice, &apart).expect_ok();
-    leave(alices);
+    disconnect(bobs);
+    bastion.as_user(bastion.alice, &detached).expect_ok();
+    disconnect(alices);
 }
 
 #[test]
@@ -467,14 +494,14 @@ fn rejects_socket_accessible_to_others() {
     let world = World::new(&DIRS, "open");
     let alice = client(&world);
     let bastion = Bastion::new("open-bastion", &alice, "StreamLocalBindMask 0111");
-    let ended =
+    let finished =
         Terminal::start(&bastion.ssh(&[], &[WHOAMI])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
     assert!(
-        !ended.status.success() && ended.output.contains("StreamLocalBindMask"),
+        !finished.status.success() && finished.output.contains("StreamLocalBindMask"),
         "{}",
-        ended.output
+        finished.output
     );
-    assert_eq!(world.issuer.issued(), 1, "the client's own");
+    assert_eq!(world.issuer.issued(), 1, "only the client has a certificate");
 }
 
 #[test]
@@ -485,25 +512,25 @@ fn gateway_keeps_first_certificate_after_renewal() {
     let alice = world.machine_via_gateway("alice");
     assert_eq!(alice.whoami()["username"], "alice");
     let bastion = Bastion::new("gateway-bastion", &alice, "");
-    bastion.visit();
-    // Nine minutes later by the host's clock.
+    bastion.connect_once();
+    // Advance the host's clock by nine minutes, so that the credential is renewed.
     let later = format!(
         "export LD_PRELOAD={} FAKETIME=+540s; {WHOAMI}",
         faketime().display()
     );
-    let kept = |script: &str| {
+    let cached_after = |script: &str| {
         alice.run(&mut bastion.ssh(&[], &[script])).expect_ok();
-        let kept = bastion
+        let cached = bastion
             .as_user(bastion.alice, "keyctl pipe $(keyctl rlist @u)")
             .expect_ok()
             .json();
-        ["certificate", "firstCertificate", "key", "pass"].map(|name| kept[name].clone())
+        ["certificate", "firstCertificate", "key", "pass"].map(|name| cached[name].clone())
     };
-    let [first, none, key, token] = kept(WHOAMI);
-    let [second, shown, same_key, other_token] = kept(&later);
-    assert!(none.is_null() && second != first && other_token != token);
+    let [first, unset, key, token] = cached_after(WHOAMI);
+    let [second, presented, same_key, other_token] = cached_after(&later);
+    assert!(unset.is_null() && second != first && other_token != token);
     assert_eq!(
-        (shown, same_key),
+        (presented, same_key),
         (first, key),
         "kubectl keeps presenting the first certificate"
     );
@@ -518,7 +545,7 @@ fn gateway_keeps_first_certificate_after_renewal() {
 
 #[test]
 #[ignore = "extended: needs root and sshd"]
-fn read_access_ends_for_good_with_its_session() {
+fn read_access_does_not_survive_logout() {
     let world = World::with_webhooks(&DIRS, "read-logout", IssuerSetup::enable_gateway);
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
@@ -539,18 +566,18 @@ fn read_access_ends_for_good_with_its_session() {
     let id = issued.expect("a record")["credentialId"]
         .as_str()
         .expect("a string");
-    let log = fs::read_to_string(alice.dir.join("state/gatepass/ssh.log")).expect("the use is logged");
+    let log = fs::read_to_string(alice.dir.join("state/gatepass/ssh.log")).expect("ssh.log exists");
     assert!(
         log.contains(id),
         "the log must name the ID that can be revoked: {log}"
     );
 
     alice.gatepass(&["logout"]).expect_ok();
-    // Without this file, only the pinned session prevents a login.
+    // Delete the record of the logout, so that a new login is prevented only because the connection is tied to the old session.
     fs::remove_file(alice.dir.join("state/gatepass/attempts.json")).expect("the logout was recorded");
     expect_output("you are not logged in");
     assert_eq!(alice.opened_urls().len(), 1);
     alice.gatepass(&["login"]).expect_ok();
     expect_output("a newer login has replaced it");
-    leave(shell);
+    disconnect(shell);
 }

@@ -16,13 +16,17 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("tools");
 
 /// Runs a program without a terminal and then with one, each time with a new certificate.
-fn works(machine: &Machine, program: &mut Command, expected: &str) {
+fn assert_works(machine: &Machine, program: &mut Command, expected: &str) {
     machine.forget_credential();
-    let alone = machine.run(program).expect_ok();
-    assert!(alone.stdout.contains(expected), "{}", alone.stdout);
+    let without_terminal = machine.run(program).expect_ok();
+    assert!(
+        without_terminal.stdout.contains(expected),
+        "{}",
+        without_terminal.stdout
+    );
     machine.forget_credential();
-    let shown = Terminal::start(program).answer_prompts(&[]).expect_ok().output;
-    assert!(shown.contains(expected), "{shown}");
+    let output = Terminal::start(program).answer_prompts(&[]).expect_ok().output;
+    assert!(output.contains(expected), "{output}");
 }
 
 #[test]
@@ -35,7 +39,7 @@ fn non_kubectl_tools_authenticate() {
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
 
-    works(
+    assert_works(
         &alice,
         alice.command("env").arg(node("helm")).arg("list"),
         "NAMESPACE",
@@ -51,7 +55,7 @@ fn non_kubectl_tools_authenticate() {
             "env": {"GATEPASS_ISSUER": world.issuer.url},
         }});
         write_atomically(&settings, &provider.to_string());
-        works(
+        assert_works(
             &alice,
             alice.command("env").arg(node("terraform")).arg(&settings),
             "alice",
@@ -68,21 +72,21 @@ fn proxy_targets(
     changes: &Value,
 ) -> Vec<String> {
     let mut entry = world.issuer.gateway_entry("here");
-    for (key, value) in changes.as_object().expect("changes") {
+    for (key, value) in changes.as_object().expect("a JSON object") {
         entry["cluster"][key] = value.clone();
     }
     alice.write_kubeconfig(&kubeconfig(vec![entry]));
     alice.forget_credential();
     let mut kubectl = alice.command("kubectl");
     kubectl.args(["auth", "whoami"]).envs(variables.iter().copied());
-    let shown = alice.run(&mut kubectl).expect_ok().stdout;
-    assert!(shown.contains("alice"), "{shown}");
+    let output = alice.run(&mut kubectl).expect_ok().stdout;
+    assert!(output.contains("alice"), "{output}");
     proxy.take_targets()
 }
 
 #[test]
 fn reaches_issuer_by_the_same_route_as_kubectl() {
-    let world = World::with_setup(&DIRS, "ways", |issuer| {
+    let world = World::with_setup(&DIRS, "routes", |issuer| {
         issuer.enable_gateway();
         issuer.edit(|config| {
             config["cluster"]["url"] = json!(issuer.url().replace("localhost", PROXY_ONLY_HOST))
@@ -90,10 +94,10 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
     });
     let alice = world.machine("alice");
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
-    let (proxy, near) = (Proxy::start(), LoadBalancer::start(world.issuer.upstream_port()));
+    let (proxy, forwarder) = (Proxy::start(), LoadBalancer::start(world.issuer.upstream_port()));
     let [http, socks] = ["http", "socks5"].map(|scheme| format!("{scheme}://{}", proxy.address));
     let issuer = [world.issuer.url.replace("https://", "")];
-    let none = json!({});
+    let no_changes = json!({});
 
     // The first command logs in. The identity provider is on localhost and must not be reached through the kubeconfig's proxy.
     assert_eq!(
@@ -106,19 +110,27 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
         issuer
     );
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &socks)], &none),
+        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &socks)], &no_changes),
         issuer
     );
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[("https_proxy", &proxy.address)], &none),
+        proxy_targets(
+            &proxy,
+            &world,
+            &alice,
+            &[("https_proxy", &proxy.address)],
+            &no_changes
+        ),
         issuer
     );
-    let tunnel =
-        json!({"server": format!("https://127.0.0.1:{}", near.port), "tls-server-name": PROXY_ONLY_HOST});
-    let before = near.connections();
+    let tunnel = json!({"server": format!("https://127.0.0.1:{}", forwarder.port), "tls-server-name": PROXY_ONLY_HOST});
+    let before = forwarder.connections();
     assert_eq!(
         proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &http)], &tunnel),
         [""; 0]
     );
-    assert!(near.connections() >= before + 2, "the plugin's and kubectl's");
+    assert!(
+        forwarder.connections() >= before + 2,
+        "both the plugin and kubectl connect through the tunnel"
+    );
 }

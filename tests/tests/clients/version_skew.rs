@@ -1,4 +1,4 @@
-//! Plugins and issuer replicas of earlier releases work beside current ones.
+//! Plugins and issuer replicas of earlier releases interoperate with the current release.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -22,8 +22,8 @@ const PREVIOUS: &str = "850432c";
 
 fn install_plugin(user: &Machine, program: &Path) {
     let link = user.dir.join("bin").join(PLUGIN);
-    fs::remove_file(&link).expect("the harness installed one");
-    symlink(program, link).expect("the scratch directory is writable");
+    fs::remove_file(&link).expect("the harness installed the plugin");
+    symlink(program, link).expect("the test directory is writable");
 }
 
 fn old_replica(world: &World, release: &str) -> Replica {
@@ -48,7 +48,7 @@ fn old_plugin_works_with_new_issuer() {
     let advice = format!("kubectl gatepass setup {}", world.issuer.url);
     assert!(user.gatepass(&["doctor"]).stdout.contains(&advice));
     user.gatepass(&["setup", &world.issuer.url, "--yes"]).expect_ok();
-    // The cached credential is still the old plugin's.
+    // The Python client works with the credential that the old plugin cached.
     Python.start(&user).expect_list();
     assert!(!user.gatepass(&["doctor"]).stdout.contains(&advice));
 
@@ -73,7 +73,7 @@ fn old_kubeconfig_survives_rolling_upgrade() {
         set_up(&user, &world.issuer.url);
         works();
 
-        // The new replica accepts the old one's credential, and then issues the next one.
+        // The new replica accepts the credential that the old replica issued, and then issues a new credential.
         drop(old);
         world.issuer.resume();
         works();
@@ -98,7 +98,7 @@ fn upgraded_entries_work_at_old_replicas() {
         world.issuer.halt();
         user.whoami();
         assert_eq!(old.issued(), 0);
-        // An old replica's credential says nothing about certificates, so the library gets both parts.
+        // An old replica does not advertise `certificateAlone`, so the library gets both the certificate and the gateway token.
         user.gatepass(&["login"]).expect_ok();
         Node.start(&user).expect_list();
     }

@@ -26,7 +26,7 @@ fn session_works_from_login_to_logout() {
     alice.switch_to_windows();
     assert_eq!(alice.whoami()["username"], "alice");
     let (now, refreshes) = (unix_time(), world.idp.stats().refreshes());
-    // The plugin uses the issuer's clock, which on a busy machine it knows only to within a few seconds.
+    // Wait ten extra seconds, because on a busy machine the plugin's estimate of the issuer's clock can be off by several seconds.
     until("the ID token has expired", || {
         (unix_time() > now + 12).then_some(())
     });
@@ -56,17 +56,17 @@ fn kubectl_does_not_wait_for_browser_to_exit() {
     let alice = world.machine("alice");
     alice.switch_to_windows();
     let (browser, closed) = (alice.dir.join("browser.bat"), alice.dir.join("closed"));
-    let stays = format!(
+    let script = format!(
         "@ping -n 30 127.0.0.1 >nul\r\n@echo closed >Z:{}\r\n",
         closed.display()
     );
-    fs::write(&browser, stays).expect("the scratch directory is writable");
+    fs::write(&browser, script).expect("the test directory is writable");
     alice.configure(|config| {
         config["browserCommand"] = json!(["cmd", "/c", format!("Z:{}", browser.display())])
     });
 
     let kubectl = alice.start_kubectl(&["auth", "whoami"]);
-    let page = until("the login page is named", || {
+    let page = until("kubectl prints the login URL", || {
         let stderr = kubectl.stderr();
         let (_, page) = stderr.split_once("use this URL:\n  ")?;
         Some(page.split_once('\n')?.0.trim().to_owned())
@@ -92,12 +92,12 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     bob.press(&pasted.replace('\n', ENTER));
     bob.wait_for("Type the six words");
     bob.press(ENTER);
-    let ended = bob.finish();
-    assert!(!ended.status.success(), "{}", ended.output);
+    let finished = bob.finish();
+    assert!(!finished.status.success(), "{}", finished.output);
     assert!(
-        !ended.output.contains("BEGIN GATEPASS ANSWER"),
+        !finished.output.contains("BEGIN GATEPASS ANSWER"),
         "{}",
-        ended.output
+        finished.output
     );
 }
 

@@ -43,7 +43,8 @@ fn render(kind: &str, arguments: &str) -> Value {
     found.unwrap_or_default()
 }
 
-/// Whether a ClusterRole has constrained impersonation. It must have exactly one of the two kinds.
+/// Whether a ClusterRole grants constrained impersonation. Panics unless it grants either constrained or unconstrained impersonation,
+/// but not both.
 fn is_constrained(role: &Value) -> bool {
     let rules = role["rules"].as_array().expect("rules");
     let has = |verb: &str| rules.iter().any(|rule| rule["verbs"] == json!([verb]));
@@ -55,7 +56,7 @@ fn cluster_role(cluster: &Cluster, name: &str) -> Value {
     serde_json::from_str(&cluster.admin_ok(&["get", "clusterrole", name, "-ojson"])).expect("JSON")
 }
 
-/// A gateway in front of a Kubernetes 1.36 API server of its own.
+/// A dedicated Kubernetes 1.36 API server and an identity provider, for testing a gateway.
 struct Gateway {
     idp: Idp,
     cluster: Cluster,
@@ -80,7 +81,7 @@ impl Gateway {
         let token = self
             .cluster
             .admin_ok(&["create", "token", "gatepass", "--namespace=chart"]);
-        let admin = fs::read_to_string(admin).expect("the harness wrote it");
+        let admin = fs::read_to_string(admin).expect("the harness wrote the kubeconfig");
         let mut account: Value = serde_json::from_str(&admin).expect("JSON");
         account["users"][0]["user"] = json!({"token": token.trim()});
         let file = self.dir.join("account.kubeconfig");
@@ -109,7 +110,7 @@ impl Gateway {
 }
 
 /// Waits until `check --online` prints a line with all of these fragments. RBAC changes take effect after a moment.
-fn expect_finding(prepared: &IssuerSetup, fragments: &[&str]) {
+fn wait_for_check_line(prepared: &IssuerSetup, fragments: &[&str]) {
     until(&format!("check reports {fragments:?}"), || {
         let mut check = Command::new(binary("gatepass-issuer"));
         check
@@ -128,7 +129,7 @@ fn expect_finding(prepared: &IssuerSetup, fragments: &[&str]) {
 fn gateway_works_while_the_api_server_emulates_1_35() {
     let gateway = Gateway::new("emulated", &["--emulated-version=1.35"]);
     for prepared in [gateway.install(""), gateway.init()] {
-        expect_finding(&prepared, &["ok       gateway"]);
+        wait_for_check_line(&prepared, &["ok       gateway"]);
         gateway.expect_access(prepared);
     }
 }
@@ -142,14 +143,14 @@ fn gateway_is_constrained_on_1_36() {
         (gateway.init(), "gatepass-issuer"),
     ] {
         assert!(is_constrained(&cluster_role(&gateway.cluster, role)), "{role}");
-        expect_finding(&prepared, &["ok       gateway"]);
+        wait_for_check_line(&prepared, &["ok       gateway"]);
         gateway.expect_access(prepared);
     }
 }
 
 #[test]
 #[ignore = "extended: needs Helm and Kubernetes 1.36"]
-fn check_names_the_override_if_the_feature_gate_is_off() {
+fn check_suggests_override_if_feature_gate_is_off() {
     let gateway = Gateway::new("gate-off", &["--feature-gates=ConstrainedImpersonation=false"]);
     let (by_chart, by_init) = (gateway.install(""), gateway.init());
     let admin = gateway.cluster.admin_kubeconfig();
@@ -157,8 +158,8 @@ fn check_names_the_override_if_the_feature_gate_is_off() {
         "--set constrainedImpersonation=false",
         "--constrained-impersonation=false",
     );
-    expect_finding(&by_chart, &["FAILED   gateway", value]);
-    expect_finding(&by_init, &["FAILED   gateway", flag]);
+    wait_for_check_line(&by_chart, &["FAILED   gateway", value]);
+    wait_for_check_line(&by_init, &["FAILED   gateway", flag]);
 
     helm(&admin, "upgrade", value);
     let mut init = Command::new(binary("gatepass-issuer"));
@@ -167,7 +168,7 @@ fn check_names_the_override_if_the_feature_gate_is_off() {
     let output = output.expect("gatepass-issuer runs");
     assert!(output.status.success(), "{}", combined_output(&output));
     for prepared in [by_chart, by_init] {
-        expect_finding(
+        wait_for_check_line(
             &prepared,
             &["WARNING  gateway", "ConstrainedImpersonation is off"],
         );
@@ -183,7 +184,7 @@ fn template_selects_impersonation_mode() {
     for (arguments, expected) in [
         ("--kube-version=1.36.1-gke.1".to_owned(), true),
         ("--kube-version=1.35.0".to_owned(), false),
-        // Argo CD passes the cluster's kinds.
+        // Argo CD passes the cluster's API resources with `--api-versions`.
         (format!("--kube-version=1.36.0 {old} {new}"), true),
         (format!("--kube-version=1.36.0 {old}"), false),
         (
@@ -237,7 +238,10 @@ fn pods_opt_out_of_injection() {
     let deployment = render("Deployment", "--set=web.enabled=true,tls.secret=tls");
     let (selector, pod) = (&deployment["spec"]["selector"], &deployment["spec"]["template"]);
     assert_eq!(pod["metadata"]["labels"]["sidecar.istio.io/inject"], "false");
-    assert!(!selector.to_string().contains("istio"), "a selector is immutable");
+    assert!(
+        !selector.to_string().contains("istio"),
+        "the label must not be in the selector, which is immutable"
+    );
     assert_eq!(
         pod["metadata"]["annotations"]["eks.amazonaws.com/skip-containers"],
         pod["spec"]["initContainers"][0]["name"]
@@ -297,7 +301,7 @@ fn sidecar_probes_the_configured_key() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn template_omits_disabled_bearer_tokens() {
-    // Older replicas refuse the key, and Helm reads `off` in a values file as `false`.
+    // Older replicas reject the `bearerTokens` key, so the chart omits it when it is off. Helm reads `off` in a values file as `false`.
     for (mode, expected) in [
         ("off", json!({})),
         ("false", json!({})),

@@ -5,16 +5,16 @@ use std::process::Command;
 /// Runs a program and asserts that its output contains `parts` in order.
 fn assert_output(program: &str, parts: &[&str]) {
     let out = Command::new(program).output().expect("the program runs");
-    let shown = String::from_utf8_lossy(&out.stdout);
+    let stdout = String::from_utf8_lossy(&out.stdout);
     assert!(
         out.status.success(),
-        "{shown}{}",
+        "{stdout}{}",
         String::from_utf8_lossy(&out.stderr)
     );
-    let mut rest = shown.as_ref();
+    let mut rest = stdout.as_ref();
     for part in parts {
         let found = rest.find(part);
-        let at = found.unwrap_or_else(|| panic!("{part} is missing: {shown}"));
+        let at = found.unwrap_or_else(|| panic!("{part} is missing: {stdout}"));
         rest = &rest[at + part.len()..];
     }
 }

@@ -40,14 +40,15 @@ struct UserHost<'a> {
 }
 
 impl<'a> UserHost<'a> {
-    /// Without an identity provider account, the user has no desktop either.
+    /// `user` is an account at an identity provider. If it is `None`, the host has no desktop either.
     fn new(host: &'a Host, user: Option<(&str, &Provider)>) -> Self {
         let machine = match user {
             Some((name, idp)) => Machine::new(&host.dir, name, idp),
             None => Machine::without_idp(&host.dir, None, None),
         };
         // Use no configuration file, so the plugin opens the desktop's default browser.
-        fs::remove_file(host.dir.join("config/gatepass/config.yaml")).expect("the harness wrote one");
+        fs::remove_file(host.dir.join("config/gatepass/config.yaml"))
+            .expect("the harness wrote a configuration file");
         let user_host = Self { host, machine };
         user_host.install("xdg-open", "exec browser \"$@\"");
         symlink(binary("gatepass-issuer"), host.dir.join("bin/gatepass-issuer"))
@@ -69,7 +70,7 @@ impl<'a> UserHost<'a> {
         self.host.command(&shell)
     }
 
-    /// Starts a block that runs the issuer, and waits until it accepts connections.
+    /// Runs the code block that starts the issuer, and waits until the issuer accepts connections.
     fn start_issuer(&self, block: &str) -> ManagedProcess {
         let log = self.host.dir.join("issuer.log");
         // Without `exec`, only the shell would be stopped at the end of the test.
@@ -88,7 +89,7 @@ impl<'a> UserHost<'a> {
         serving
     }
 
-    /// Runs a block in a terminal and confirms the prompt to trust the issuer.
+    /// Runs a code block in a terminal and confirms the prompt to trust the issuer.
     fn run_block(&self, block: &str, kubeconfig: Option<&str>) -> TerminalOutput {
         let terminal = Terminal::start(&self.shell(block, kubeconfig));
         terminal.answer_prompts(&[("Trust this issuer", Input::Line("yes"))])
@@ -167,7 +168,7 @@ impl<'a> ControlPlane<'a> {
             others: vec![etcd],
         };
         plane.restart(&plane.flags.clone());
-        // The controllers wait only 10 s for an API server. Without them, the aggregated role `view` has no rules.
+        // The aggregated role `view` has no rules without the controllers. Start them last, because they wait only 10 s for the API server.
         plane.others.push(start("kube-controller-manager", &controllers));
         plane.run_block(&format!(
             "{} --kubeconfig=/etc/kubernetes/admin.conf wait clusterrole/view --for='jsonpath={{.rules[0].verbs[0]}}' --timeout=120s >/dev/null",
@@ -191,7 +192,7 @@ impl<'a> ControlPlane<'a> {
         until("the API server is ready (see kube-apiserver.log)", || {
             assert!(
                 started.exit_status().is_none(),
-                "it exited: see {}",
+                "the API server exited: see {}",
                 log.display()
             );
             let out = self.host.command(&ready).output().expect("kubectl runs");
@@ -231,12 +232,12 @@ struct Walkthrough<'a> {
     bob: UserHost<'a>,
     control_plane: ControlPlane<'a>,
     serving: Option<ManagedProcess>,
-    shown: String,
-    transcript: PathBuf,
+    transcript: String,
+    transcript_file: PathBuf,
 }
 
 impl Walkthrough<'_> {
-    /// Runs each block of a section on the host that the block names. Returns the output of the last one.
+    /// Runs each code block of a section on the host that its first line names. Returns the output of the last block.
     fn follow(&mut self, document: &str, heading: &str) -> String {
         let blocks = blocks(document, heading);
         blocks
@@ -247,7 +248,9 @@ impl Walkthrough<'_> {
     }
 
     fn step(&mut self, block: &str) -> String {
-        let (language, text) = block.split_once('\n').expect("a fence ends its line");
+        let (language, text) = block
+            .split_once('\n')
+            .expect("a newline follows the opening fence");
         if language == "yaml" {
             self.control_plane.change(text);
             return String::new();
@@ -270,20 +273,21 @@ impl Walkthrough<'_> {
             "# on a laptop that got the file" => {
                 let [from, to] = [&self.issuer, &self.bob]
                     .map(|user_host| user_host.host.dir.join("home/prod.kubeconfig"));
-                fs::copy(from, to).expect("the file can be sent");
+                fs::copy(from, to).expect("the kubeconfig can be copied to Bob's host");
                 (&self.bob, None)
             }
-            place => panic!("unknown host: {place}"),
+            unknown => panic!("unknown host: {unknown}"),
         };
         // Fill in the placeholder for the CA hash.
         let hash = self
-            .shown
+            .transcript
             .split_ascii_whitespace()
             .find(|word| word.starts_with("sha256:"));
         let text = text.replace("sha256:…", hash.unwrap_or("sha256:…"));
         let finished = user_host.run_block(&text, kubeconfig);
-        self.shown.push_str(&format!("\n{text}\n{}", finished.output));
-        fs::write(&self.transcript, &self.shown).expect("the scratch directory is writable");
+        self.transcript
+            .push_str(&format!("\n{text}\n{}", finished.output));
+        fs::write(&self.transcript_file, &self.transcript).expect("the test directory is writable");
         finished.expect_ok().output
     }
 }
@@ -308,23 +312,23 @@ fn documented_steps_work_from_install_to_removal() {
     let issuer = UserHost::new(issuer, None);
     fs::write(issuer.host.dir.join("home/admin.kubeconfig"), admin).expect("the test directory is writable");
     // The hosts have no SSH, so `scp` is a stub.
-    let there = api_server.path("").display().to_string();
-    issuer.install("scp", &format!("cp -Rp \"$2\" \"{there}${{3#*:}}\""));
+    let node_root = api_server.path("").display().to_string();
+    issuer.install("scp", &format!("cp -Rp \"$2\" \"{node_root}${{3#*:}}\""));
     let mut walkthrough = Walkthrough {
         issuer,
         alice: UserHost::new(alice, Some(("alice", &idp))),
         bob: UserHost::new(bob, Some(("bob", &idp))),
         control_plane,
         serving: None,
-        shown: String::new(),
-        transcript: dir.join("transcript.txt"),
+        transcript: String::new(),
+        transcript_file: dir.join("transcript.txt"),
     };
 
-    let nothing = "No resources found in default namespace.";
-    let shown = walkthrough.follow("docs/direct-mode.md", "Install");
-    assert!(shown.contains(nothing), "{shown}");
-    let shown = walkthrough.follow("docs/quick-start.md", "Onboard users");
-    assert!(shown.contains(nothing), "{shown}");
+    let no_pods = "No resources found in default namespace.";
+    let output = walkthrough.follow("docs/direct-mode.md", "Install");
+    assert!(output.contains(no_pods), "{output}");
+    let output = walkthrough.follow("docs/quick-start.md", "Onboard users");
+    assert!(output.contains(no_pods), "{output}");
     let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} {.status.userInfo.groups[0]}'";
     assert_eq!(
         walkthrough.alice.run_block(whoami, None).expect_ok().output,

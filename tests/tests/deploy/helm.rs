@@ -76,18 +76,18 @@ fn quick_start_gives_users_access() {
     assert_eq!(
         last,
         Some(&*show.replace("--namespace", "-n")),
-        "the notes end with this command, too"
+        "the chart's notes end with the documented command"
     );
     release.shell(bind);
-    let shown = release.shell(show);
-    assert!(shown.contains("account can impersonate users"), "{shown}");
+    let output = release.shell(show);
+    assert!(output.contains("account can impersonate users"), "{output}");
 
-    let alice = set_up_user(&release, "alice", &shown);
+    let alice = set_up_user(&release, "alice", &output);
     let pods = alice
         .kubectl(&["get", "pods", "--namespace=gatepass"])
         .expect_ok();
     assert_eq!(pods.stdout.matches("Running").count(), 2, "{pods:?}");
-    until("a drain may stop one of the two", || {
+    until("the PodDisruptionBudget allows one disruption", || {
         let budget = release.get("poddisruptionbudget gatepass");
         (budget["status"]["disruptionsAllowed"] == 1).then_some(())
     });
@@ -130,13 +130,13 @@ fn quick_start_gives_users_access() {
 fn keys_survive_release_lifecycle() {
     let (release, notes) = install("keys", 30_441, "--wait");
     let keys = release.keys();
-    assert!(keys["ca.key"].is_string(), "the issuer generated them");
+    assert!(keys["ca.key"].is_string(), "the issuer generated its keys");
     release.helm("upgrade", "--wait --set url=https://gatepass.example.com");
     release.shell("helm rollback gatepass 1 --namespace keys --wait");
     assert_eq!(release.keys(), keys);
     release
         .kubectl(r#"patch secret gatepass-keys --type=json --patch '[{"op": "remove", "path": "/data"}]'"#);
-    until("a replica puts the keys back", || {
+    until("a replica restores the keys", || {
         (release.keys() == keys).then_some(())
     });
     release.shell("helm uninstall gatepass --namespace keys --wait");
@@ -336,8 +336,8 @@ fn service_account_has_least_privilege() {
         assert!(output.contains("Forbidden"), "{other}: {output}");
     }
 
-    // Apart from impersonation, it has only the permissions of every service account and those listed here.
-    let may = |account: &str| -> Vec<String> {
+    // Apart from impersonation and the defaults of all service accounts, the issuer's account has only the permissions listed below.
+    let permissions = |account: &str| -> Vec<String> {
         let list = release.kubectl(&format!(
             "auth can-i --list --no-headers --as=system:serviceaccount:{account}"
         ));
@@ -346,9 +346,9 @@ fn service_account_has_least_privilege() {
             .map(|line| line.split_ascii_whitespace().collect::<Vec<_>>().join(" "))
             .collect()
     };
-    let (baseline, mut own) = (may("default:nobody"), may("account:gatepass"));
-    own.retain(|line| !baseline.contains(line));
-    own.sort();
+    let (baseline, mut granted) = (permissions("default:nobody"), permissions("account:gatepass"));
+    granted.retain(|line| !baseline.contains(line));
+    granted.sort();
     let expected = [
         "revocations.gatepass.dev [] [] [get list watch create update delete]",
         "revocations.gatepass.dev/status [] [] [patch]",
@@ -356,7 +356,7 @@ fn service_account_has_least_privilege() {
         "subjectaccessreviews.authorization.k8s.io [] [] [create]",
         "sudorequests.gatepass.dev [] [] [get list watch create update delete]",
     ];
-    assert_eq!(own, expected);
+    assert_eq!(granted, expected);
     let revoker = release.get("clusterrole account:gatepass-revoker")["rules"].take();
     let verbs = ["get", "list", "watch", "create", "delete"];
     let rule = json!({"apiGroups": ["gatepass.dev"], "resources": ["revocations"], "verbs": verbs});
@@ -368,8 +368,8 @@ fn service_account_has_least_privilege() {
 fn pods_are_confined() {
     let release = prepare("pods", 30_447);
     release.kubectl("label namespace pods pod-security.kubernetes.io/enforce=restricted");
-    let here = host_address();
-    let proxy = TcpListener::bind((&here[..], 0)).expect("a free port");
+    let host_ip = host_address();
+    let proxy = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
     let address = proxy.local_addr().expect("the listener is bound");
     // The identity provider is unreachable, so the installation does not become ready, and its log says why.
     let proxied = format!("--set idp.proxy=http://{address} --wait --timeout=10s");
@@ -413,12 +413,12 @@ fn pods_are_confined() {
     }
     container["image"] = "busybox:1".into();
     release.node.apply(&attacker);
-    release.shell("kubectl run deploy-stranger --image=busybox:1");
+    release.shell("kubectl run deploy-bystander --image=busybox:1");
     release.kubectl("wait --for=condition=Ready pod/attacker --timeout=60s");
-    release.shell("kubectl wait --for=condition=Ready pod/deploy-stranger --timeout=60s");
+    release.shell("kubectl wait --for=condition=Ready pod/deploy-bystander --timeout=60s");
     let attacker =
         |command: &str| release.try_shell(&format!("kubectl --namespace pods exec attacker -- {command}"));
-    let stranger = |command: &str| release.try_shell(&format!("kubectl exec deploy-stranger -- {command}"));
+    let bystander = |command: &str| release.try_shell(&format!("kubectl exec deploy-bystander -- {command}"));
     // The node's packet filter lags slightly behind every pod change.
     let connects = |who: &dyn Fn(&str) -> Output, host: &str, port: u16, expected: bool, what: &str| {
         until(what, || {
@@ -428,24 +428,35 @@ fn pods_are_confined() {
     };
     let reaches = |who, host: &str, port, what| connects(who, host, port, true, what);
 
-    let open = TcpListener::bind((&here[..], 0)).expect("a free port");
+    let open = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
     let port = open.local_addr().expect("the listener is bound").port();
-    reaches(&stranger, &here, port, "others reach a server");
-    connects(&attacker, &here, port, false, "the attacker does not");
-    reaches(&attacker, &here, 443, "the identity provider is reachable");
+    reaches(
+        &bystander,
+        &host_ip,
+        port,
+        "an unrelated pod reaches a server on the host",
+    );
+    connects(
+        &attacker,
+        &host_ip,
+        port,
+        false,
+        "the attacker's pod cannot reach the server on the host",
+    );
+    reaches(&attacker, &host_ip, 443, "the identity provider is reachable");
     for (port, what) in [
         (53, "a name server outside the cluster is reachable"),
         (5353, "OpenShift's name servers are reachable"),
-        (6443, "most API servers are reachable"),
+        (6443, "the usual API server port is reachable"),
         (16443, "MicroK8s's API server is reachable"),
     ] {
         // If binding fails, something else is already listening on the port.
-        let _open = TcpListener::bind((&here[..], port));
-        reaches(&attacker, &here, port, what);
+        let _open = TcpListener::bind((&host_ip[..], port));
+        reaches(&attacker, &host_ip, port, what);
     }
     release.shell("kubectl run deploy-ingress --image=busybox:1 -- nc -ll -p 8443 -e true");
     release.shell("kubectl expose pod deploy-ingress --port=443 --target-port=8443");
-    let what = "a provider behind this cluster's own load balancer is reachable";
+    let what = "an identity provider behind this cluster's own load balancer is reachable";
     reaches(&attacker, "deploy-ingress.default", 443, what);
     reaches(
         &attacker,
@@ -456,9 +467,14 @@ fn pods_are_confined() {
     release.kubectl("wait pods --selector pod-template-hash '--for=jsonpath={.status.podIP}' --timeout=60s");
     let issuer =
         release.kubectl("get pods --selector pod-template-hash -o 'jsonpath={.items[0].status.podIP}'");
-    reaches(&stranger, &issuer, 8443, "the issuer is reachable");
-    reaches(&attacker, &issuer, 8443, "it reaches its own URL");
-    connects(&stranger, &issuer, 8081, false, "metrics are not public");
+    reaches(&bystander, &issuer, 8443, "the issuer is reachable");
+    reaches(
+        &attacker,
+        &issuer,
+        8443,
+        "a pod with the issuer's labels reaches the issuer",
+    );
+    connects(&bystander, &issuer, 8081, false, "metrics are not public");
 
     let refused = combined_output(&attacker("touch /bin/new"));
     assert!(refused.contains("Read-only file system"), "{refused}");
@@ -503,8 +519,8 @@ fn openshift() -> [Value; 4] {
             "validations": [{"expression": "object.spec.securityContext.runAsUser == 1000650000", "message": "outside the allowed range"}],
         }),
     );
-    let ([mutating, there], [validating, here]) = (mutating, validating);
-    [mutating, there, validating, here]
+    let ([mutating, mutating_binding], [validating, validating_binding]) = (mutating, validating);
+    [mutating, mutating_binding, validating, validating_binding]
 }
 
 #[test]

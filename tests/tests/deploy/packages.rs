@@ -11,22 +11,22 @@ static DIRS: TestDirs = TestDirs::new("packages");
 
 const SCRIPT: &str = r#"
   here=linux-$(dpkg --print-architecture)
-  # The plugin for this machine is the real one, without its debug information. The other files are stand-ins.
+  # The plugin for this machine is the real one, without its debug information. The other files are placeholders.
   mkdir -p bin site/releases/download built/{linux-{amd64,arm64},darwin-{amd64,arm64},windows-amd64}
   for platform in $(ls built); do echo "for $platform" >built/$platform/kubectl-gatepass; done
   mv built/windows-amd64/kubectl-gatepass{,.exe}
-  echo stand-in | tee built/linux-amd64/gatepass-issuer{,.cdx.json}
+  echo placeholder | tee built/linux-amd64/gatepass-issuer{,.cdx.json}
   strip -o built/$here/kubectl-gatepass "$PLUGIN"
   release=$PWD/site/releases/download/v$VERSION
   SOURCE_DATE_EPOCH=1700000000 "$ROOT/deploy/release/pack" built "$release"
 
-  # The issuer, the list of its parts, and checksums of every file.
+  # Check the issuer's archive and SBOM, and that every file has a checksum.
   tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" gatepass-issuer | cmp - built/linux-amd64/gatepass-issuer
   cmp "$release/gatepass-issuer.cdx.json" built/linux-amd64/gatepass-issuer.cdx.json
   (cd "$release" && sha256sum --check --strict checksums.txt)
   [ $(wc -l <"$release/checksums.txt") = $(ls --ignore=checksums.txt "$release" | wc -l) ]
 
-  # krew, on every platform. For Windows, it cannot move files from a temporary directory on another file system.
+  # Install with krew for every platform. Set TMPDIR, because for Windows krew cannot move files between file systems.
   ln -s "$KREW" bin/kubectl-krew
   for platform in $(ls built); do
     TMPDIR=$PWD KREW_ROOT=$PWD/krew/$platform KREW_OS=${platform%-*} KREW_ARCH=${platform#*-} \
@@ -35,13 +35,13 @@ const SCRIPT: &str = r#"
   done
   [ "$(PATH=$PWD/krew/$here/bin:$PATH kubectl gatepass version)" = "kubectl-gatepass $VERSION" ]
 
-  # dpkg, in a directory of its own.
+  # Install with dpkg into a separate root directory.
   mkdir -p debian/var/lib/dpkg/{info,updates}
   touch debian/var/lib/dpkg/status
   dpkg --root=debian --force-not-root --install "$release/kubectl-gatepass-$here.deb"
   [ "$(debian/usr/bin/kubectl-gatepass version)" = "kubectl-gatepass $VERSION" ]
 
-  # Tab, with the Debian package, the archive, and the manual's link for krew.
+  # Check shell completion with the Debian package, the archive, and the symlink that the manual describes for krew.
   tab() { PATH=$PWD/$installed:$PATH kubectl __complete gatepass "$@" | cut -f 1 | xargs; }
   export KUBECONFIG=$PWD/kubeconfig
   for context in prod me@stage 'p$(id)'; do kubectl config set-context "$context"; done
@@ -59,7 +59,7 @@ const SCRIPT: &str = r#"
   [ "$(tab ssh --profile -x --conf)" = '--confirm :0' ]
   python3 -m zipfile -l "$release/kubectl-gatepass-windows-amd64.zip" | grep '^kubectl_complete-gatepass.exe '
 
-  # Ruby reads the formula in Homebrew's place, and lists the archives that it names with their checksums.
+  # Load the formula with a stub of Homebrew's Formula class, which prints each archive's checksum and name.
   cat >homebrew.rb <<'END'
     class Formula
       def self.method_missing(name, value = nil)

@@ -23,7 +23,7 @@ const PROGRAMS: [&str; 4] = ["etcd", "kube-apiserver", "node", "gatepass-issuer"
 struct Playground {
     script: Child,
     lines: Receiver<String>,
-    shown: Vec<String>,
+    transcript: Vec<String>,
 }
 
 impl Playground {
@@ -53,7 +53,7 @@ impl Playground {
         Self {
             script,
             lines,
-            shown: Vec::new(),
+            transcript: Vec::new(),
         }
     }
 
@@ -61,9 +61,9 @@ impl Playground {
     fn read_until(&mut self, beginning: &str) {
         loop {
             let line = self.lines.recv_timeout(Duration::from_secs(120));
-            let line = line.unwrap_or_else(|_| panic!("no `{beginning}` in {:#?}", self.shown));
+            let line = line.unwrap_or_else(|_| panic!("no `{beginning}` in {:#?}", self.transcript));
             let found = line.starts_with(beginning);
-            self.shown.push(line);
+            self.transcript.push(line);
             if found {
                 return;
             }
@@ -72,8 +72,8 @@ impl Playground {
 
     /// The commands that the playground tells the user to run.
     fn commands(&self) -> Vec<String> {
-        let ready = self.shown.iter().position(|line| line.starts_with("Ready."));
-        let after = &self.shown[ready.expect("the playground is ready")..];
+        let ready = self.transcript.iter().position(|line| line.starts_with("Ready."));
+        let after = &self.transcript[ready.expect("the playground is ready")..];
         after
             .iter()
             .filter_map(|line| line.strip_prefix("   $ "))
@@ -131,7 +131,7 @@ fn processes() -> Vec<Process> {
 }
 
 /// Runs `lines` in another terminal and returns the output.
-fn type_in(machine: &Machine, lines: &[String], display: Option<&str>) -> String {
+fn run_in_terminal(machine: &Machine, lines: &[String], display: Option<&str>) -> String {
     let mut command = machine.command("sh");
     command.args(["-exc", &lines.join("\n")]);
     if let Some(display) = display {
@@ -160,24 +160,24 @@ fn write_chromium(machine: &Machine, user: &str, password: &str, ca: &Path) -> P
 #[test]
 #[ignore = "extended: needs Chromium"]
 fn printed_commands_work_until_ctrl_c() {
-    // This only provides the user's environment. The playground starts its own identity provider.
-    let machine = Machine::without_idp(&DIRS.dir("person"), None, None);
+    // The `Machine` only provides the user's environment. The playground starts its own identity provider.
+    let machine = Machine::without_idp(&DIRS.dir("user"), None, None);
     let mut playground = Playground::start(&machine);
     playground.read_until("Ctrl-C here");
-    let all = playground.shown.join("\n");
+    let all = playground.transcript.join("\n");
     let accounts = all.split("knows user ").nth(1).expect("an account");
     let words: Vec<_> = accounts.split([' ', ',', '.']).collect();
     let (user, password) = (words[0], words[3]);
 
-    let typed = playground.commands();
+    let commands = playground.commands();
     let ca = root().join("target/e2e/playground/world/idp/ca.crt");
     let log = write_chromium(&machine, user, password, &ca);
-    let shown = type_in(&machine, &typed, Some(":7"));
-    let named = shown.lines().find_map(|line| line.strip_prefix("Username "));
-    assert_eq!(named.map(str::trim), Some(user), "{shown}");
+    let output = run_in_terminal(&machine, &commands, Some(":7"));
+    let username = output.lines().find_map(|line| line.strip_prefix("Username "));
+    assert_eq!(username.map(str::trim), Some(user), "{output}");
     assert!(
-        shown.contains("No resources found in default namespace."),
-        "{shown}"
+        output.contains("No resources found in default namespace."),
+        "{output}"
     );
     let arguments = fs::read_to_string(log).expect("Chromium was started");
     assert!(
@@ -186,19 +186,23 @@ fn printed_commands_work_until_ctrl_c() {
     );
 
     // Repeat without a display, and replace the final logout with the administrator's revoke command.
-    let revoke = playground.shown.iter().map(|line| line.trim());
+    let revoke = playground.transcript.iter().map(|line| line.trim());
     let revoke = revoke
         .filter(|line| line.starts_with("KUBECONFIG="))
         .map(str::to_owned);
-    let typed: Vec<_> = typed[..typed.len() - 1].iter().cloned().chain(revoke).collect();
-    let shown = type_in(&machine, &typed, None);
-    assert!(shown.contains("The revocation is in effect."), "{shown}");
+    let commands: Vec<_> = commands[..commands.len() - 1]
+        .iter()
+        .cloned()
+        .chain(revoke)
+        .collect();
+    let output = run_in_terminal(&machine, &commands, None);
+    assert!(output.contains("The revocation is in effect."), "{output}");
 
     let programs = playground.programs();
     for name in PROGRAMS {
         assert!(
             programs.values().any(|program| program.starts_with(name)),
-            "{name} runs: {programs:?}"
+            "{name} is not running: {programs:?}"
         );
     }
     let terminal = playground.script.stdin.as_mut().expect("a pipe");
@@ -207,7 +211,7 @@ fn printed_commands_work_until_ctrl_c() {
         playground.script.try_wait().expect("a child can be waited for")
     });
     playground.read_until("Nothing is left running.");
-    assert!(status.success(), "{status}: {:#?}", playground.shown);
+    assert!(status.success(), "{status}: {:#?}", playground.transcript);
     let left = || -> Vec<_> {
         processes()
             .into_iter()

@@ -1,4 +1,4 @@
-//! The chart across releases: publishing one, and upgrading from an earlier one.
+//! The chart across releases: publishing a release, and upgrading from an earlier release.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ fn earlier_values_render_the_same_release() {
 
 #[test]
 #[ignore = "extended: needs a node, Helm and git history"]
-fn upgrade_from_previous_chart_interrupts_nobody() {
+fn upgrade_from_previous_chart_has_no_downtime() {
     let release = prepare("upgrade", 30_470);
     let old_chart = chart_at(PREVIOUS, &DIRS.dir("upgrade")).display().to_string();
     let (old_image, old_issuer) = ("gatepass-issuer:previous", released(PREVIOUS, "gatepass-issuer"));
@@ -65,7 +65,7 @@ fn upgrade_from_previous_chart_interrupts_nobody() {
         .node
         .load_issuer_as(old_image, &old_issuer, &release.idp.ca_file);
     let old_values = format!("--values {old_chart}/values.yaml {}", release.values());
-    // The old chart's CRDs would affect the other tests on the shared node.
+    // Install the current CRDs, because the old chart's CRDs would affect the other tests on the shared node.
     release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
     release.shell(&format!(
         "helm install gatepass {old_chart} --namespace upgrade --wait --skip-crds {old_values} --set image={old_image}"
@@ -74,7 +74,9 @@ fn upgrade_from_previous_chart_interrupts_nobody() {
     release.idp.user("uma", &json!({"groups": []}));
     // The previous release introduces the setup command with different wording.
     let check = release.kubectl(CHECK);
-    let setup = &check[check.find("kubectl gatepass setup").expect("`check` prints it")..];
+    let setup = &check[check
+        .find("kubectl gatepass setup")
+        .expect("`check` prints the setup command")..];
     let uma = set_up_user(&release, "uma", &format!("Each user runs this once:\n  {setup}"));
     until("the binding takes effect", || {
         uma.kubectl(&["get", "pods"]).ok.then_some(())
@@ -98,12 +100,12 @@ fn upgrade_from_previous_chart_interrupts_nobody() {
     assert_eq!(uma.opened_urls().len(), 1, "one login is enough");
 }
 
-/// Publishes the issuer of this build, beside a placeholder for the other architecture, and reads the result back.
+/// Publishes the issuer of this build and a placeholder for the other architecture, then copies the image index out of the registry.
 const PUBLISH: &str = r#"
   mkdir -p built/linux-{amd64,arm64}
   echo placeholder | tee built/linux-{amd64,arm64}/gatepass-issuer >/dev/null
   strip -o built/linux-$(dpkg --print-architecture)/gatepass-issuer "$ISSUER"
-  # GitHub's artifacts lose their permissions.
+  # Imitate GitHub Actions artifacts, which lose their executable bit.
   chmod 644 built/*/gatepass-issuer
   "$ROOT/deploy/release/publish" built localhost:5000/Example >outputs
   digest=$(sed -n 's/^image-digest=sha256://p' outputs)
@@ -145,7 +147,7 @@ fn published_chart_installs_its_image() {
         combined_output(&output)
     };
     run(PUBLISH);
-    let read = |name: &str| fs::read_to_string(dir.join(name)).expect("the script wrote it");
+    let read = |name: &str| fs::read_to_string(dir.join(name)).expect("the script wrote the file");
     let index: Value = serde_json::from_str(&read("index.json")).expect("JSON");
     for (position, architecture) in ["amd64", "arm64"].into_iter().enumerate() {
         assert_eq!(
@@ -178,10 +180,10 @@ fn published_chart_installs_its_image() {
     fs::write(dir.join("values.yaml"), values.to_string()).expect("the test directory is writable");
     let chart = format!("oci://{} --version {version} --plain-http", output("chart="));
     let values = release.values().replace(&format!("image={ISSUER_IMAGE},"), "");
-    let said = run(&format!(
+    let notes = run(&format!(
         "helm install gatepass {chart} --namespace published --wait --values values.yaml {values}"
     ));
-    assert!(said.contains(output("chart-digest=")), "{said}");
+    assert!(notes.contains(output("chart-digest=")), "{notes}");
 
     let running = release.get("pods")["items"][0]["status"]["containerStatuses"][0]["imageID"].take();
     assert_eq!(

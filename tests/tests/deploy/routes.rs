@@ -1,4 +1,4 @@
-//! The chart's Ingress and routes: what it rejects, what an API server accepts, and what Traefik makes of them.
+//! The chart's Ingress and routes: invalid values, the rendered objects, and routing through a real Traefik.
 
 use std::path::Path;
 
@@ -77,7 +77,10 @@ fn rejects_routes_that_cannot_work() {
             terminating(json!({"service": {"type": "ClusterIP"}, "breakGlass": kit})),
             "breakGlass",
         ),
-        (json!({"tlsRoute": route, "service": {"nodePort": 30443}}), "service.nodePort"),
+        (
+            json!({"tlsRoute": route, "service": {"nodePort": 30443}}),
+            "service.nodePort",
+        ),
         (
             json!({"service": {"type": "ClusterIP", "externalTrafficPolicy": "Local"}}),
             "service.externalTrafficPolicy",
@@ -157,7 +160,10 @@ fn traefik_passthrough_keeps_ingress_class() {
         values["ingress"]["controller"] = "traefik".into();
         Rendered::new(&values).get("IngressRouteTCP")["metadata"]["annotations"].clone()
     };
-    assert_eq!(annotations("internal"), json!({"kubernetes.io/ingress.class": "internal"}));
+    assert_eq!(
+        annotations("internal"),
+        json!({"kubernetes.io/ingress.class": "internal"})
+    );
     assert_eq!(annotations(""), Value::Null);
 }
 
@@ -242,7 +248,7 @@ fn public_and_backend_cas_are_separate() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn routes_use_the_version_that_the_cluster_serves() {
+fn routes_use_served_api_version() {
     let flags = ["--api-versions=gateway.networking.k8s.io/v1alpha2/TLSRoute"];
     let values = json!({"tlsRoute": gateway_route(), "openshiftRoute": {"enabled": true}});
     let rendered = Rendered::try_new(&root().join("deploy/chart"), &values, &flags).expect("valid values");
@@ -259,7 +265,7 @@ fn routes_use_the_version_that_the_cluster_serves() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn chart_accepts_the_manuals_recipes() {
+fn chart_accepts_documented_examples() {
     let mut recipes = code_blocks("docs/exposing-the-gateway.md", "yaml");
     recipes.retain(|block| block.starts_with("# values.yaml"));
     let routes = ["TLSRoute", "HTTPRoute", "IngressRouteTCP", "Ingress", "Ingress"];
@@ -274,7 +280,7 @@ fn chart_accepts_the_manuals_recipes() {
 /// Traefik's port on the node.
 const PORT: u16 = 9443;
 
-/// Starts Traefik in the node's network, where it reaches pods, as a controller for these providers.
+/// Starts Traefik in the node's network, where it can reach pods, with these Traefik providers enabled.
 fn start_traefik(release: &Release<'_>, dir: &Path, providers: &[&str]) -> ManagedProcess {
     let mut command = release.node.in_network(&traefik());
     command.env("KUBECONFIG", release.node.admin_kubeconfig());
@@ -300,7 +306,7 @@ fn start_traefik(release: &Release<'_>, dir: &Path, providers: &[&str]) -> Manag
     )
 }
 
-/// Installs or upgrades the release, and a Gateway with this listener.
+/// Installs or upgrades the release, and applies a Gateway API `Gateway` with this listener.
 fn expose(release: &Release<'_>, dir: &Path, values: &Value, mut listener: Value) {
     (listener["name"], listener["port"]) = ("secure".into(), PORT.into());
     release.node.apply(&json!({
@@ -332,7 +338,7 @@ fn expect_access(release: &Release<'_>, name: &'static str, address: &str) {
         user.kubectl(&setup).ok.then_some(())
     });
     assert_eq!(user.whoami()["username"], name);
-    until("an audit record has the address", || {
+    until("an audit record has the client's address", || {
         let log = release.kubectl("logs deploy/gatepass");
         log.lines()
             .any(|record| record.contains(name) && record.contains(address))
@@ -360,7 +366,7 @@ fn traefik_serves_each_kind_of_route() {
     ] {
         release.node.apply(&object);
     }
-    // Routes need a host name.
+    // Routes need a host name, so forward a port on localhost to Traefik.
     let link = Link::to_address(format!("{}:{PORT}", node_address()).parse().expect("an address"));
     let url = format!("https://localhost:{}", link.port);
     let (ingresses, gateways) = (["kubernetesIngress", "kubernetesCRD"], ["kubernetesGateway"]);
@@ -392,6 +398,6 @@ fn traefik_serves_each_kind_of_route() {
         json!({"protocol": "TLS", "tls": {"mode": "Passthrough"}}),
     );
     expect_route(&ingresses, "via-tcp-route", &host_address());
-    // A TLSRoute cannot ask for the PROXY protocol, so the issuer sees Traefik's address.
+    // A TLSRoute cannot enable the PROXY protocol, so the issuer sees Traefik's address.
     expect_route(&gateways, "via-tls-route", "10.244.0.1");
 }

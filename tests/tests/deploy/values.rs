@@ -69,7 +69,9 @@ impl Rendered {
 #[track_caller]
 pub(super) fn expect_rejected(values: &Value, value: &str) {
     let rendered = Rendered::try_new(&root().join("deploy/chart"), values, &[]);
-    let error = rendered.err().unwrap_or_else(|| panic!("{values} is accepted"));
+    let error = rendered
+        .err()
+        .unwrap_or_else(|| panic!("the chart accepted invalid values: {values}"));
     assert!(error.contains(value), "{values}: {error}");
 }
 
@@ -130,15 +132,22 @@ fn workload_values_reach_the_pod() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn only_notifications_grant_events() {
+fn events_permission_requires_notifications() {
     let roles_with_events = |values: Value| -> Vec<Value> {
         let rule = json!({"apiGroups": [""], "resources": ["events"], "verbs": ["create"]});
-        let has_rule = |object: &Value| object["rules"].as_array().is_some_and(|rules| rules.contains(&rule));
+        let has_rule = |object: &Value| {
+            object["rules"]
+                .as_array()
+                .is_some_and(|rules| rules.contains(&rule))
+        };
         let roles = Rendered::new(&values).0.into_iter().filter(has_rule);
         roles.map(|mut role| role["kind"].take()).collect()
     };
     assert!(roles_with_events(json!({})).is_empty());
-    assert_eq!(roles_with_events(json!({"notifications": {"secret": "hook"}})), ["Role"]);
+    assert_eq!(
+        roles_with_events(json!({"notifications": {"secret": "hook"}})),
+        ["Role"]
+    );
 }
 
 #[test]
@@ -183,7 +192,7 @@ fn objects_carry_namespace_and_labels() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn image_is_a_string_or_its_parts() {
+fn image_accepts_string_or_map() {
     let (version, digest) = (env!("CARGO_PKG_VERSION"), format!("sha256:{}", "a".repeat(64)));
     for (image, expected) in [
         (json!(""), format!("gatepass-issuer:{version}")),
@@ -259,7 +268,7 @@ fn pods_outlast_deregistration_of_aws_ip_targets() {
     }
 }
 
-/// Argo CD renders the chart again for every comparison, and without access to the cluster.
+/// Argo CD renders the chart for every comparison, without access to the cluster, so the output must be deterministic.
 #[test]
 #[ignore = "extended: needs Helm"]
 fn argo_cd_example_renders_no_generated_data() {

@@ -24,7 +24,7 @@ fn documented_queries_find_requests_and_revokers() {
         .gatepass(&["revoke", "--user", "mallory", "--reason", "a test"])
         .expect_ok();
     alice.gatepass(&["unrevoke", "--user", "mallory"]).expect_ok();
-    // The gateway chooses the audit ID of an upgrade, and the API server that of any other request.
+    // Also send an upgrade request (`exec`), because the gateway sets its audit ID. The API server sets the ID of all other requests.
     for command in ["create serviceaccount default", "run web --image=busybox:1"] {
         world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
     }
@@ -50,11 +50,16 @@ fn documented_queries_find_requests_and_revokers() {
         let record = until("the gateway has audited the request", || {
             let mut records = world.issuer.audit().into_iter();
             records.find(|record| {
-                record["path"].as_str().is_some_and(|own| own.ends_with(path)) && record["status"] != 200
+                record["path"]
+                    .as_str()
+                    .is_some_and(|audited| audited.ends_with(path))
+                    && record["status"] != 200
             })
         });
         let id = record["requestId"].as_str().expect("a string");
-        let event = until("the API server has too", || query("auditID", id).pop());
+        let event = until("the API server has audited the request", || {
+            query("auditID", id).pop()
+        });
         assert_eq!(event["impersonatedUser"]["username"], "alice");
         assert_eq!(event["responseStatus"]["code"], record["status"]);
     }

@@ -34,7 +34,7 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     until("the watch is closed", || {
         (open_requests(&world.issuer.metrics()) == 0).then_some(())
     });
-    // Without a cache, kubectl fails during discovery, where it hides the message of a 401.
+    // Without a cache, kubectl fails during discovery, where it would hide the message of a 401 response.
     let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
     alice
         .kubectl_without_terminal(&["get", "pods", &cache])
@@ -48,7 +48,7 @@ fn running_client_recovers_after_new_login() {
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
     let (old_session, token) = alice.credential_at_gateway(&world.issuer);
-    // Like k9s, `kubectl proxy` keeps its credential until that expires or gets a 401.
+    // Like k9s, `kubectl proxy` caches its credential until the credential expires or a request gets a 401.
     let port = free_port();
     let _proxy = alice.start_kubectl(&["proxy", &format!("--port={port}")]);
     let lists_pods = || {

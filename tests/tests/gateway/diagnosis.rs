@@ -1,4 +1,4 @@
-//! What `setup`, kubectl, `doctor`, `check --online` and `break-glass drill` say about real proxies, and whether their advice works.
+//! What `setup`, kubectl, `doctor`, `check --online` and `break-glass drill` report about real proxies, and whether their advice works.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -41,7 +41,7 @@ fn check_online(world: &World) -> String {
     combined_output(&check.output().expect("gatepass-issuer runs"))
 }
 
-/// Gives a user this many groups with names as long as Entra ID's, and returns their machine.
+/// Gives a user this many groups with names as long as Entra ID's group IDs, and returns their machine.
 fn user_with_groups(world: &World, name: &str, count: usize) -> Machine {
     let machine = administrator(world, name);
     let groups: Vec<_> = (0..count).map(|number| format!("{number:036}")).collect();
@@ -90,21 +90,21 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
         let mut kubectl = alice.command("kubectl");
         alice.run(kubectl.args(line.split(' ')).env("HTTPS_PROXY", proxy))
     };
-    let at_office = |line: &str| through(&inspecting, line);
-    let at_home = |line: &str| through(&tunnel.address, line);
+    let inspected = |line: &str| through(&inspecting, line);
+    let uninspected = |line: &str| through(&tunnel.address, line);
     let setup = world.issuer.setup_command().replace("kubectl ", "") + " --yes --use";
     let login = format!("gatepass login {}", world.issuer.url);
     let advice = ["\"mitmproxy\"", "exempt this host", "proxyCertificateAuthority"];
 
-    // The proxy's CA is not trusted, neither by a first `setup` nor by a pinned issuer, even if the system trusts it.
-    at_office(&setup).expect_refused(&advice);
+    // The plugin rejects the proxy's CA during the first `setup` and after the issuer is pinned, even if the system trusts that CA.
+    inspected(&setup).expect_refused(&advice);
     assert!(!alice.dir.join("kubeconfig").exists());
-    at_home(&setup).expect_ok();
-    at_home(&login).expect_ok();
-    let doctor = at_home("gatepass doctor").expect_ok().stdout;
+    uninspected(&setup).expect_ok();
+    uninspected(&login).expect_ok();
+    let doctor = uninspected("gatepass doctor").expect_ok().stdout;
     assert_line(&doctor, "ok       gateway", &["no proxy terminates"]);
-    at_office("get pods").expect_refused(&["x509"]);
-    at_office(&login).expect_refused(&["inspect TLS", "kubectl gatepass doctor"]);
+    inspected("get pods").expect_refused(&["x509"]);
+    inspected(&login).expect_refused(&["inspect TLS", "kubectl gatepass doctor"]);
     let mut doctor = alice.command("kubectl-gatepass");
     doctor
         .arg("doctor")
@@ -112,51 +112,51 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
         .env("SSL_CERT_FILE", &proxy_ca);
     assert_line(&alice.run(&mut doctor).stdout, "FAILED   issuer", &advice);
 
-    // With the CA, TLS works but client certificates do not.
+    // Once the proxy's CA is configured, TLS works but client certificates do not.
     alice.configure(|config| config["proxyCertificateAuthority"] = json!(proxy_ca));
     let needs_tokens = ["\"mitmproxy\"", "gateway.bearerTokens: always", "exemption"];
-    let warned = at_office(&setup).expect_ok().stderr;
+    let warned = inspected(&setup).expect_ok().stderr;
     assert!(needs_tokens.iter().all(|word| warned.contains(word)), "{warned}");
-    at_office("get pods").expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
-    let doctor = at_office("gatepass doctor").expect_refused(&[]).stdout;
+    inspected("get pods").expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
+    let doctor = inspected("gatepass doctor").expect_refused(&[]).stdout;
     assert_line(&doctor, "FAILED   gateway", &needs_tokens);
 
     world
         .issuer
         .edit(|config| config["gateway"]["bearerTokens"] = "always".into());
     world.issuer.restart();
-    at_office(&login).expect_ok();
-    at_office("get pods").expect_ok();
-    at_office("create configmap inspected").expect_ok();
-    at_office("gatepass lend --read -- kubectl get configmap inspected").expect_ok();
-    let doctor = at_office("gatepass doctor").expect_ok().stdout;
+    inspected(&login).expect_ok();
+    inspected("get pods").expect_ok();
+    inspected("create configmap inspected").expect_ok();
+    inspected("gatepass lend --read -- kubectl get configmap inspected").expect_ok();
+    let doctor = inspected("gatepass doctor").expect_ok().stdout;
     assert_line(&doctor, "ok       gateway", &["\"mitmproxy\"", "WebSocket"]);
-    at_home("get pods").expect_ok();
-    at_office("gatepass logout").expect_ok();
+    uninspected("get pods").expect_ok();
+    inspected("gatepass logout").expect_ok();
 
-    // A fleet's entries get the CA too.
+    // `setup --fleet` also adds the proxy's CA to its kubeconfig entries.
     let (fleet, kubeconfig) = (alice.dir.join("fleet.yaml"), alice.dir.join("kubeconfig"));
     let hash = setup.split(' ').find(|word| word.starts_with("sha256:"));
     let clusters = json!({"clusters": [{"name": "listed", "url": world.issuer.url, "caHash": hash}]});
     write_atomically(&fleet, &clusters.to_string());
-    std::fs::remove_file(&kubeconfig).expect("setup wrote it");
-    at_office(&format!("gatepass setup --fleet {} --yes", fleet.display())).expect_ok();
-    at_office(&login).expect_ok();
-    at_office("get pods").expect_ok();
-    at_office(&setup).expect_ok();
+    std::fs::remove_file(&kubeconfig).expect("`setup` wrote the kubeconfig");
+    inspected(&format!("gatepass setup --fleet {} --yes", fleet.display())).expect_ok();
+    inspected(&login).expect_ok();
+    inspected("get pods").expect_ok();
+    inspected(&setup).expect_ok();
 
-    // Removing the setting removes the trust from the kubeconfig at the next `setup`.
+    // Once the setting is removed, the next `setup` removes the proxy's CA from the kubeconfig.
     alice.configure(|config| config["proxyCertificateAuthority"] = json!(null));
-    at_home(&setup).expect_ok();
-    at_home(&login).expect_ok();
-    at_office("get pods").expect_refused(&["x509"]);
+    uninspected(&setup).expect_ok();
+    uninspected(&login).expect_ok();
+    inspected("get pods").expect_refused(&["x509"]);
 }
 
 #[test]
 fn proxy_ca_is_trusted_for_the_identity_provider() {
     let world = World::behind_gateway(&DIRS, "provider");
     let alice = world.machine_via_gateway("alice");
-    // To the plugin, a provider with an unexpected CA looks like an inspected one.
+    // Simulate TLS inspection by configuring a different CA than the one that the identity provider uses.
     let expected = alice.dir.join("expected.crt");
     write_atomically(&expected, &TestCa::new("expected").pem());
     alice.configure(|config| config["identityProviders"][0]["certificateAuthority"] = json!(expected));
@@ -173,7 +173,7 @@ fn proxy_ca_is_trusted_for_the_identity_provider() {
 
 #[test]
 #[ignore = "extended: needs nginx"]
-fn explains_each_problem_of_an_unprepared_nginx() {
+fn diagnoses_misconfigured_nginx() {
     let mut nginx = IngressConfig::new(Product::Nginx, Mode::Terminate);
     nginx.upgrades = false;
     let (mut world, _nginx) = World::behind_ingress(&DIRS, "nginx", nginx);
@@ -190,7 +190,7 @@ fn explains_each_problem_of_an_unprepared_nginx() {
     );
     assert_line(&report, "FAILED   proxy", &upgrades);
 
-    // The estimate is close: 125 groups fit. HTTP/2 compresses headers, so kubectl fails only well above the limit.
+    // The estimate of 130 groups is close: 125 groups fit. HTTP/2 compresses headers, so kubectl fails only well above the limit.
     let alice = user_with_groups(&world, "few-groups", 125);
     run_setup(&alice, &world.issuer.setup_command());
     let doctor = alice.gatepass(&["doctor"]).expect_refused(&[]).stdout;
@@ -225,7 +225,7 @@ fn explains_each_problem_of_an_unprepared_nginx() {
     let drill = quorum.run_ceremony(&["drill"]);
     drill.expect_refused(&["break-glass needs TLS passthrough"]);
 
-    // Connections from 127.0.0.1 now count as clients, so the issuer's own port is a second path for break-glass.
+    // Remove 127.0.0.1 from the trusted proxies, so that a break-glass client can bypass the proxy and connect to the issuer's own port.
     world
         .issuer
         .edit(|config| config["listen"]["terminatingProxy"]["trustedProxies"] = json!(["192.0.2.1"]));
@@ -257,7 +257,7 @@ fn explains_each_problem_of_an_unprepared_nginx() {
     );
     responder.kubectl_in_emergency_session(&["--kubeconfig", &path_arg(&kubeconfig), "auth", "whoami"]);
 
-    // Configurations that do not mention the proxy.
+    // `check` fails if the configuration does not declare the proxy.
     world
         .issuer
         .edit(|config| config["listen"]["terminatingProxy"] = json!(null));
@@ -279,7 +279,7 @@ fn explains_each_problem_of_an_unprepared_nginx() {
 
 #[test]
 #[ignore = "extended: needs nginx, HAProxy and Traefik"]
-fn passes_proxies_that_work() {
+fn checks_pass_behind_working_proxies() {
     for (name, product, extra, tokens) in [
         (
             "buffers",

@@ -113,13 +113,13 @@ fn only_listed_peers_report_addresses_and_only_others_use_certificates() {
 }
 
 /// Reads a watch until `text` appears. Returns `false` if the watch ends first.
-fn reads(watch: &mut Response, text: &str) -> bool {
+fn read_until(watch: &mut Response, text: &str) -> bool {
     let mut read = String::new();
     while !read.contains(text) {
         // The text may span two chunks.
         read.drain(..read.len().saturating_sub(text.len()));
         let chunk = runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.chunk()).await });
-        let Ok(Some(chunk)) = chunk.expect("the watch continues or ends") else {
+        let Ok(Some(chunk)) = chunk.expect("the watch sends data or closes before the timeout") else {
             return false;
         };
         read += &String::from_utf8_lossy(&chunk);
@@ -130,15 +130,15 @@ fn reads(watch: &mut Response, text: &str) -> bool {
 /// Counts the established connections to a loopback port.
 fn connections_to(port: u16) -> usize {
     let (table, end) = (
-        fs::read_to_string("/proc/net/tcp").expect("Linux"),
+        fs::read_to_string("/proc/net/tcp").expect("Linux has /proc/net/tcp"),
         format!(":{port:04X} 01 "),
     );
     table.lines().filter(|line| line.contains(&end)).count()
 }
 
-/// Two users alternate on the proxy's connections. Then one stops reading a watch and is revoked, while the other keeps watching.
+/// Two users alternate on the proxy's connections. Then one user stops reading a watch and is revoked, while the other keeps watching.
 fn revokes_one_of_two_users(name: &'static str, proxy: IngressConfig<'_>, is_multiplexed: bool) {
-    let _needed_to_drop_responses = runtime().enter();
+    let _runtime_guard = runtime().enter();
     let (world, ingress) = World::behind_ingress(&DIRS, name, proxy);
     let (url, http) = (format!("https://localhost:{}", ingress.port), &world.issuer.http);
     let users = ["revoked", "other"].map(|role| format!("{name}-{role}"));
@@ -177,7 +177,7 @@ fn revokes_one_of_two_users(name: &'static str, proxy: IngressConfig<'_>, is_mul
     let size = if is_multiplexed { 100 } else { 1_000_000 };
     for number in 0..16 {
         update(format!("{} event-{number}.", "x".repeat(size)));
-        assert!(reads(&mut other, &format!("event-{number}.")));
+        assert!(read_until(&mut other, &format!("event-{number}.")));
     }
     assert_eq!(open_requests(&world.issuer.metrics()), 2);
 
@@ -191,16 +191,16 @@ fn revokes_one_of_two_users(name: &'static str, proxy: IngressConfig<'_>, is_mul
         revoked.elapsed(),
     );
     update("after the revocation".into());
-    assert!(reads(&mut other, "after the revocation"));
+    assert!(read_until(&mut other, "after the revocation"));
     let never_sent = if is_multiplexed {
         "after the revocation"
     } else {
         "event-15."
     };
-    assert!(!reads(&mut unread, never_sent));
+    assert!(!read_until(&mut unread, never_sent));
     assert!(whoami(&[JSON, ("authorization", &tokens[0])]).is_null());
 
-    // The proxy appends the real address to the client's header, or replaces it.
+    // The proxy either appends the real address to the forged `X-Forwarded-For` header or replaces the header.
     let headers = [("authorization", &*tokens[1]), FORGED];
     let deleted = http.send(
         "DELETE",
@@ -243,7 +243,7 @@ fn plugin_commands_work_behind_terminating_proxy() {
         IngressConfig::new(Product::Traefik, Mode::Terminate),
     );
     let replica = world.issuer.replica("replica");
-    // This replica has the right MAC key, and a certificate from the wrong CA.
+    // The impostor replica has the correct marker key, but a serving certificate from another CA.
     let (dir, other_ca) = (world.issuer.dir(), TestCa::new("another CA"));
     let other = other_ca.server();
     write_atomically(&dir.join("other.crt"), &other.certificate);
@@ -263,7 +263,7 @@ fn plugin_commands_work_behind_terminating_proxy() {
     world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
     world.cluster.allow_list_pods("dev");
     let alice = world.machine_without_desktop("alice");
-    fs::remove_file(alice.dir.join("kubeconfig")).expect("the harness wrote one");
+    fs::remove_file(alice.dir.join("kubeconfig")).expect("the harness wrote a kubeconfig");
     run_setup(&alice, &world.issuer.setup_command());
     let run = |arguments: &str| alice.kubectl(&arguments.split(' ').collect::<Vec<_>>());
 
@@ -285,7 +285,7 @@ fn plugin_commands_work_behind_terminating_proxy() {
     );
     alice.gatepass(&["logout"]).expect_ok();
 
-    // The proxy's CA becomes one that the system trusts.
+    // Simulate a proxy with a publicly trusted certificate: stop advertising its CA, and add that CA to the system's trust store.
     world
         .issuer
         .edit(|config| config["listen"]["terminatingProxy"]["publicAuthority"] = json!(null));

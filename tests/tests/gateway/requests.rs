@@ -18,7 +18,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 
 /// Starts watches at an otherwise idle gateway, and waits until each is open.
 fn watch(machine: &Machine, count: usize, open: impl Fn() -> usize) -> Vec<RunningCommand> {
-    // Earlier requests may still be closing, so a reading taken now is no baseline.
+    // Earlier requests may still be closing, so wait for the gauge to reach zero before counting the watches.
     until("the gateway is idle", || (open() == 0).then_some(()));
     let watches = (0..count)
         .map(|_| machine.start_kubectl(&["get", "pods", "--watch"]))
@@ -46,7 +46,7 @@ fn assert_closed(watches: Vec<RunningCommand>, since: Instant) {
 
 #[test]
 fn revocation_or_logout_closes_watches_on_all_replicas() {
-    let world = World::behind_gateway(&DIRS, "ends");
+    let world = World::behind_gateway(&DIRS, "revocation");
     world.cluster.allow_list_pods("dev");
     let replica = world.issuer.replica("replica");
     let open = || open_requests(&world.issuer.metrics()) + open_requests(&replica.metrics());
@@ -62,7 +62,7 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
     for _ in 0..5 {
         if !each_has_one() {
             watches.extend((0..4).map(|_| alice.start_kubectl(&["get", "pods", "--watch"])));
-            // The gauge also counts discovery and list requests, so an earlier reading is no baseline.
+            // Compare with the total number of watches, because an earlier value of the gauge may include discovery and list requests.
             until("the watches are open", || (open() == watches.len()).then_some(()));
         }
     }
@@ -70,7 +70,7 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
     let session = session(&alice);
     let revoked = Instant::now();
     let spec = json!({"target": {"session": session}, "reason": "laptop stolen"});
-    world.cluster.revoke("gateway-ends", &spec);
+    world.cluster.revoke("gateway-session", &spec);
     assert_closed(watches, revoked);
     alice
         .kubectl_without_terminal(&["get", "pods"])
@@ -122,7 +122,7 @@ fn headers_cannot_spoof_identity() {
         assert_eq!(whoami(header), plain, "{header:?}");
     }
     assert_eq!(whoami(("impersonate-user", "system:admin")), None);
-    let events = until("the API server has written its log", || {
+    let events = until("the API server has written its audit log", || {
         let events = world.cluster.audit_events().into_iter();
         let events: Vec<_> = events
             .filter(|event| event["impersonatedUser"]["username"] == "alice")
@@ -137,7 +137,8 @@ fn headers_cannot_spoof_identity() {
         );
     }
 
-    // This API server also calls the issuer's webhook. Neither it nor the gateway applies a revocation to a later login.
+    // This API server also calls the issuer's webhook. Neither the webhook nor the gateway may deny a login that is newer than the
+    // revocation.
     world.cluster.revoke(
         "alice",
         &json!({"target": {"user": "alice"}, "loggedInBefore": "2020-01-01T00:00:00Z"}),
@@ -194,7 +195,7 @@ fn authorized_impersonation_records_both_users() {
         "--clusterrole=gateway-builder",
         "--group=system:serviceaccounts:default",
     ]);
-    until("the account has its role", || {
+    until("the service account's binding takes effect", || {
         let can_i = alice.kubectl(&["auth", "can-i", "create", "deployments", builder]);
         (can_i.stdout == "yes\n").then_some(())
     });
@@ -250,25 +251,29 @@ fn large_lists_or_slow_clients_block_no_one() {
     );
     let first = first.expect("a response").json();
     let version = first["metadata"]["resourceVersion"].as_str().expect("a version");
-    let moment = format!("{PODS}?resourceVersion={version}&resourceVersionMatch=Exact");
+    let snapshot = format!("{PODS}?resourceVersion={version}&resourceVersionMatch=Exact");
     for accept in [
         ("accept", "application/json"),
         ("accept", "application/vnd.kubernetes.protobuf"),
         ("accept-encoding", "gzip"),
     ] {
         let get = |http: &Http, url: &str, headers: &[_]| {
-            let response = http.send("GET", &format!("{url}{moment}"), headers, Vec::new());
+            let response = http.send("GET", &format!("{url}{snapshot}"), headers, Vec::new());
             let response = response.expect("a response");
             assert_eq!(response.status, 200);
             response.body
         };
-        let through = get(&http, &world.issuer.url, &[("authorization", &token[..]), accept]);
+        let via_gateway = get(&http, &world.issuer.url, &[("authorization", &token[..]), accept]);
         assert!(
-            through == get(&direct, &world.cluster.url, &[accept]),
+            via_gateway == get(&direct, &world.cluster.url, &[accept]),
             "{accept:?}: {} bytes",
-            through.len()
+            via_gateway.len()
         );
-        assert!(through.len() > 100_000, "{accept:?}: {} bytes", through.len());
+        assert!(
+            via_gateway.len() > 100_000,
+            "{accept:?}: {} bytes",
+            via_gateway.len()
+        );
     }
 
     let _runtime_guard = runtime().enter();
@@ -291,16 +296,16 @@ fn large_lists_or_slow_clients_block_no_one() {
     until("Alice's requests are closed", || {
         (open_requests(&world.issuer.metrics()) == 0).then_some(())
     });
-    assert_prompt("nothing is open", revoked.elapsed());
+    assert_prompt("all requests are closed", revoked.elapsed());
 }
 
 #[test]
 #[ignore = "extended: needs minutes of real time"]
 fn partitioned_replica_fails_closed_then_recovers() {
-    let world = World::behind_gateway(&DIRS, "deaf");
-    let here = &world.cluster;
-    here.allow_list_pods("dev");
-    let (connection, kubeconfig) = here.link();
+    let world = World::behind_gateway(&DIRS, "partition");
+    let cluster = &world.cluster;
+    cluster.allow_list_pods("dev");
+    let (connection, kubeconfig) = cluster.link();
     let replica = world.issuer.replica_with("replica", |config| {
         config["revocation"]["kubeconfig"] = json!(kubeconfig)
     });
@@ -338,17 +343,20 @@ fn partitioned_replica_fails_closed_then_recovers() {
         &[("authorization", &token)],
     );
     let revoked = Instant::now();
-    here.revoke("gateway-deaf", &json!({"target": {"session": session(&alice)}}));
+    cluster.revoke(
+        "gateway-partition",
+        &json!({"target": {"session": session(&alice)}}),
+    );
     until("revocations take effect again", || {
         (open_requests(&replica.metrics()) == 0).then_some(())
     });
-    assert_prompt("nothing is open", revoked.elapsed());
+    assert_prompt("all requests are closed", revoked.elapsed());
     drop(watch);
 }
 
 #[test]
 fn stale_revocation_list_blocks_new_requests() {
-    let world = World::with_webhooks(&DIRS, "unlisted", IssuerSetup::enable_gateway);
+    let world = World::with_webhooks(&DIRS, "stale", IssuerSetup::enable_gateway);
     world.cluster.allow_list_pods("dev");
     let (http, token) = world.machine("alice").credential_at_gateway(&world.issuer);
     let (pods, token) = (
@@ -372,7 +380,7 @@ fn stale_revocation_list_blocks_new_requests() {
     let age: f64 = metric(&metrics, "gatepass_revocation_view_age_seconds");
     assert!(
         age < 30.0,
-        "new requests were refused only when open ones are closed: {age} s"
+        "new requests must be refused before the revocation list is stale enough to close open requests, but its age is {age} s"
     );
     assert_eq!(open_requests(&metrics), 1, "the watch stays open");
 

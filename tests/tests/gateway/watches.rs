@@ -35,7 +35,7 @@ impl Watcher {
         ] {
             world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
         }
-        // Bindings take effect in the order of their creation.
+        // `allow_list_pods` waits for its own binding. Bindings take effect in order, so the binding above is then in effect too.
         world.cluster.allow_list_pods("dev");
         let (http, token) = world
             .machine_via_gateway("alice")
@@ -44,8 +44,8 @@ impl Watcher {
     }
 
     /// Sends `count` requests concurrently, as an IDE does.
-    fn reads(&self, count: usize, end_of_url: &str) -> Vec<Response> {
-        let url = format!("{}{CONFIG_MAPS}{end_of_url}", self.world.issuer.upstream());
+    fn reads(&self, count: usize, url_suffix: &str) -> Vec<Response> {
+        let url = format!("{}{CONFIG_MAPS}{url_suffix}", self.world.issuer.upstream());
         let open = || self.http.open(&url, &[("authorization", &self.token)]);
         std::thread::scope(|scope| {
             let opening: Vec<_> = (0..count).map(|_| scope.spawn(open)).collect();
@@ -62,7 +62,7 @@ impl Watcher {
         watches
     }
 
-    fn sees_a_change_in_each(&self, watches: &mut [Response]) {
+    fn assert_each_sees_change(&self, watches: &mut [Response]) {
         self.world.cluster.admin_ok(&["create", "configmap", "zzz-new"]);
         for watch in watches {
             reads_until(watch, "zzz-new");
@@ -97,10 +97,10 @@ fn five_hundred_watches_share_five_connections() {
         (open_requests(&issuer.metrics()) == 0).then_some(())
     });
     let mut watches = five_hundred();
-    // The issuer's own requests may have opened one or two more.
-    let taken = cluster.connections().saturating_sub(before);
-    assert!(taken <= 5 + 2, "{taken}");
-    alice.sees_a_change_in_each(&mut watches);
+    // The issuer's own requests may have opened one or two more connections.
+    let opened = cluster.connections().saturating_sub(before);
+    assert!(opened <= 5 + 2, "{opened}");
+    alice.assert_each_sees_change(&mut watches);
 }
 
 #[test]
@@ -109,10 +109,11 @@ fn burst_of_slow_reads_shares_connections() {
     // API Priority and Fairness could make the API server reject some of the requests.
     let alice = Watcher::at_api_server_with("burst", &["--enable-priority-and-fairness=false"]);
     let before = alice.world.cluster.connections();
-    // The API server waits three seconds for a version that it does not have yet: `blockTimeout` in k8s.io/apiserver's watch_cache.go.
+    // These reads are slow, because the API server waits three seconds for a resource version that it does not have yet. See
+    // `blockTimeout` in k8s.io/apiserver's watch_cache.go.
     let responses = alice.reads(300, "/any?resourceVersion=999999999");
-    let taken = alice.world.cluster.connections().saturating_sub(before);
-    assert!(taken < 150, "{taken}");
+    let opened = alice.world.cluster.connections().saturating_sub(before);
+    assert!(opened < 150, "{opened}");
     for response in responses {
         let status = runtime().block_on(response.text()).expect("a complete body");
         assert!(status.contains("Too large resource version"), "{status}");
@@ -133,13 +134,13 @@ fn unread_watches_do_not_block_others() {
     for number in 0..16 {
         let large = json!({"metadata": {"name": format!("large-{number}")}, "data": {"text": text}});
         let url = format!("{}{CONFIG_MAPS}", cluster.url);
-        let made = admin.send(
+        let created = admin.send(
             "POST",
             &url,
             &[("content-type", "application/json")],
             large.to_string().into(),
         );
-        assert_eq!(made.expect("a response").status, 201);
+        assert_eq!(created.expect("a response").status, 201);
     }
     let mut watches = alice.watches(6);
     cluster.admin_ok(&["create", "configmap", "zzz-new"]);
@@ -156,7 +157,7 @@ fn watches_survive_stream_limit_with_goaway() {
     let flags = &["--http2-max-streams-per-connection=20", "--goaway-chance=0.02"];
     let alice = Watcher::at_api_server_with("goaway", flags);
     let mut watches: Vec<_> = (0..30).flat_map(|_| alice.watches(10)).collect();
-    alice.sees_a_change_in_each(&mut watches);
+    alice.assert_each_sees_change(&mut watches);
 }
 
 /// An HTTP/2 connection preface and one multi-frame request. It is built by hand because libraries would not send it.
@@ -172,7 +173,7 @@ fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
             .to_be_bytes();
         [&length[1..], &[kind, flags, 0, 0, 0, stream], content].concat()
     };
-    // RFC 7541, 5.1 and 5.2.
+    // Encodes an HPACK string literal (RFC 7541, sections 5.1 and 5.2).
     let text = |text: &[u8]| {
         let digit = |number: usize| u8::try_from(number % 128).expect("seven bits fit in u8");
         let length = match text.len().checked_sub(127) {
@@ -214,11 +215,12 @@ fn malformed_request_does_not_close_other_watches() {
         (":scheme", b"https"),
         (":authority", b"localhost"),
         (":path", b"/version?watch=true"),
-        // Rust's HTTP/2 accepts this header name and Go's does not. If another header frame follows, Go closes the connection.
+        // The gateway's HTTP/2 library accepts this header name, but the API server's does not. If another header frame follows, the
+        // API server closes the connection.
         ("a\"b", b""),
-        // The gateway's header compression expands this to 270 KB, which needs more than one frame.
+        // The gateway's header compression expands this value to 270 KB, which needs more than one frame.
         ("long", &[0xf9; 77_000]),
-        // This must be last, because the gateway removes it and moves the last header into its place.
+        // This header must be last, because the gateway removes it and moves the last header into its place.
         ("authorization", token.as_bytes()),
     ]);
     bob.write_all(&request)
@@ -228,14 +230,14 @@ fn malformed_request_does_not_close_other_watches() {
         let mut records = issuer.audit().into_iter();
         records.find(|record| record["event"] == "gateway.passed" && record["username"] == "bob")
     });
-    alice.sees_a_change_in_each(&mut watches);
+    alice.assert_each_sees_change(&mut watches);
 }
 
 #[test]
 fn warns_once_when_apiserver_lacks_http2() {
     let _runtime_guard = runtime().enter();
     let alice = Watcher::at_api_server_with("http1", &["--disable-http2-serving"]);
-    alice.sees_a_change_in_each(&mut alice.watches(3));
+    alice.assert_each_sees_change(&mut alice.watches(3));
     let log = alice.world.issuer.log();
     assert_eq!(log.matches("each watch needs its own connection").count(), 1);
 }

@@ -11,8 +11,9 @@ use gatepass_api::{Code, path};
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("backchannel_logout");
-/// Logins up to a minute after a logout are treated as preceding it, so the test starts in the past.
-const BACK: i64 = -100;
+/// The initial clock offset, in seconds. A login up to a minute after a logout is treated as preceding it, so the test starts in the past
+/// and later advances the clock.
+const START: i64 = -100;
 
 fn login(idp: &Idp, user: &str, offset: i64) -> ManualLogin {
     ManualLogin::at(idp, user, unix_time() + offset)
@@ -28,34 +29,34 @@ fn renew(login: &ManualLogin, issuer: &Issuer, offset: i64) -> IssuerResponse {
 
 #[test]
 fn provider_logout_revokes_session() {
-    let world = World::at(&DIRS, "ended", BACK);
+    let world = World::at(&DIRS, "logout", START);
     let (idp, issuer) = (&world.idp, &world.issuer);
     idp.set(&json!({
         "backchannelUri": format!("{}{}", issuer.url, path::BACKCHANNEL_LOGOUT),
         "backchannelCa": issuer.serving_ca,
     }));
-    let (alice, bob) = (login(idp, "alice", BACK), login(idp, "bob", BACK));
-    renew(&alice, issuer, BACK).expect_issued();
+    let (alice, bob) = (login(idp, "alice", START), login(idp, "bob", START));
+    renew(&alice, issuer, START).expect_issued();
 
     idp.back_channel_logout("alice", CLIENT_ID);
     // The issuer responds only once the revocation is in effect.
-    let refused = renew(&alice, issuer, BACK);
+    let refused = renew(&alice, issuer, START);
     refused.expect_refused(&Code::Revoked);
     let detail = refused.body["detail"].as_str().expect("a detail");
     assert!(detail.contains("logged out at the identity provider"), "{detail}");
     assert!(refused.body["loginAfter"].is_string(), "{}", refused.body);
-    renew(&bob, issuer, BACK).expect_issued();
+    renew(&bob, issuer, START).expect_issued();
     // A login within the leeway for clock skew is treated as preceding the logout.
-    renew(&login(idp, "alice", BACK), issuer, BACK).expect_refused(&Code::Revoked);
+    renew(&login(idp, "alice", START), issuer, START).expect_refused(&Code::Revoked);
 
     world.clock.as_ref().expect("a clock").set(0);
     renew(&alice, issuer, 0).expect_refused(&Code::Revoked);
     renew(&login(idp, "alice", 0), issuer, 0).expect_issued();
     let audit = issuer.audit();
-    let ended = audit
+    let logout_record = audit
         .iter()
         .find(|record| record["event"] == "subject.logged-out");
-    assert_eq!(ended.expect("a record")["subject"], "alice");
+    assert_eq!(logout_record.expect("a record")["subject"], "alice");
 
     // Replaying the provider's logout token changes nothing.
     let replayed = idp.back_channel_logouts();

@@ -56,13 +56,13 @@ fn reports_missing_username_claim() {
 // Parity with the API server's JWT authenticator.
 
 /// How the API server and the issuer map a token.
-enum Read {
+enum Outcome {
     /// Both return this username and these groups.
-    Alike(&'static str, &'static [&'static str]),
+    Same(&'static str, &'static [&'static str]),
     /// Both reject the token. The issuer returns this code.
     Refused(Code),
-    /// The issuer drops groups with unsupported names and keeps these.
-    Fewer(&'static [&'static str]),
+    /// The issuer drops groups with unsupported names and keeps the listed groups.
+    FewerGroups(&'static [&'static str]),
     /// Only the issuer rejects the token, with this code.
     Stricter(Code),
 }
@@ -71,8 +71,8 @@ enum Read {
 fn sections() -> [(&'static str, Value); 6] {
     let sub = json!({"claim": "sub", "prefix": "plain:"});
     let page = yaml(&documented_yaml("claimValidationRules"));
-    // The remaining fields are specific to the issuer.
-    let of_page = |number: usize| {
+    // Copy only these two fields from the documented entry, because its other fields are specific to the issuer.
+    let documented = |number: usize| {
         let section = &page[number];
         json!({"claimMappings": section["claimMappings"], "claimValidationRules": section["claimValidationRules"]})
     };
@@ -101,32 +101,32 @@ fn sections() -> [(&'static str, Value); 6] {
                 "claimValidationRules": [{"claim": "environment"}],
             }),
         ),
-        ("github", of_page(0)),
-        ("gitlab", of_page(1)),
+        ("github", documented(0)),
+        ("gitlab", documented(1)),
     ]
 }
 
 /// Test cases: the entry's name, claim overrides, and the expected result.
-fn table() -> Vec<(&'static str, Value, Read)> {
-    use Read::{Alike, Fewer, Refused, Stricter};
+fn cases() -> Vec<(&'static str, Value, Outcome)> {
+    use Outcome::{FewerGroups, Refused, Same, Stricter};
     let rule = || Refused(Code::ClaimRuleFailed);
     let now = unix_time();
     let gitlab_job = merge_claims(gitlab_claims(), &json!({"iat": now}));
     vec![
-        ("plain", json!({}), Alike("plain:job", &[])),
+        ("plain", json!({}), Same("plain:job", &[])),
         (
             "plain",
             json!({"groups": ["a", "b"]}),
-            Alike("plain:job", &["g:a", "g:b"]),
+            Same("plain:job", &["g:a", "g:b"]),
         ),
-        ("plain", json!({"groups": "a"}), Alike("plain:job", &["g:a"])),
-        ("plain", json!({"groups": null}), Alike("plain:job", &[])),
-        ("plain", json!({"groups": []}), Alike("plain:job", &[])),
+        ("plain", json!({"groups": "a"}), Same("plain:job", &["g:a"])),
+        ("plain", json!({"groups": null}), Same("plain:job", &[])),
+        ("plain", json!({"groups": []}), Same("plain:job", &[])),
         ("plain", json!({"groups": ["a", 7]}), rule()),
         ("plain", json!({"groups": {"a": true}}), rule()),
-        ("plain", json!({"groups": ["a", "", "b "]}), Fewer(&["g:a"])),
-        ("plain", json!({"aud": ["gatepass"]}), Alike("plain:job", &[])),
-        ("plain", json!({"aud": "second"}), Alike("plain:job", &[])),
+        ("plain", json!({"groups": ["a", "", "b "]}), FewerGroups(&["g:a"])),
+        ("plain", json!({"aud": ["gatepass"]}), Same("plain:job", &[])),
+        ("plain", json!({"aud": "second"}), Same("plain:job", &[])),
         ("plain", json!({"aud": "other"}), Refused(Code::WrongAudience)),
         ("plain", json!({"aud": []}), Refused(Code::WrongAudience)),
         (
@@ -137,7 +137,7 @@ fn table() -> Vec<(&'static str, Value, Read)> {
         (
             "plain",
             json!({"aud": ["other", "gatepass"], "azp": "gatepass"}),
-            Alike("plain:job", &[]),
+            Same("plain:job", &[]),
         ),
         ("plain", json!({"exp": now - 60}), Refused(Code::TokenExpired)),
         (
@@ -149,12 +149,12 @@ fn table() -> Vec<(&'static str, Value, Read)> {
         (
             "email",
             json!({"email": "a@example.com"}),
-            Alike("a@example.com", &[]),
+            Same("a@example.com", &[]),
         ),
         (
             "email",
             json!({"email": "a@example.com", "email_verified": true}),
-            Alike("a@example.com", &[]),
+            Same("a@example.com", &[]),
         ),
         (
             "email",
@@ -173,7 +173,7 @@ fn table() -> Vec<(&'static str, Value, Read)> {
             json!({"email": "ci:example/shop"}),
             Stricter(Code::ForbiddenName),
         ),
-        ("rules", json!({}), Alike("ci:example/shop", &[])),
+        ("rules", json!({}), Same("ci:example/shop", &[])),
         ("rules", json!({"owner": "stranger"}), rule()),
         ("rules", json!({"owner": "Example"}), rule()),
         ("rules", json!({"owner": null}), rule()),
@@ -181,14 +181,14 @@ fn table() -> Vec<(&'static str, Value, Read)> {
         ("rules", json!({"protected": true}), rule()),
         ("rules", json!({"protected": "false"}), rule()),
         ("empty", json!({}), rule()),
-        ("empty", json!({"environment": ""}), Alike("empty:job", &[])),
-        ("empty", json!({"environment": null}), Alike("empty:job", &[])),
+        ("empty", json!({"environment": ""}), Same("empty:job", &[])),
+        ("empty", json!({"environment": null}), Same("empty:job", &[])),
         ("empty", json!({"environment": "production"}), rule()),
         ("empty", json!({"environment": false}), rule()),
         (
             "github",
             github_claims(),
-            Alike("github:example/shop", &["github:example"]),
+            Same("github:example/shop", &["github:example"]),
         ),
         (
             "github",
@@ -198,7 +198,7 @@ fn table() -> Vec<(&'static str, Value, Read)> {
         (
             "gitlab",
             gitlab_job.clone(),
-            Alike("gitlab:example/shop", &["gitlab:example"]),
+            Same("gitlab:example/shop", &["gitlab:example"]),
         ),
         (
             "gitlab",
@@ -210,7 +210,7 @@ fn table() -> Vec<(&'static str, Value, Read)> {
 
 #[test]
 fn claim_mappings_match_apiserver() {
-    let dir = DIRS.dir("alike");
+    let dir = DIRS.dir("parity");
     let platforms = sections().map(|(name, section)| (name, CiPlatform::start(&dir.join(name)), section));
     let jwt: Vec<Value> = platforms
         .iter()
@@ -227,17 +227,17 @@ fn claim_mappings_match_apiserver() {
         .shared_cluster()
         .another_with_jwt_auth(&dir.join("api-server"), &json!(jwt));
     let (_, first, _) = &platforms[0];
-    let prepared = IssuerSetup::init(&dir.join("issuer"), "alike", &first.provider);
+    let prepared = IssuerSetup::init(&dir.join("issuer"), "parity", &first.provider);
     prepared.edit(|config| config["authentication"]["jwt"] = json!(jwt));
     let issuer = prepared.for_cluster(DIRS.shared_cluster()).serve();
     for (_, platform, _) in &platforms {
         let claims = json!({"email": "a", "repository": "a", "owner": "example", "protected": "true", "environment": ""});
         let claims = merge_claims(merge_claims(gitlab_claims(), &github_claims()), &claims);
-        until("the API server knows the keys", || {
+        until("the API server has fetched the JWKS", || {
             api_server.authenticate_token(&platform.token("gatepass", &claims))
         });
     }
-    for (section, changes, expected) in table() {
+    for (section, changes, expected) in cases() {
         let (_, platform, _) = platforms
             .iter()
             .find(|(name, ..)| *name == section)
@@ -249,43 +249,52 @@ fn claim_mappings_match_apiserver() {
         }
         let claims = merge_claims(claims, &changes);
         let id_token = platform.token("gatepass", &claims);
-        let there = api_server.authenticate_token(&id_token);
+        let from_api_server = api_server.authenticate_token(&id_token);
         let login = ManualLogin {
             keys,
             id_token,
             access_token: String::new(),
         };
-        let here = login.request(&issuer).send(&login.keys.key, &issuer);
+        let from_issuer = login.request(&issuer).send(&login.keys.key, &issuer);
         match expected {
-            Read::Alike(username, expected) => {
-                let there = there.unwrap_or_else(|| panic!("{section} {changes}: the API server refuses it"));
-                let issued = here.expect_issued();
+            Outcome::Same(username, expected) => {
+                let from_api_server = from_api_server
+                    .unwrap_or_else(|| panic!("{section} {changes}: the API server rejected the token"));
+                let issued = from_issuer.expect_issued();
                 assert_eq!(
-                    (&there["username"], &issued["username"]),
+                    (&from_api_server["username"], &issued["username"]),
                     (&json!(username), &json!(username)),
                     "{changes}"
                 );
-                let others = groups(&there)
+                let others = groups(&from_api_server)
                     .into_iter()
                     .filter(|group| *group != "system:authenticated");
                 assert_eq!(others.collect::<Vec<_>>(), expected, "{changes}");
                 assert_eq!(issued["groups"], json!(expected), "{changes}");
             }
-            Read::Fewer(expected) => {
-                let there = there.unwrap_or_else(|| panic!("{section} {changes}: the API server refuses it"));
-                assert!(groups(&there).len() > expected.len() + 1, "{there}");
-                assert_eq!(here.expect_issued()["groups"], json!(expected), "{changes}");
-            }
-            Read::Refused(code) => {
-                assert_eq!(there, None, "{section} {changes}");
-                here.expect_refused(&code);
-            }
-            Read::Stricter(code) => {
+            Outcome::FewerGroups(expected) => {
+                let from_api_server = from_api_server
+                    .unwrap_or_else(|| panic!("{section} {changes}: the API server rejected the token"));
                 assert!(
-                    there.is_some(),
-                    "{section} {changes}: the API server refuses it, too"
+                    groups(&from_api_server).len() > expected.len() + 1,
+                    "{from_api_server}"
                 );
-                here.expect_refused(&code);
+                assert_eq!(
+                    from_issuer.expect_issued()["groups"],
+                    json!(expected),
+                    "{changes}"
+                );
+            }
+            Outcome::Refused(code) => {
+                assert_eq!(from_api_server, None, "{section} {changes}");
+                from_issuer.expect_refused(&code);
+            }
+            Outcome::Stricter(code) => {
+                assert!(
+                    from_api_server.is_some(),
+                    "{section} {changes}: the API server also rejected the token"
+                );
+                from_issuer.expect_refused(&code);
             }
         }
     }

@@ -174,7 +174,7 @@ fn whois(config: &str, claims: &str) -> (MappedUser, String) {
 
 #[test]
 fn expression_results_match_apiserver() {
-    let dir = DIRS.dir("alike");
+    let dir = DIRS.dir("parity");
     let platform = CiPlatform::start(&dir.join("platform"));
     let sections = sections();
     assert!(sections.len() >= 50);
@@ -190,9 +190,9 @@ fn expression_results_match_apiserver() {
     let api_server = DIRS
         .shared_cluster()
         .another_with_jwt_auth(&dir.join("api-server"), &json!(jwt));
-    let there = |token: &str| -> MappedUser {
+    let api_server_user = |token: &str| -> MappedUser {
         let user = api_server.authenticate_token(token)?;
-        // The issuer drops groups with leading or trailing whitespace, and reports that.
+        // The issuer drops groups with leading or trailing whitespace, so leave them out of the comparison.
         let groups = groups(&user)
             .into_iter()
             .filter(|group| *group != "system:authenticated" && group.trim() == *group);
@@ -213,32 +213,35 @@ fn expression_results_match_apiserver() {
         std::fs::write(&file, config.to_string()).expect("the test directory is writable");
         let iss = json!({"iss": section["issuer"]["url"]});
         let usual = merge_claims(claims(), &iss);
-        until(&format!("the API server knows the keys for {section}"), || {
-            there(&platform.token("gatepass", &usual))
-        });
+        until(
+            &format!("the API server has fetched the JWKS for {section}"),
+            || api_server_user(&platform.token("gatepass", &usual)),
+        );
         for changes in tokens() {
             let claims = merge_claims(merge_claims(claims(), &changes), &iss);
             let token = platform.token("gatepass", &claims);
             let token_file = dir.join("token");
             std::fs::write(&token_file, &token).expect("the test directory is writable");
-            let (here, stderr) = whois(&file.display().to_string(), &token_file.display().to_string());
-            let there = there(&token);
-            if here == there {
-                accepted += usize::from(here.is_some());
-                refused += usize::from(here.is_none());
+            let (from_issuer, stderr) = whois(&file.display().to_string(), &token_file.display().to_string());
+            let from_api_server = api_server_user(&token);
+            if from_issuer == from_api_server {
+                accepted += usize::from(from_issuer.is_some());
+                refused += usize::from(from_issuer.is_none());
                 continue;
             }
-            // The issuer may only be stricter than the API server, and only for names that it never issues.
+            // The results may differ in only one way: the issuer rejects a name that it never puts in a certificate.
             let is_forbidden = stderr.contains("reserved prefix `system:`")
                 || stderr.contains("contains an invisible character");
             assert!(
-                here.is_none() && is_forbidden,
-                "{section}\n{changes}\n{there:?}\n{here:?} {stderr}"
+                from_issuer.is_none() && is_forbidden,
+                "{section}\n{changes}\n{from_api_server:?}\n{from_issuer:?} {stderr}"
             );
             stricter += 1;
         }
     }
-    println!("{accepted} users, {refused} refused by both, {stricter} by the issuer alone");
+    println!(
+        "{accepted} tokens accepted by both, {refused} rejected by both, {stricter} rejected only by the issuer"
+    );
     assert!(
         accepted > 200 && refused > 100,
         "the tokens must cover both outcomes"
@@ -279,9 +282,8 @@ fn reload_with_invalid_expression_keeps_old_rules() {
 fn slow_expression_times_out_without_blocking() {
     let world = World::with_setup(&DIRS, "expensive", |prepared| {
         prepared.edit(|config| {
-            let each_with_each = "dyn(claims.groups).filter(a, dyn(claims.groups).all(b, a != b + 'x'))";
-            config["authentication"]["jwt"][0]["claimMappings"]["groups"] =
-                json!({"expression": each_with_each});
+            let quadratic = "dyn(claims.groups).filter(a, dyn(claims.groups).all(b, a != b + 'x'))";
+            config["authentication"]["jwt"][0]["claimMappings"]["groups"] = json!({"expression": quadratic});
         });
     });
     let many: Vec<_> = (0..2000).map(|number| format!("group-{number}")).collect();
@@ -331,7 +333,7 @@ fn interactive_whois_shows_each_rule_result() {
             assert_ne!(
                 stderr.read_line(&mut page).expect("a string"),
                 0,
-                "it names the login page"
+                "`whois` prints the login URL"
             );
         }
         let browser = Command::new(program("python3"))
@@ -403,7 +405,7 @@ fn gateway_forwards_extra_attributes() {
         &patch,
     ];
     world.cluster.admin_ok(&role);
-    until("the API server accepts the key", || {
+    until("the issuer may impersonate the extra attribute", || {
         check().contains("ok       extra example.com/mail").then_some(())
     });
     let alice = world.machine_via_gateway("alice").whoami();

@@ -15,7 +15,7 @@ const HOUR: i64 = 3600;
 /// Well above the plugin's timeouts of 15 s for a connection and 20 s for a response, but low enough to detect a hang.
 const DEADLINE: Duration = Duration::from_secs(45);
 
-/// A world in which Alice logged in `seconds` ago, and her machine.
+/// Returns a test environment in which Alice logged in `seconds` ago, and her machine.
 fn logged_in_before(name: &'static str, seconds: i64) -> (World, Machine) {
     let world = World::at(&DIRS, name, -seconds);
     let alice = world.machine("alice");
@@ -23,7 +23,7 @@ fn logged_in_before(name: &'static str, seconds: i64) -> (World, Machine) {
     (world, alice)
 }
 
-fn at(world: &World, seconds: i64) {
+fn set_clock(world: &World, seconds: i64) {
     world
         .clock
         .as_ref()
@@ -31,10 +31,14 @@ fn at(world: &World, seconds: i64) {
         .set(seconds);
 }
 
-fn in_time<T>(work: impl FnOnce() -> T) -> T {
+fn within_deadline<T>(work: impl FnOnce() -> T) -> T {
     let begin = Instant::now();
     let done = work();
-    assert!(begin.elapsed() < DEADLINE, "it took {:?}", begin.elapsed());
+    assert!(
+        begin.elapsed() < DEADLINE,
+        "the command took too long: {:?}",
+        begin.elapsed()
+    );
     done
 }
 
@@ -53,25 +57,25 @@ fn try_again(alice: &Machine, issuer: &Issuer, browsers: usize, message: &str) {
 
 #[test]
 fn frozen_provider_is_reported_once_per_command() {
-    let (world, alice) = logged_in_before("stopped", HOUR);
-    at(&world, 0);
+    let (world, alice) = logged_in_before("frozen", HOUR);
+    set_clock(&world, 0);
     world.idp.freeze();
-    // client-go runs the plugin five times for this command, but only one run waits.
-    let pods = in_time(|| alice.kubectl(&["get", "pods"]));
+    // client-go runs the plugin five times for this command, but only the first run waits for the timeout.
+    let pods = within_deadline(|| alice.kubectl(&["get", "pods"]));
     world.idp.thaw();
     pods.clone()
         .expect_refused(&[&world.idp.issuer, "the request timed out", "next: try again"]);
-    assert_eq!(messages(&pods), 1, "one message: {}", pods.stderr);
+    assert_eq!(messages(&pods), 1, "the error is printed once: {}", pods.stderr);
     try_again(&alice, &world.issuer, 1, "the session survives the outage");
     assert_eq!(world.idp.stats().logins(), 1);
 }
 
 #[test]
 fn commands_wait_together_for_a_frozen_provider() {
-    let (world, alice) = logged_in_before("stopped-together", HOUR);
-    at(&world, 0);
+    let (world, alice) = logged_in_before("frozen-parallel", HOUR);
+    set_clock(&world, 0);
     world.idp.freeze();
-    let runs: Vec<_> = in_time(|| {
+    let runs: Vec<_> = within_deadline(|| {
         let running: Vec<_> = (0..20)
             .map(|_| alice.start_kubectl(&["auth", "whoami"]))
             .collect();
@@ -95,23 +99,26 @@ fn commands_wait_together_for_a_frozen_provider() {
 
 #[test]
 fn serves_valid_credential_while_provider_hangs() {
-    // Nine minutes old: a renewal is due, and the issuer still accepts the old token.
-    let (world, alice) = logged_in_before("stopped-live", 540);
-    at(&world, 0);
+    // After nine minutes a renewal is due, but the issuer still accepts the old ID token.
+    let (world, alice) = logged_in_before("frozen-valid", 540);
+    set_clock(&world, 0);
     world.idp.freeze();
     let [first, next] = [(); 2].map(|()| {
         let begin = Instant::now();
-        in_time(|| alice.get_credential(&world.issuer)).expect_ok();
+        within_deadline(|| alice.get_credential(&world.issuer)).expect_ok();
         begin.elapsed()
     });
-    assert!(next < first / 2, "only the first waits: {first:?}, {next:?}");
+    assert!(
+        next < first / 2,
+        "only the first command waits for the provider: {first:?}, {next:?}"
+    );
     world.idp.thaw();
 }
 
 #[test]
-fn a_slow_provider_is_waited_for() {
+fn tolerates_slow_provider() {
     let (world, alice) = logged_in_before("slow", HOUR);
-    at(&world, 0);
+    set_clock(&world, 0);
     world.idp.set(&json!({"latencyMs": {"/token": 4000}}));
     try_again(&alice, &world.issuer, 1, "a slow response needs no login");
     assert_eq!(world.idp.stats().refreshes(), 1);
@@ -123,7 +130,7 @@ fn only_oauth_errors_discard_refresh_token() {
     let token = |response: Value| world.idp.set(&json!({"fail": {"/token": response}}));
     let html = json!({"content-type": "text/html"});
     let mut now = -20 * HOUR;
-    at(&world, now + HOUR);
+    set_clock(&world, now + HOUR);
     for (response, expected) in [
         (json!(500), "returned 500"),
         (json!(429), "returned 429"),
@@ -162,7 +169,7 @@ fn only_oauth_errors_discard_refresh_token() {
     ] {
         token(response.clone());
         let before = world.idp.stats().requests("/token");
-        in_time(|| alice.get_credential(&world.issuer)).expect_refused(&[
+        within_deadline(|| alice.get_credential(&world.issuer)).expect_refused(&[
             &world.idp.issuer,
             expected,
             "next: try again",
@@ -189,7 +196,7 @@ fn only_oauth_errors_discard_refresh_token() {
         (403, "{\"error\": \"invalid_grant\"}"),
     ] {
         now += 2 * HOUR;
-        at(&world, now);
+        set_clock(&world, now);
         // Fail only the refresh. The subsequent login redeems its code at the same endpoint.
         world
             .idp
@@ -199,7 +206,7 @@ fn only_oauth_errors_discard_refresh_token() {
         assert_eq!(alice.opened_urls().len(), browsers, "{status} {body}: one login");
         assert!(
             run.stderr.contains("at the identity provider has ended") && !run.stderr.contains('\u{1b}'),
-            "{status} {body}: why there is a login, escaped: {}",
+            "{status} {body}: the reason for the login is printed, with control characters escaped: {}",
             run.stderr
         );
     }
@@ -207,9 +214,9 @@ fn only_oauth_errors_discard_refresh_token() {
 
 #[test]
 fn rejected_refresh_token_is_not_reused() {
-    let (world, alice) = logged_in_before("dead", HOUR);
+    let (world, alice) = logged_in_before("rejected-token", HOUR);
     world.idp.revoke("alice");
-    at(&world, 0);
+    set_clock(&world, 0);
     for _ in 0..3 {
         let run = alice.kubectl_without_terminal(&["get", "pods"]).expect_refused(&[
             "at the identity provider has ended",
@@ -264,7 +271,7 @@ fn login_recovers_after_invalid_response() {
         let requests_before = world.idp.stats().requests(path);
         world.idp.set(&json!({"fail": {path: response}}));
         // An explicit login is attempted even after a recent failure.
-        in_time(|| alice.gatepass(&["login", &world.issuer.url])).expect_refused(&[
+        within_deadline(|| alice.gatepass(&["login", &world.issuer.url])).expect_refused(&[
             expected,
             &world.idp.issuer,
             "next: ",
@@ -272,7 +279,7 @@ fn login_recovers_after_invalid_response() {
         assert_eq!(
             alice.opened_urls().len() - opened,
             browsers,
-            "{path}: {expected}: browsers"
+            "{path}: {expected}: number of browser windows opened"
         );
         assert_eq!(
             world.idp.stats().requests(path),
@@ -281,7 +288,7 @@ fn login_recovers_after_invalid_response() {
         );
         assert!(
             alice.keyring_secrets().is_empty(),
-            "{path}: {expected}: nothing stored"
+            "{path}: {expected}: the keyring must stay empty"
         );
     }
     world.idp.set(&json!({"fail": {}}));
@@ -291,13 +298,13 @@ fn login_recovers_after_invalid_response() {
 
 #[test]
 fn login_times_out_if_provider_hangs() {
-    let world = World::new(&DIRS, "silent");
+    let world = World::new(&DIRS, "hang");
     let alice = world.machine("alice");
     world.idp.set(&json!({"fail": {"/token": "hang"}}));
-    let run = in_time(|| alice.kubectl(&["get", "pods"]))
+    let run = within_deadline(|| alice.kubectl(&["get", "pods"]))
         .expect_refused(&["the request timed out", &world.idp.issuer]);
     let count = run.stderr.matches("the request timed out").count();
-    assert_eq!(count, 1, "one message: {}", run.stderr);
+    assert_eq!(count, 1, "the error is printed once: {}", run.stderr);
     assert_eq!(alice.opened_urls().len(), 1);
 }
 
@@ -329,8 +336,8 @@ fn login_of_disabled_account_times_out() {
     let (world, alice) = logged_in_before("disabled", HOUR);
     alice.configure(|config| config["loginTimeout"] = json!("10s"));
     world.idp.set(&json!({"disabled": ["alice"]}));
-    at(&world, 0);
-    let pods = in_time(|| alice.kubectl(&["get", "pods"]))
+    set_clock(&world, 0);
+    let pods = within_deadline(|| alice.kubectl(&["get", "pods"]))
         .expect_refused(&["login timed out after 10 s", "check the browser"]);
     assert_eq!(
         pods.stderr.matches("login timed out after").count(),
@@ -338,10 +345,18 @@ fn login_of_disabled_account_times_out() {
         "{}",
         pods.stderr
     );
-    assert_eq!(alice.opened_urls().len(), 2, "one browser for five runs");
+    assert_eq!(
+        alice.opened_urls().len(),
+        2,
+        "five runs of the plugin open only one more browser window"
+    );
     world.idp.set(&json!({"disabled": []}));
     let login = alice.gatepass(&["login", &world.issuer.url]);
-    assert!(login.ok, "enabled again: {}", login.stderr);
+    assert!(
+        login.ok,
+        "the login succeeds once the account is enabled again: {}",
+        login.stderr
+    );
 }
 
 #[test]
@@ -375,22 +390,32 @@ fn warns_once_if_refresh_returns_no_id_token() {
     alice.get_credential(&world.issuer).expect_ok();
     let count = |run: &CommandOutput| run.stderr.matches("so you must log in each time").count();
     // Past 80% of the maximum token age and 85% of the certificate's lifetime, a refresh is due. It returns no ID token.
-    at(&world, -HOUR + 515);
+    set_clock(&world, -HOUR + 515);
     let first = alice.get_credential(&world.issuer).expect_ok();
     assert_eq!((count(&first), world.issuer.issued()), (1, 2), "{}", first.stderr);
     // The ID token is now too old for the issuer, but the certificate is valid until the token expires in half a minute. No login starts
     // while a valid credential exists.
-    at(&world, -HOUR + 692);
+    set_clock(&world, -HOUR + 692);
     let second = alice.get_credential(&world.issuer).expect_ok();
-    assert_eq!(count(&second), 0, "once: {}", second.stderr);
+    assert_eq!(
+        count(&second),
+        0,
+        "the warning is not repeated: {}",
+        second.stderr
+    );
     assert!(
         second.stderr.contains("could not be renewed"),
         "{}",
         second.stderr
     );
     assert_eq!((world.idp.stats().refreshes(), alice.opened_urls().len()), (1, 1));
-    at(&world, 0);
-    try_again(&alice, &world.issuer, 2, "too old: a login");
+    set_clock(&world, 0);
+    try_again(
+        &alice,
+        &world.issuer,
+        2,
+        "an expired ID token requires a new login",
+    );
 }
 
 #[test]
@@ -399,12 +424,17 @@ fn single_grant_provider_causes_no_login_loop() {
     world.idp.set(&json!({"oneGrant": true}));
     let two = world.machine_named("alice-two", "alice");
     two.get_credential(&world.issuer).expect_ok();
-    at(&world, -2 * HOUR);
-    // The first machine's refresh token is invalid. Its new login invalidates the second machine's.
-    try_again(&one, &world.issuer, 2, "one login for the invalid token");
-    at(&world, -HOUR);
-    try_again(&one, &world.issuer, 2, "its own refresh token is valid");
+    set_clock(&world, -2 * HOUR);
+    // The first machine's refresh token is invalid. Its new login invalidates the second machine's token.
+    try_again(&one, &world.issuer, 2, "the first machine logs in again once");
+    set_clock(&world, -HOUR);
+    try_again(
+        &one,
+        &world.issuer,
+        2,
+        "the first machine's new refresh token is valid",
+    );
     assert_eq!(two.opened_urls().len(), 1);
-    try_again(&two, &world.issuer, 2, "one login there");
+    try_again(&two, &world.issuer, 2, "the second machine logs in again once");
     assert_eq!(world.idp.stats().logins(), 4);
 }

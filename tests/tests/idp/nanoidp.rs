@@ -1,4 +1,4 @@
-//! The basic session flow with a second identity provider, which behaves differently from the first. See `tests/idp/second-idp.py`.
+//! The basic session flow with NanoIDP, which behaves differently from the other tests' identity provider. See `tests/idp/second-idp.py`.
 
 use e2e::client::machine::{Browser, Context, Machine, groups};
 use e2e::idp::NanoIdp;
@@ -38,7 +38,7 @@ fn works_with_provider_that_drops_nonce() {
     let before = alice.stored_sessions();
     assert_eq!(before.len(), 1, "{before:?}");
 
-    // Refreshed ID tokens lack the nonce, so the login token serves as the grant. That also holds for the second refresh.
+    // Refreshed ID tokens lack the nonce, so the plugin also sends the login's original ID token, at both the first and second refresh.
     clock.set(-1800);
     alice.get_credential(&issuer).expect_ok();
     clock.set(0);
@@ -47,7 +47,7 @@ fn works_with_provider_that_drops_nonce() {
     assert_eq!(
         groups(&user),
         ["system:authenticated"],
-        "its ID tokens hold no groups"
+        "this provider's ID tokens contain no groups"
     );
     assert_eq!(
         (alice.opened_urls().len(), issuer.issued()),
@@ -57,7 +57,10 @@ fn works_with_provider_that_drops_nonce() {
     assert!(issuer.audit().iter().all(|record| record["bound"] == true));
     let after = &alice.stored_sessions()[0];
     assert_eq!(after["refreshed"]["hasNonce"], false);
-    assert_ne!(after["refreshToken"], before[0]["refreshToken"], "rotated");
+    assert_ne!(
+        after["refreshToken"], before[0]["refreshToken"],
+        "the refresh token was rotated"
+    );
 
     let token = after["refreshToken"].as_str().expect("a refresh token");
     let logout = alice.gatepass(&["logout"]).expect_ok();

@@ -21,7 +21,7 @@ const URL: &str = "https://gatepass.example.com";
 
 /// The first YAML block in `docs/ci.md` that contains `word`.
 pub(super) fn documented_yaml(word: &str) -> String {
-    let page = std::fs::read_to_string(root().join("docs/ci.md")).expect("the page is there");
+    let page = std::fs::read_to_string(root().join("docs/ci.md")).expect("docs/ci.md exists");
     let blocks = page.split("```yaml\n").skip(1);
     let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
     let block = blocks.find(|block| block.contains(word));
@@ -29,7 +29,7 @@ pub(super) fn documented_yaml(word: &str) -> String {
 }
 
 pub(super) fn yaml(text: &str) -> Value {
-    serde_saphyr::from_str(text).expect("the page's YAML")
+    serde_saphyr::from_str(text).expect("valid YAML")
 }
 
 /// Overwrites the top-level fields of `claims` with those of `changes`.
@@ -84,9 +84,9 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let dir = DIRS.dir("place");
+        let dir = DIRS.dir("fixture");
         let [users, github, gitlab] =
-            ["people", "github", "gitlab"].map(|name| CiPlatform::start(&dir.join(name)));
+            ["users", "github", "gitlab"].map(|name| CiPlatform::start(&dir.join(name)));
         let east = DIRS.shared_cluster();
         let prepared = IssuerSetup::init(&dir.join("issuer"), "pipelines", &users.provider);
         let mut jwt = documented_yaml("claimValidationRules").replace(URL, &prepared.url());
@@ -113,7 +113,9 @@ impl Fixture {
         }
         prepared.edit(|config| {
             let providers = config["authentication"]["jwt"].as_array_mut();
-            providers.expect("init wrote one").append(&mut jwt);
+            providers
+                .expect("`init` wrote a list of providers")
+                .append(&mut jwt);
         });
         prepared.advertise_cluster(DIRS.shared_cluster());
         DIRS.shared_cluster().trust_client_ca(&prepared.client_ca());
@@ -214,8 +216,12 @@ fn documented_github_job_works() {
         (again.stdout.as_str(), again.stderr.as_str()),
         ("github:example/shop", "")
     );
-    let typed = run(&runner, "kubectl gatepass login", &variables).expect_ok();
-    assert!(typed.stderr.contains("renews automatically"), "{}", typed.stderr);
+    let explicit_login = run(&runner, "kubectl gatepass login", &variables).expect_ok();
+    assert!(
+        explicit_login.stderr.contains("renews automatically"),
+        "{}",
+        explicit_login.stderr
+    );
 
     runner.configure(|config| config["log"] = "trace".into());
     let trace = run(&runner, "kubectl get pods -v=10", &variables)
@@ -245,7 +251,7 @@ fn documented_gitlab_job_works_with_unbound_token() {
         .expect("tokens")
         .iter()
         .next()
-        .expect("one");
+        .expect("the job declares an ID token");
     assert_eq!(token["aud"], URL);
     let token = fixture.gitlab.token(&fixture.issuer.url, &gitlab_claims());
     let done = run(&fixture.runner("gitlab-job"), &script, &[(name, token)]).expect_ok();
@@ -334,7 +340,7 @@ fn reads_id_token_from_file_or_command() {
 fn a_runner_keeps_no_credential_for_the_next_job() {
     let fixture = fixture();
     let runner = fixture.runner("shared-runner");
-    // This setting applies only in pods and has no effect here.
+    // `keepJobCredential` applies only in pods, so it must have no effect on this runner.
     runner.configure(|config| config["keepJobCredential"] = true.into());
     let job = |project: &str| {
         let claims = merge_claims(gitlab_claims(), &json!({"project_path": project}));
@@ -376,17 +382,17 @@ fn github_token_must_be_bound_to_the_key() {
 #[test]
 fn rejects_untrusted_or_expired_job_tokens() {
     let fixture = fixture();
-    let stranger = json!({"repository": "stranger/shop", "repository_owner": "stranger"});
+    let other_owner = json!({"repository": "stranger/shop", "repository_owner": "stranger"});
     let fork = json!({
         "event_name": "pull_request", "ref": "refs/pull/7/merge", "ref_protected": "false", "head_ref": "evil", "base_ref": "main",
         "sub": "repo:example/shop:pull_request",
     });
     // `pull_request_target` runs in the context of the protected branch.
-    let fork_of_the_other_kind = json!({"event_name": "pull_request_target"});
+    let fork_via_target = json!({"event_name": "pull_request_target"});
     for (changes, claim) in [
-        (stranger, "repository_owner"),
+        (other_owner, "repository_owner"),
         (fork, "ref"),
-        (fork_of_the_other_kind, "event_name"),
+        (fork_via_target, "event_name"),
     ] {
         let refused = fixture.send_bound(&merge_claims(github_claims(), &changes));
         refused.expect_refused(&Code::ClaimRuleFailed);
@@ -431,18 +437,18 @@ fn rejected_job_does_not_leak_tokens() {
         "next: check the job's claims",
     ]);
     assert!(!refused.stderr.contains(&token));
-    // The issuer could replay a token that is meant for another audience.
-    let elsewhere = fixture
+    // The plugin must not send a token that is meant for another audience, because the issuer could replay it there.
+    let other_audience = fixture
         .gitlab
         .token("https://other.example.com", &gitlab_claims());
-    run(&runner, WHOAMI, &[("GATEPASS_ID_TOKEN", elsewhere)])
+    run(&runner, WHOAMI, &[("GATEPASS_ID_TOKEN", other_audience)])
         .expect_refused(&["the audience (`aud`) of the job's token"]);
     let refused = run(&runner, WHOAMI, &[("GATEPASS_ID_TOKEN", "s3cr3t".into())]);
     assert!(!refused.expect_refused(&["JWT"]).stderr.contains("s3cr3t"));
 
     let attacker = LoadBalancer::start(1);
     let mut kubeconfig =
-        yaml(&std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("setup wrote it"));
+        yaml(&std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("`setup` wrote the kubeconfig"));
     let url = format!("https://127.0.0.1:{}/idtoken?api-version=2.0", attacker.port);
     kubeconfig["users"][0]["user"]["exec"]["env"] =
         json!([{"name": "ACTIONS_ID_TOKEN_REQUEST_URL", "value": url}]);

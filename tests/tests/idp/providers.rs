@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("providers");
 const HOUR: i64 = 3600;
 
-/// A world with one changed setting in the issuer's OIDC client.
+/// A test environment with one changed setting in the issuer's OIDC client.
 fn world(name: &'static str, setting: &str, value: Value) -> World {
     World::with_setup(&DIRS, name, |prepared| {
         prepared.edit(|config| client_config(config)[setting] = value);
@@ -35,9 +35,11 @@ fn issuer_for(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: 
     let prepared = IssuerSetup::init_at(dir, "day", idp, Some(clock)).for_cluster(cluster);
     prepared.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
-        for (name, usually) in [("username", "preferred_username"), ("groups", "groups")] {
-            let claim = profile["claimNames"][usually].as_str().unwrap_or(usually);
-            // Auth0's nicknames are not unique.
+        for (name, default_claim) in [("username", "preferred_username"), ("groups", "groups")] {
+            let claim = profile["claimNames"][default_claim]
+                .as_str()
+                .unwrap_or(default_claim);
+            // Auth0's nicknames are not unique, so use the email address.
             let claim = if claim == "nickname" { "email" } else { claim };
             mappings[name] = match claim.starts_with("realm_access.") {
                 true => json!({"expression": format!("claims.{claim}")}),
@@ -72,7 +74,7 @@ fn issuer_for(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: 
 }
 
 /// Simulates a working day. Returns the user's groups at five points in time, and the number of certificates and logins.
-fn day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> String {
+fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> String {
     let at = |minutes: i64| clock.set(-10 * HOUR + minutes * 60);
     at(0);
     let issuer = issuer_for(profile, &dir.join("issuer"), idp, cluster, clock);
@@ -118,10 +120,10 @@ fn session_lasts_a_day_at_every_provider() {
     let cluster = Cluster::start(&dir.join("cluster"));
     let clock = Clock::new(&dir, 0);
     let mut idp = Idp::start_at(&dir.join("idp"), Some(&clock));
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (name, profile) in profiles() {
         idp.imitate(&profile);
-        let seen = day(&profile, &dir.join(&name), &idp, &cluster, &clock);
+        let seen = simulate_day(&profile, &dir.join(&name), &idp, &cluster, &clock);
         let groups = match name.as_str() {
             "google" => "[staff] [staff] [staff] [staff] [staff]",
             // Groups are updated only at login.
@@ -139,12 +141,12 @@ fn session_lasts_a_day_at_every_provider() {
             "pingfederate" => 4,
             _ => 1,
         };
-        let right = format!("{groups}; certificates: {certificates}; logins: {logins}");
-        if seen != right {
-            wrong.push(format!("{name}: {seen}\nand not {right}\n"));
+        let expected = format!("{groups}; certificates: {certificates}; logins: {logins}");
+        if seen != expected {
+            mismatches.push(format!("{name}: {seen}\nexpected: {expected}\n"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.concat());
+    assert!(mismatches.is_empty(), "{}", mismatches.concat());
 }
 
 #[test]
@@ -202,8 +204,11 @@ fn narrower_login_keeps_groups_at_other_cluster() {
     alice.trust_issuer(&other);
     login(&alice, &other);
     for (browsers, message) in [
-        (2, "one more login, for the groups"),
-        (3, "and none after the next"),
+        (
+            2,
+            "the cluster that needs the `groups` scope requires one more login",
+        ),
+        (3, "a login to the other cluster keeps the `groups` scope"),
     ] {
         assert_eq!(groups(&alice.whoami()), ["dev", "ops", "system:authenticated"]);
         assert_eq!(alice.opened_urls().len(), browsers, "{message}");
@@ -224,7 +229,7 @@ fn refreshes_short_lived_id_token_before_use() {
     assert_eq!(
         (world.issuer.issued(), world.issuer.audit().len()),
         (2, 2),
-        "no refusal"
+        "the issuer refused no request"
     );
 }
 

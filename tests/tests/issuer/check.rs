@@ -19,7 +19,7 @@ fn check(dir: &Path, change: impl FnOnce(&mut Value)) -> (bool, String) {
     let mut config = serde_saphyr::from_str(&text).expect("the configuration is YAML");
     change(&mut config);
     let file = dir.join("checked.yaml");
-    fs::write(&file, config.to_string()).expect("the scratch directory is writable");
+    fs::write(&file, config.to_string()).expect("the test directory is writable");
     let mut command = Command::new(binary("gatepass-issuer"));
     let output = command.args(["check", "--online", "--config"]).arg(file).output();
     let output = output.expect("gatepass-issuer runs");
@@ -31,12 +31,12 @@ fn check(dir: &Path, change: impl FnOnce(&mut Value)) -> (bool, String) {
 
 /// Checks the configuration as a gateway that uses the kubeconfig `account`, and returns the output.
 fn check_as_gateway(dir: &Path, account: &Path) -> String {
-    let own = dir.join("account.kubeconfig");
-    fs::copy(account, &own).expect("the scratch directory is writable");
-    fs::set_permissions(&own, fs::Permissions::from_mode(0o600)).expect("the test owns the file");
+    let copy = dir.join("account.kubeconfig");
+    fs::copy(account, &copy).expect("the test directory is writable");
+    fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).expect("the test owns the file");
     let (ok, output) = check(dir, |config| {
         config["gateway"] = json!({});
-        config["revocation"]["kubeconfig"] = json!(own);
+        config["revocation"]["kubeconfig"] = json!(copy);
     });
     assert!(ok, "{output}");
     output
@@ -104,7 +104,7 @@ fn online_check_reports_failures_with_fixes() {
     assert!(ok, "{output}");
 
     // This issuer is not running, and the API server does not trust its CA.
-    let untrusted = IssuerSetup::init(&world.dir.join("stranger"), "stranger", &world.idp);
+    let untrusted = IssuerSetup::init(&world.dir.join("untrusted"), "untrusted", &world.idp);
     untrusted.advertise_cluster(&world.cluster);
     let untrusted = untrusted.for_cluster(&world.cluster);
     let (ok, output) = check(&untrusted.dir, |config| {

@@ -19,7 +19,7 @@ static DIRS: TestDirs = TestDirs::new("detection");
 
 #[test]
 fn detects_suspicious_certificates_at_first_use() {
-    let world = World::with_webhooks(&DIRS, "found", |prepared| prepared.edit(set_expected_users));
+    let world = World::with_webhooks(&DIRS, "suspicious", |prepared| prepared.edit(set_expected_users));
     let (cluster, issuer) = (&world.cluster, &world.issuer);
     world.idp.user("alice", &json!({"groups": ["dev"]}));
     let alice = world.machine("alice");
@@ -38,7 +38,7 @@ fn detects_suspicious_certificates_at_first_use() {
         ("alice", &["dev", "accounting"], &[foreign, group]),
         ("mallory", &["dev"], &[foreign, name]),
         ("system:serviceaccount:kube-system:default", &[], &[foreign, name]),
-        // An audit policy that dropped these groups by name would miss the request.
+        // An audit policy that excluded requests from these system groups would miss the next two certificates.
         ("alice", &["system:serviceaccounts"], &[foreign, group]),
         ("alice", &["system:nodes"], &[foreign, group]),
         ("system:kube-scheduler", &["system:masters"], &[group]),
@@ -59,49 +59,49 @@ fn detects_suspicious_certificates_at_first_use() {
     ] {
         let identity = cluster.sign_for(who, groups);
         let id = credential_id(&identity);
-        let holder = CertClient::new(identity, cluster);
-        holder.list_pods();
-        until(&format!("{who} {groups:?} is found"), || {
+        let client = CertClient::new(identity, cluster);
+        client.list_pods();
+        until(&format!("{who} {groups:?} causes the expected findings"), || {
             (findings_for(issuer, &id) == expected).then_some(())
         });
         // A finding is reported once, however often the certificate is used.
-        holder.list_pods();
+        client.list_pods();
     }
 
     // Alice's own certificate causes no finding until it is revoked by credential ID.
     cluster.allow_list_pods("dev");
-    let holder = CertClient::from_machine(&alice, issuer, cluster);
-    holder.wait_for_status(200, Instant::now());
-    let id = credential_id(&holder.identity);
+    let client = CertClient::from_machine(&alice, issuer, cluster);
+    client.wait_for_status(200, Instant::now());
+    let id = credential_id(&client.identity);
     assert_eq!(findings_for(issuer, &id), [""; 0]);
     let leaked = json!({"target": {"credentialId": id}, "loggedInBefore": "2100-01-01T00:00:00Z"});
     cluster.revoke("leaked", &leaked);
-    holder.wait_for_status(403, Instant::now());
-    until("the revoked credential is found", || {
+    client.wait_for_status(403, Instant::now());
+    until("the revoked credential causes a finding", || {
         (findings_for(issuer, &id) == ["known-bad-credential"]).then_some(())
     });
     let records = findings(issuer);
-    let hers = records
+    let record = records
         .iter()
         .find(|record| record["credential_id"] == id)
         .expect("the credential has an audit record");
     assert_eq!(
         (
-            &hers["user"],
-            &hers["session"],
-            &hers["source_ips"],
-            &hers["verb"]
+            &record["user"],
+            &record["session"],
+            &record["source_ips"],
+            &record["verb"]
         ),
         (
             &json!("alice"),
-            &json!(holder.certificate_info().session),
+            &json!(client.certificate_info().session),
             &json!("127.0.0.1"),
             &json!("list")
         )
     );
     assert!(
-        !hers.to_string().contains(marker),
-        "the tag of a marker is not logged"
+        !record.to_string().contains(marker),
+        "the session marker's HMAC tag must not be logged"
     );
     // No finding is duplicated.
     let mut all: Vec<_> = records
@@ -125,10 +125,10 @@ fn detects_suspicious_certificates_at_first_use() {
 
 #[test]
 fn webhooks_accept_only_apiserver_clients() {
-    let own = TestCa::new("API servers of the test");
-    let world = World::with_webhooks(&DIRS, "only", |prepared| {
+    let client_ca = TestCa::new("API servers of the test");
+    let world = World::with_webhooks(&DIRS, "webhook-clients", |prepared| {
         let path = prepared.dir.join("own-ca.crt");
-        std::fs::write(&path, own.pem()).expect("the file is writable");
+        std::fs::write(&path, client_ca.pem()).expect("the file is writable");
         prepared.edit(|config| config["webhooks"]["clients"]["ca"] = json!(path));
     });
     let issuer = &world.issuer;
@@ -138,8 +138,8 @@ fn webhooks_accept_only_apiserver_clients() {
     );
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, &world.cluster);
     let ordinary = world.cluster.sign_for("kube-apiserver", &[]);
-    let api_server = own.client("kube-apiserver", "x");
-    let another = own.client("mallory", "x");
+    let api_server = client_ca.client("kube-apiserver", "x");
+    let another = client_ca.client("mallory", "x");
     let events = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": []});
     let review = json!({"kind": "SubjectAccessReview", "apiVersion": "authorization.k8s.io/v1", "spec": {"user": "x"}});
     for (path, body) in [("/v1/audit", &events), ("/v1/authorize", &review)] {
@@ -148,9 +148,10 @@ fn webhooks_accept_only_apiserver_clients() {
             http.send("POST", &format!("{url}{path}"), &json, body.to_string().into())
                 .map(|response| response.status)
         };
-        let showing = |identity: &Identity| Http::with_client_cert(&ca, &identity.certificate, &identity.key);
-        assert_eq!(send(&showing(&api_server)), Ok(200), "{path}");
-        assert_eq!(send(&showing(&another)), Ok(403), "{path}");
+        let with_identity =
+            |identity: &Identity| Http::with_client_cert(&ca, &identity.certificate, &identity.key);
+        assert_eq!(send(&with_identity(&api_server)), Ok(200), "{path}");
+        assert_eq!(send(&with_identity(&another)), Ok(403), "{path}");
     }
     // All other clients are rejected during the TLS handshake.
     let refusal = |identity| alert(&ca, identity, &issuer.webhooks_address());
@@ -159,12 +160,18 @@ fn webhooks_accept_only_apiserver_clients() {
     assert_eq!(refusal(None), Some(AlertDescription::CertificateRequired));
 }
 
-/// A forged webhook response could say `allowed: true`.
+/// An attacker with the serving key must not be able to impersonate the webhook, because a forged response could allow any request.
 #[test]
 fn serving_key_cannot_impersonate_webhook() {
-    let mut thief = None;
-    let world = World::with_setup(&DIRS, "thief", |issuer| thief = Some(Interceptor::start(issuer)));
-    let url = format!("{}{}", thief.expect("the server listens").url(), path::CLUSTER);
+    let mut interceptor = None;
+    let world = World::with_setup(&DIRS, "interceptor", |issuer| {
+        interceptor = Some(Interceptor::start(issuer))
+    });
+    let url = format!(
+        "{}{}",
+        interceptor.expect("the server listens").url(),
+        path::CLUSTER
+    );
     assert!(world.issuer.http.is_ok(&url), "users trust the interceptor");
     let api_server = Http::trusting(&world.issuer.webhooks_ca());
     let refused = api_server

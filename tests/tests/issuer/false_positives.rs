@@ -69,10 +69,10 @@ fn ordinary_traffic_causes_no_findings() {
     let before = events(issuer);
     within(
         duration() + Duration::from_secs(60),
-        "the time has passed",
+        "the traffic has run for the whole duration",
         || {
-            for (holder, path) in &ordinary {
-                holder.get(path);
+            for (client, path) in &ordinary {
+                client.get(path);
             }
             (begun.elapsed() >= duration()).then_some(())
         },
@@ -87,10 +87,10 @@ fn ordinary_traffic_causes_no_findings() {
     );
     drop(controllers);
     // Once this last request causes a finding, all earlier events have been processed.
-    let stranger = signed("mallory", &["dev"]);
-    stranger.list_pods();
-    let id = credential_id(&stranger.identity);
-    until("the stranger is found", || {
+    let mallory = signed("mallory", &["dev"]);
+    mallory.list_pods();
+    let id = credential_id(&mallory.identity);
+    until("Mallory's certificate causes two findings", || {
         (findings_for(issuer, &id).len() == 2).then_some(())
     });
     let others: Vec<_> = findings(issuer)
@@ -98,6 +98,9 @@ fn ordinary_traffic_causes_no_findings() {
         .filter(|record| record["credential_id"] != id)
         .collect();
     assert!(others.is_empty(), "{others:#?}");
-    let looked_at = events(issuer) - before;
-    assert!(looked_at > 1000, "{looked_at} events");
+    let processed = events(issuer) - before;
+    assert!(
+        processed > 1000,
+        "too few audit events were processed: {processed}"
+    );
 }

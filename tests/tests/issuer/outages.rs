@@ -23,7 +23,7 @@ static DIRS: TestDirs = TestDirs::new("outages");
 const HOUR: i64 = 3600;
 
 /// The default capacity of a pipe on Linux.
-const PIPE: usize = 65_536;
+const PIPE_CAPACITY: usize = 65_536;
 
 #[test]
 fn session_survives_issuer_outage() {
@@ -98,7 +98,7 @@ impl UserPool {
                     restart(issuer);
                 }
                 for one in running {
-                    let printed = one.join().expect("its thread ends").expect_ok().json();
+                    let printed = one.join().expect("the thread does not panic").expect_ok().json();
                     assert!(
                         printed["status"]["clientCertificateData"].is_string(),
                         "{printed}"
@@ -126,15 +126,15 @@ fn rolling_restart_loses_no_requests() {
     let issued = pool.world.issuer.issued() + other.issued();
     assert!(
         issued >= 60,
-        "{issued}: the issuer served every renewal; see {}",
+        "expected at least 60 certificates, got {issued}; see {}",
         pool.world.dir.display()
     );
-    assert!(other.issued() > 0, "both replicas took part");
+    assert!(other.issued() > 0, "the second replica also issued certificates");
 }
 
 #[test]
 fn single_replica_restart_loses_no_requests() {
-    let mut pool = UserPool::new("only");
+    let mut pool = UserPool::new("single-replica");
     pool.renews_while(1, Issuer::restart);
     assert!(
         pool.world.issuer.issued() >= 60,
@@ -150,7 +150,7 @@ fn drain(mut reader: std::io::PipeReader) -> Arc<Mutex<Vec<u8>>> {
     std::thread::spawn(move || {
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = reader.read(&mut buffer) {
-            let mut keep = keep.lock().expect("no thread panics while it holds this");
+            let mut keep = keep.lock().expect("the mutex is not poisoned");
             keep.extend(&buffer[..count]);
         }
     });
@@ -165,13 +165,13 @@ fn issues_nothing_while_audit_sink_is_blocked() {
     let prepared = IssuerSetup::init_at(&dir.join("issuer"), "sink", &idp, Some(&clock))
         .for_cluster(DIRS.shared_cluster());
     let (mut reader, mut writer) = pipe().expect("a pipe");
-    let issued = prepared.serve_into(
+    let issuer = prepared.serve_into(
         writer.try_clone().expect("a handle can be duplicated").into(),
         Some(&clock),
     );
     let alice = Machine::without_desktop(&dir.join("alice"), "alice", &idp, Some(&clock));
-    alice.trust_issuer(&issued);
-    alice.get_credential(&issued).expect_ok();
+    alice.trust_issuer(&issuer);
+    alice.get_credential(&issuer).expect_ok();
     let mut record = Vec::new();
     while record.last() != Some(&b'\n') {
         let mut byte = [0];
@@ -181,16 +181,16 @@ fn issues_nothing_while_audit_sink_is_blocked() {
 
     // Simulate a log collector that has stopped reading stdout.
     writer
-        .write_all(&[b'\n'; PIPE])
+        .write_all(&[b'\n'; PIPE_CAPACITY])
         .expect("the data fits in the pipe buffer");
     clock.set(0);
     let begun = Instant::now();
     let refused = alice
-        .get_credential(&issued)
+        .get_credential(&issuer)
         .expect_refused(&[Code::AuditUnavailable.as_str()]);
     assert!(
         refused.stdout.is_empty(),
-        "no record, no certificate: {}",
+        "no certificate may be issued without an audit record: {}",
         refused.stdout
     );
     assert!(
@@ -199,20 +199,20 @@ fn issues_nothing_while_audit_sink_is_blocked() {
     );
     // A direct request gets the protocol's error code.
     let bob = ManualLogin::new(&idp, "bob");
-    bob.request(&issued)
-        .send(&bob.keys.key, &issued)
+    bob.request(&issuer)
+        .send(&bob.keys.key, &issuer)
         .expect_refused(&Code::AuditUnavailable);
 
     let read = drain(reader);
-    let served = until("the sink is back", || {
-        Some(alice.get_credential(&issued)).filter(|run| run.ok)
+    let served = until("the audit sink accepts records again", || {
+        Some(alice.get_credential(&issuer)).filter(|run| run.ok)
     });
     assert_eq!(alice.opened_urls().len(), 1, "no new login was needed");
     let printed = served.json();
     let certificate = printed["status"]["clientCertificateData"].as_str().expect("PEM");
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("a certificate");
     let id = HEXLOWER.encode(digest(&SHA256, &der).as_ref());
-    let lines = read.lock().expect("no thread panics while it holds this").clone();
+    let lines = read.lock().expect("the mutex is not poisoned").clone();
     let lines = String::from_utf8(lines).expect("text");
     assert!(
         lines
@@ -230,7 +230,7 @@ fn blocked_audit_sink_does_not_prevent_shutdown() {
     prepared.edit(|config| config["limits"]["shutdownTimeout"] = "1s".into());
     let (_idle_reader, mut writer) = pipe().expect("a pipe");
     writer
-        .write_all(&[b'\n'; PIPE])
+        .write_all(&[b'\n'; PIPE_CAPACITY])
         .expect("the data fits in the pipe buffer");
     let issuer = prepared.serve_into(writer.into(), None);
     let alice = ManualLogin::new(&idp, "alice");

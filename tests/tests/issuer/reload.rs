@@ -24,9 +24,9 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("reload");
 
 /// Atomically replaces a file that contains a secret.
-fn put(dir: &Path, name: &str, text: &str) {
+fn replace_file(dir: &Path, name: &str, text: &str) {
     let new = dir.join(format!("{name}.new"));
-    std::fs::write(&new, text).expect("the scratch directory is writable");
+    std::fs::write(&new, text).expect("the test directory is writable");
     std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o600)).expect("the test owns the file");
     std::fs::rename(&new, dir.join(name)).expect("a file can be renamed within its directory");
 }
@@ -53,7 +53,9 @@ fn reload(issuer: &Issuer, change: impl FnOnce(&mut Value)) {
     let before = reloads();
     issuer.edit(change);
     issuer.send_sighup();
-    until("it has reloaded", || (reloads() > before).then_some(()));
+    until("the issuer has reloaded its configuration", || {
+        (reloads() > before).then_some(())
+    });
 }
 
 /// Runs `change` while certificates are requested continuously, over both reused and new connections. Asserts that every request succeeds,
@@ -62,11 +64,12 @@ fn under_load(issuer: &Issuer, login: &ManualLogin, change: impl FnOnce()) -> us
     let request_count = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         // Dropping the senders stops the threads, even if `change` panics.
-        let _ends = [false, true].map(|fresh| {
-            let (stop_sender, ended) = channel::<()>();
+        let _stop_senders = [false, true].map(|fresh| {
+            let (stop_sender, stop_receiver) = channel::<()>();
             let request_count = &request_count;
             scope.spawn(move || {
-                while ended.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
+                while stop_receiver.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout)
+                {
                     let (proof, body) = login.request(issuer).signed(&login.keys.key);
                     let new_client = fresh.then(|| Http::trusting(&issuer.serving_ca));
                     let http = new_client.as_ref().unwrap_or(&issuer.http);
@@ -101,19 +104,19 @@ fn reloads_serving_certificate_under_load() {
     let ca = TestCa::new("serving certificates of the test");
     let (old, new) = (ca.server(), ca.server());
     let world = World::with_setup(&DIRS, "serving", |prepared| {
-        put(&prepared.dir, "serving-ca.crt", &ca.pem());
-        put(&prepared.dir, "serving.crt", &old.certificate);
-        put(&prepared.dir, "serving.key", &old.key);
+        replace_file(&prepared.dir, "serving-ca.crt", &ca.pem());
+        replace_file(&prepared.dir, "serving.crt", &old.certificate);
+        replace_file(&prepared.dir, "serving.key", &old.key);
     });
     let issuer = &world.issuer;
     assert!(same(&served(issuer), &old.certificate));
     let login = ManualLogin::new(&world.idp, "alice");
     let request_count = under_load(issuer, &login, || {
         // Replace the certificate first, and the key only after the issuer has seen the mismatch.
-        put(issuer.dir(), "serving.crt", &new.certificate);
+        replace_file(issuer.dir(), "serving.crt", &new.certificate);
         until_refused(issuer, true);
         assert!(same(&served(issuer), &old.certificate));
-        put(issuer.dir(), "serving.key", &new.key);
+        replace_file(issuer.dir(), "serving.key", &new.key);
         until("the new certificate is served", || {
             same(&served(issuer), &new.certificate).then_some(())
         });
@@ -133,7 +136,7 @@ fn is_signed_by(machine: &Machine, issuer: &Issuer, ca: &Path) -> bool {
     let printed = machine.get_credential(issuer).expect_ok().json();
     let certificate = printed["status"]["clientCertificateData"].as_str();
     let file = machine.dir.join("printed.crt");
-    std::fs::write(&file, certificate.expect("a certificate")).expect("the scratch directory is writable");
+    std::fs::write(&file, certificate.expect("a certificate")).expect("the test directory is writable");
     let verify = Command::new("openssl")
         .args(["verify", "-purpose", "sslclient", "-CAfile"])
         .args([ca, &file])
@@ -143,7 +146,7 @@ fn is_signed_by(machine: &Machine, issuer: &Issuer, ca: &Path) -> bool {
 
 #[test]
 fn rotates_ca_without_restart() {
-    let world = World::new(&DIRS, "authority");
+    let world = World::new(&DIRS, "ca-rotation");
     let (alice, bob) = (
         world.machine_without_desktop("alice"),
         world.machine_without_desktop("bob"),
@@ -154,13 +157,13 @@ fn rotates_ca_without_restart() {
     assert!(is_signed_by(&alice, &world.issuer, &old));
 
     // Follow the documented order: first the API server, then the issuer.
-    let next = IssuerSetup::init(&world.dir.join("next"), "authority", &world.idp);
+    let next = IssuerSetup::init(&world.dir.join("next"), "ca-rotation", &world.idp);
     world.cluster.trust_client_ca(&next.client_ca());
     let login = ManualLogin::new(&world.idp, "alice");
     under_load(&world.issuer, &login, || {
         for name in ["ca.crt", "ca.key"] {
-            let text = std::fs::read_to_string(next.dir.join(name)).expect("init wrote it");
-            put(world.issuer.dir(), name, &text);
+            let text = std::fs::read_to_string(next.dir.join(name)).expect("`init` wrote the file");
+            replace_file(world.issuer.dir(), name, &text);
         }
         reload(&world.issuer, |_| {});
     });
@@ -207,10 +210,10 @@ fn invalid_config_is_reported_but_not_applied() {
 fn reload_changes_providers_but_keeps_cached_keys() {
     let World { idp, issuer, dir, .. } = World::new(&DIRS, "providers");
     let other = Idp::start(&dir.join("other"));
-    let (alice, stranger) = (ManualLogin::new(&idp, "alice"), ManualLogin::new(&other, "alice"));
+    let (alice, other_alice) = (ManualLogin::new(&idp, "alice"), ManualLogin::new(&other, "alice"));
     let exchange = |login: &ManualLogin| login.request(&issuer).send(&login.keys.key, &issuer);
     exchange(&alice).expect_issued();
-    exchange(&stranger).expect_refused(&Code::UnknownIdp);
+    exchange(&other_alice).expect_refused(&Code::UnknownIdp);
 
     reload(&issuer, |config| {
         let providers = config["authentication"]["jwt"].as_array_mut().expect("a list");
@@ -220,13 +223,13 @@ fn reload_changes_providers_but_keeps_cached_keys() {
         second["claimMappings"]["username"]["prefix"] = "other:".into();
         second["claimMappings"]["groups"]["prefix"] = "other:".into();
         providers[0]["claimMappings"]["username"]["prefix"] = "first:".into();
-        // Insert it first, so that the existing provider's position changes.
+        // Insert the new provider first, so that the existing provider's position changes.
         providers.insert(0, second);
     });
     // The first provider's cached keys still work while it is unreachable.
     idp.set(&json!({"fail": {"*": "reset"}}));
     assert_eq!(exchange(&alice).expect_issued()["username"], "first:alice");
-    assert_eq!(exchange(&stranger).expect_issued()["username"], "other:alice");
+    assert_eq!(exchange(&other_alice).expect_issued()["username"], "other:alice");
 
     reload(&issuer, |config| {
         config["authentication"]["jwt"]
@@ -234,7 +237,7 @@ fn reload_changes_providers_but_keeps_cached_keys() {
             .expect("a list")
             .remove(0);
     });
-    exchange(&stranger).expect_refused(&Code::UnknownIdp);
+    exchange(&other_alice).expect_refused(&Code::UnknownIdp);
     exchange(&alice).expect_issued();
 }
 
@@ -285,12 +288,12 @@ fn marker_of(issued: &Value, dir: &Path) -> String {
 fn rotates_marker_keys_as_documented() {
     let World { idp, issuer, dir, .. } = World::new(&DIRS, "marker");
     let login = ManualLogin::new(&idp, "alice");
-    let old = std::fs::read_to_string(issuer.dir().join("marker.key")).expect("init wrote it");
+    let old = std::fs::read_to_string(issuer.dir().join("marker.key")).expect("`init` wrote the file");
     let new = BASE64.encode(digest::digest(&digest::SHA256, old.as_bytes()).as_ref());
-    put(issuer.dir(), "marker-2.key", &new);
+    replace_file(issuer.dir(), "marker-2.key", &new);
     let signed_with = |key: &str| {
-        let verdict = login.request(&issuer).send(&login.keys.key, &issuer);
-        let issued = verdict.expect_issued();
+        let response = login.request(&issuer).send(&login.keys.key, &issuer);
+        let issued = response.expect_issued();
         let marker = marker_of(issued, &dir);
         let parts: Vec<_> = marker.split(':').collect();
         assert_eq!(parts.len(), 6, "{marker}");

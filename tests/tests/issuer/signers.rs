@@ -38,7 +38,7 @@ fn world(name: &'static str, service: &dyn KeyService) -> World {
         for file in ["ca.crt", "ca.key"] {
             std::fs::remove_file(prepared.dir.join(file)).expect("init created the directory");
         }
-        // moto loads its code at the first requests.
+        // Retry after a timeout, because moto, the AWS mock, loads its code during the first requests.
         let printed = until("`ca` prints a certificate", || {
             let out = issuer_command(&["ca"], &prepared.dir)
                 .output()
@@ -172,11 +172,11 @@ fn aws_kms_signer_works_with_each_credential_source() {
         credentials.to_string(),
     );
     let agent = axum::Router::new().fallback(async |headers: HeaderMap| {
-        assert_eq!(headers["authorization"], "of the pod");
+        assert_eq!(headers["authorization"], "pod-token");
         response
     });
     runtime().spawn(axum::serve(listener, agent).into_future());
-    write_atomically(&world.issuer.dir().join("token"), "of the pod\n");
+    write_atomically(&world.issuer.dir().join("token"), "pod-token\n");
     check(
         &[
             ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url),
@@ -186,7 +186,7 @@ fn aws_kms_signer_works_with_each_credential_source() {
     );
 }
 
-/// Prints figures for docs/performance.md.
+/// Prints throughput measurements for docs/performance.md.
 #[test]
 #[ignore = "extended: needs external signers"]
 fn signers_handle_concurrent_requests() {

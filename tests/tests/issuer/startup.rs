@@ -123,16 +123,20 @@ fn init_sets_up_cluster_safely() {
     );
     assert!(init("gateway", &cluster.admin_kubeconfig()).status.success());
     for name in ["first", "again"] {
-        let made = init(name, &cluster.admin_kubeconfig());
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let output = String::from_utf8_lossy(&made.stdout);
-        for typed in [
+        let result = init(name, &cluster.admin_kubeconfig());
+        assert!(
+            result.status.success(),
+            "{}",
+            String::from_utf8_lossy(&result.stderr)
+        );
+        let output = String::from_utf8_lossy(&result.stdout);
+        for expected in [
             "gatepass-issuer serve --config ",
             "cat gatepass-ca.crt >>client-ca.crt\n",
             "--client-ca-file=/etc/kubernetes/gatepass/client-ca.crt\n",
             "kubectl gatepass setup https://localhost:8443 --ca-hash sha256:",
         ] {
-            assert!(output.contains(typed), "{typed} is missing: {output}");
+            assert!(output.contains(expected), "{expected} is missing: {output}");
         }
         let account = dir.join(name).join("issuer.kubeconfig");
         let may = |args: &[&str]| cluster.kubectl(&account, args).status.success();
@@ -143,17 +147,20 @@ fn init_sets_up_cluster_safely() {
     let gateway = dir.join("gateway/issuer.kubeconfig");
     let whoami = cluster.kubectl(&gateway, &["auth", "whoami", "--as=alice"]);
     assert!(whoami.status.success(), "{whoami:?}");
-    let made = |name: &str| fs::read_to_string(dir.join("first").join(name)).expect("init wrote it");
+    let read = |name: &str| fs::read_to_string(dir.join("first").join(name)).expect("`init` wrote the file");
     let server = format!(
         "apiServer: {{url: {:?}, certificateAuthority: api-server-ca.crt}}",
         cluster.url
     );
-    assert!(made("issuer.yaml").contains(&server), "{server}");
-    assert_eq!(made("api-server-ca.crt"), cluster.ca);
-    let authorization = made("apiserver/authorization.yaml");
-    assert!(authorization.contains("cacheAuthorizedRequests"), "as of 1.34");
+    assert!(read("issuer.yaml").contains(&server), "{server}");
+    assert_eq!(read("api-server-ca.crt"), cluster.ca);
+    let authorization = read("apiserver/authorization.yaml");
+    assert!(
+        authorization.contains("cacheAuthorizedRequests"),
+        "Kubernetes 1.34 and later support `cacheAuthorizedRequests`"
+    );
     // The cluster's client CA is not copied, because anyone who can write ConfigMaps in kube-system could add CAs to it.
-    assert_eq!(made("apiserver/gatepass-ca.crt"), made("ca.crt"));
-    // `init` writes no `client-ca.crt`. One that lacked the cluster's own CA would lock out the cluster's components.
+    assert_eq!(read("apiserver/gatepass-ca.crt"), read("ca.crt"));
+    // `init` writes no `client-ca.crt`. A bundle without the cluster's own CA would lock out the cluster's components.
     assert!(!dir.join("first/apiserver/client-ca.crt").exists());
 }

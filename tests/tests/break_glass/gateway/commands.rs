@@ -1,4 +1,4 @@
-//! The plugin's commands, for a user who has only an ordinary context at the gateway.
+//! The `break-glass` commands, run by a user whose only kubeconfig context points to the gateway.
 
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
@@ -19,7 +19,7 @@ fn make_kit(world: &World, args: &[&str]) -> Quorum {
     )
 }
 
-/// Creates a kit that names the API server, as earlier releases did.
+/// Creates a kit whose server URL is the API server instead of the gateway, like the kits of earlier releases.
 fn make_api_server_kit(world: &World, more: &[&str]) -> Quorum {
     let ca = path_arg(&world.cluster.ca_file());
     let args = [
@@ -38,7 +38,7 @@ fn doctor(participant: &Participant, check: &str) -> Value {
     let mut lines = lines.as_array().expect("a list").iter();
     lines
         .rfind(|line| line["check"] == check)
-        .expect("a line")
+        .expect("`doctor` reports the check")
         .clone()
 }
 

@@ -44,14 +44,16 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
         &[],
         Vec::new(),
     );
-    let own = IssuerSetup::init(&DIRS.dir(name), name, release.idp).for_cluster(release.node);
-    own.enable_gateway();
-    own.edit(|config| config["cluster"]["id"] = cluster_info.expect("a response").json()["clusterId"].take());
+    let attacker = IssuerSetup::init(&DIRS.dir(name), name, release.idp).for_cluster(release.node);
+    attacker.enable_gateway();
+    attacker.edit(|config| {
+        config["cluster"]["id"] = cluster_info.expect("a response").json()["clusterId"].take()
+    });
     for file in ["ca.crt", "ca.key", "marker.key"] {
-        write_secret(&own.dir.join(file), &copy(file));
+        write_secret(&attacker.dir.join(file), &copy(file));
     }
-    let (own, login, key) = (
-        own.serve(),
+    let (attacker, login, key) = (
+        attacker.serve(),
         ManualLogin::new(release.idp, "alice"),
         KeyPair::generate().expect("a key"),
     );
@@ -59,15 +61,15 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
         .serialize_request(&key)
         .and_then(|csr| csr.pem())
         .expect("a request");
-    let request = || login.request(&own).member("csr", &*csr);
+    let request = || login.request(&attacker).member("csr", &*csr);
     [
         request(),
-        request().member("purpose", json!({"by": "thief", "until": unix_time() + 600})),
+        request().member("purpose", json!({"by": "attacker", "until": unix_time() + 600})),
     ]
     .map(|request| {
-        let made = request.send(&login.keys.key, &own);
+        let response = request.send(&login.keys.key, &attacker);
         let [certificate, token] =
-            ["certificate", "pass"].map(|name| made.expect_issued()[name].as_str().expect("a string"));
+            ["certificate", "pass"].map(|name| response.expect_issued()[name].as_str().expect("a string"));
         let http = Http::with_client_cert(&ca, certificate, &key.serialize_pem());
         http.open(
             &format!("{url}/api"),
@@ -106,7 +108,7 @@ fn external_signer_makes_stolen_secret_useless() {
     release.kubectl("create clusterrolebinding kim --clusterrole=view --user=kim");
     let kim = set_up_user(&release, "kim", &release.kubectl(CHECK));
     kim.whoami();
-    assert_eq!(attacker_statuses(&release, "thief-of-file"), [200; 2]);
+    assert_eq!(attacker_statuses(&release, "attacker-file"), [200; 2]);
 
     let vault = Vault::start(
         &DIRS.dir("vault-for-pods"),
@@ -120,8 +122,8 @@ fn external_signer_makes_stolen_secret_useless() {
         .replace("--namespace gatepass", "--namespace moving");
     let clients = GoClient::start(&kim, &["10"]);
     release.shell(&switch);
-    // Newly issued gateway tokens are also valid at both old and new replicas.
-    until("the rollout ends", || {
+    // During the rollout, newly issued gateway tokens must be valid at both old and new replicas.
+    until("the rollout completes", || {
         kim.forget_credential();
         kim.whoami();
         release
@@ -132,17 +134,17 @@ fn external_signer_makes_stolen_secret_useless() {
     wait_for_new_pods(&release);
     clients.expect_no_failure();
 
-    let upgrade = |option: &str, thief| {
+    let upgrade = |option: &str, attacker_name| {
         release.helm("upgrade", option);
         wait_for_new_pods(&release);
-        assert_eq!(attacker_statuses(&release, thief), [401; 2]);
+        assert_eq!(attacker_statuses(&release, attacker_name), [401; 2]);
         kim.forget_credential();
         assert_eq!(kim.whoami()["username"], "kim");
     };
     let long_ago = "--set signer.switchedAt=$(date -u -d '16 minutes ago' +%FT%TZ)";
-    upgrade(&format!("{option} {long_ago}"), "thief-of-vault");
+    upgrade(&format!("{option} {long_ago}"), "attacker-vault");
     let aws = Aws::start(&DIRS.dir("aws-for-pods"), &host_address(), release.node, "moving");
-    upgrade(&values("aws-values", aws.signer()), "thief-of-aws");
+    upgrade(&values("aws-values", aws.signer()), "attacker-aws");
     assert_eq!(kim.opened_urls().len(), 1);
 }
 
@@ -182,7 +184,7 @@ fn agent_sidecar_recovers_without_restart() {
     });
     release.kubectl("create secret generic hsm-pin --from-literal=pin=000000");
     release.helm("install", &values("agent-values", json!({"agent": agent})));
-    let log = until("the agent has given up", || {
+    let log = until("the agent fails to unlock the PKCS#11 token", || {
         Some(release.kubectl("logs deploy/gatepass -c agent || true"))
             .filter(|log| log.contains("Failed to unlock the PKCS#11 token"))
     });
@@ -197,7 +199,7 @@ fn agent_sidecar_recovers_without_restart() {
     release.idp.user("lee", &json!({"groups": ["sidecar"]}));
     let lee = set_up_user(&release, "lee", &release.kubectl(CHECK));
     assert_eq!(lee.whoami()["username"], "lee");
-    assert_eq!(attacker_statuses(&release, "thief-of-agent"), [401; 2]);
+    assert_eq!(attacker_statuses(&release, "attacker-agent"), [401; 2]);
 
     hsm.shell("mv tokens away");
     lee.whoami();
