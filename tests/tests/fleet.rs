@@ -30,14 +30,14 @@ fn run_in_terminal(machine: &Machine, line: &str) -> CommandOutput {
     machine.start("sh", &["-c", line]).finish(machine)
 }
 
-/// Runs `setup --fleet` in a terminal, gives this answer to its prompt, and returns the screen's content.
+/// Runs `setup --fleet` in a terminal, types `answer` at its prompt, and returns the terminal output.
 fn setup_with_answer(machine: &Machine, answer: &str) -> String {
     let mut command = machine.command("kubectl");
     command.args(["gatepass", "setup", "--fleet", "fleet.yaml"]);
-    let ended = Terminal::start(&command).answer_prompts(&[(PROMPT, Input::Line(answer))]);
-    assert_eq!(ended.status.success(), answer == "yes", "{}", ended.output);
-    assert_eq!(ended.output.matches(PROMPT).count(), 1, "{}", ended.output);
-    ended.output
+    let finished = Terminal::start(&command).answer_prompts(&[(PROMPT, Input::Line(answer))]);
+    assert_eq!(finished.status.success(), answer == "yes", "{}", finished.output);
+    assert_eq!(finished.output.matches(PROMPT).count(), 1, "{}", finished.output);
+    finished.output
 }
 
 /// The `cluster=outcome` pairs of a JSON receipt.
@@ -55,7 +55,7 @@ fn text(value: &Value) -> &str {
     value.as_str().expect("a string")
 }
 
-/// Lets a group manage revocations, and waits until that takes effect.
+/// Lets a group manage revocations, and waits until the permission takes effect.
 fn allow_revoking(cluster: &Cluster, group: &str) {
     let binding = format!("{group}-may-revoke");
     cluster.admin_ok(&[
@@ -132,7 +132,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
         .map(|((issuer, _), label)| fleet_entry(issuer, &[label]))
         .collect();
 
-    // One line, one prompt and one login.
+    // Setting up all three clusters takes one command, one prompt and one login.
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     write_fleet(&alice, &entries);
     assert!(setup_with_answer(&alice, "yes").contains("Contacting clusters: 2 of 3"));
@@ -198,7 +198,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     )
     .expect_ok();
 
-    // With one cluster down, the receipt says so, and its retry command completes the job.
+    // If a cluster is down, the receipt lists it as unreachable and includes a command that retries the revocation there.
     sites[1].0.halt();
     let partial = run(&bob, &format!("{revoke} -o json"));
     assert_eq!(outcomes(&partial), "dev=revoked eu=unreachable us=revoked");
@@ -223,8 +223,8 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
             "-o",
             "jsonpath={..target.session}",
         ]);
-        let own = usize::from(cluster.url == sites[2].1.url);
-        assert!(sessions.split_whitespace().count() > own, "{sessions}");
+        let from_sudo = usize::from(cluster.url == sites[2].1.url);
+        assert!(sessions.split_whitespace().count() > from_sudo, "{sessions}");
     }
 }
 
@@ -248,7 +248,7 @@ fn direct_mode_fleet_needs_consent_and_spares_other_contexts() {
     run(&bob, scheduled).expect_ok();
     // kubectl keeps the fleet's extensions when it rewrites the file.
     run(&bob, "kubectl config set-context --current --namespace web").expect_ok();
-    let kubeconfig = || fs::read_to_string(bob.dir.join("kubeconfig")).expect("setup wrote it");
+    let kubeconfig = || fs::read_to_string(bob.dir.join("kubeconfig")).expect("setup wrote the kubeconfig");
     let before = kubeconfig();
     run(&bob, scheduled).expect_ok();
     assert_eq!(kubeconfig(), before);
@@ -304,7 +304,8 @@ fn old_id_token_is_refreshed_once_for_all_clusters() {
         cluster: &world.cluster,
         issuer,
     }));
-    // The third issuer is not pinned yet, so its standard renewal competes with the batch for the refresh token.
+    // The third issuer is not pinned yet, so the plugin obtains its credential separately from the batch for the other two.
+    // Both code paths then compete for the same refresh token.
     bob.get_credential(&world.issuer).expect_ok();
     bob.get_credential(&used).expect_ok();
     let logins_and_refreshes = || (bob.opened_urls().len(), world.idp.stats().refreshes());

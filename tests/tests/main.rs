@@ -1,4 +1,4 @@
-//! End-to-end tests, grouped by topic. They form one program, because each further one would link all of Gatepass again.
+//! End-to-end tests, grouped by topic. They form one test binary, because each additional binary would link all of Gatepass again.
 //! `make e2e T=gateway::` runs one group.
 //!
 //! - `login`: logging in with or without a browser, trusting an issuer, interruptions and clock skew

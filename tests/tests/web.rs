@@ -91,8 +91,10 @@ fn revocation_closes_dashboard_streams() {
         &json!({"target": {"user": "rita"}, "reason": "laptop <b>stolen"}),
     );
     let revoked = Instant::now();
-    until("nothing is open", || (fixture.open_requests() == 0).then_some(()));
-    assert_prompt("a browser has nothing open", revoked.elapsed());
+    until("all streams are closed", || {
+        (fixture.open_requests() == 0).then_some(())
+    });
+    assert_prompt("the browser's streams are closed", revoked.elapsed());
     for tab in [&list, &log, &shell] {
         tab.wait_for_text("Access was revoked: laptop <b>stolen");
     }
@@ -117,7 +119,9 @@ fn dashboard_works_behind_terminating_proxy() {
         open_shell(&list, &fixture.issuer.url),
     );
     node_with_shop().revoke("web-nina", &json!({"target": {"user": "nina"}}));
-    until("nothing is open", || (fixture.open_requests() == 0).then_some(()));
+    until("all streams are closed", || {
+        (fixture.open_requests() == 0).then_some(())
+    });
     list.wait_for_text("Access was revoked");
 }
 
@@ -125,13 +129,13 @@ fn dashboard_works_behind_terminating_proxy() {
 #[ignore = "extended: needs Chromium and a node"]
 fn expired_cookie_reloads_page_unless_shell_is_open() {
     let fixture = Fixture::at("hour", -3700);
-    // As with Dex, issuing another refresh token would invalidate kubectl's.
+    // Like Dex, the provider keeps one grant per user. If the browser login obtained a refresh token, kubectl's would become invalid.
     fixture.idp.set(&json!({"iatLag": 3700, "oneGrant": true}));
     let list = fixture.browser("hugo", "shop", "/v1/people");
     let expired = list.cookies();
     fixture.clock.set(0);
     fixture.idp.set(&json!({"iatLag": 0, "ttl": {"IdToken": 2}}));
-    until("the revocation view is fresh after the clock change", || {
+    until("the issuer has resynced after the clock change", || {
         list.open(&fixture.url("/v1/people"))
             .wait_for_text("Access denied")
             .contains("permission to revoke")
@@ -304,7 +308,7 @@ fn people_page_manages_sessions_across_replicas() {
         .as_array()
         .expect("a list")
         .iter()
-        .map(|one| &one["user"])
+        .map(|session| &session["user"])
         .collect();
     assert_eq!(users, ["audrey", "carol", "carol", "pia<i>"]);
     assert_eq!(
@@ -382,7 +386,7 @@ fn approval_requires_fresh_login_on_real_form() {
     ben.press("Approve")
         .log_in("ben")
         .inspect("old-login")
-        .wait_for_text("which is too long");
+        .wait_for_text("requires a recent login");
     assert!(waiting.exit_status().is_none());
     fixture.idp.set(&json!({"tamper": {}}));
     ben.open(&fixture.url(&link))

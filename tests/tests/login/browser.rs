@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("browser");
 
-/// Waits for Chromium's report on the last page, and asserts that it lists no problems, such as overflow or failed requests.
-fn seen(machine: &Machine) -> String {
-    let seen = until("the browser has reported", || {
-        let seen = fs::read_to_string(machine.dir.join("browser.out")).ok()?;
-        seen.ends_with("}\n").then_some(seen)
+/// Returns Chromium's report on the last page that it loaded. Asserts that the report lists no problems, such as layout overflow or
+/// failed requests.
+fn page_report(machine: &Machine) -> String {
+    let report = until("the browser has written its report", || {
+        let report = fs::read_to_string(machine.dir.join("browser.out")).ok()?;
+        report.ends_with("}\n").then_some(report)
     });
-    let last = seen.lines().last().expect("a line for each page");
+    let last = report.lines().last().expect("a line for each page");
     assert!(last.contains(r#""problems":[]"#), "{last}");
     last.to_owned()
 }
@@ -55,12 +56,12 @@ fn landing_page_shows_setup_command_without_hash() {
             .arg(world.dir.join(name))
             .arg(url);
         alice.run(&mut browser).expect_ok();
-        seen(&alice)
+        page_report(&alice)
     };
     let page = open(&world.issuer.url, "page");
     let line = format!("kubectl gatepass setup {}", world.issuer.url);
     assert!(page.contains(&line) && page.contains("Download it"), "{page}");
-    // From here on, this replica may also serve the issuer's URL.
+    // Start this replica last, because the load balancer may then route the issuer's URL to it.
     let private = world.issuer.replica_with("private", |config| {
         config["listen"]["tls"]["authority"] = "serving-ca.crt".into();
     });
@@ -92,14 +93,14 @@ fn explicit_login_works_in_chromium() {
         .expect_ok();
     assert!(
         login.stderr.contains(&world.issuer.cluster_id),
-        "what is accepted is shown: {}",
+        "the output shows the pinned cluster ID: {}",
         login.stderr
     );
 
-    let seen = seen(&alice);
+    let report = page_report(&alice);
     assert!(
-        seen.contains("Logged in") && seen.contains("chromium"),
-        "who and where: {seen}"
+        report.contains("Logged in") && report.contains("chromium"),
+        "the page confirms the login and names the cluster: {report}"
     );
 
     alice.kubeconfig(&[Context {

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("clock_skew");
 const TEN_MINUTES: i64 = 600;
 
-/// An issuer and an identity provider on real time, with certificates created an hour ago. The provider's cookies last longer than usual,
-/// because a browser whose clock is ahead drops them early, which is not under test.
+/// Starts an issuer and an identity provider that use the real time, with certificates created an hour ago. The provider's cookies get
+/// a longer lifetime than usual, because a browser whose clock is ahead would otherwise drop them early.
 fn world(name: &'static str) -> World {
     let world = World::at(&DIRS, name, -3600);
     world.clock.as_ref().expect("a fake clock is set up").set(0);
@@ -31,21 +31,21 @@ fn alice(world: &World, browser: Browser, offset: i64) -> (Machine, Clock) {
     (alice, clock)
 }
 
-/// Runs the plugin as kubectl does, and asserts that the credential's expiry is in the near future by a clock that is off by `offset`.
-/// Returns the certificate and stderr.
+/// Runs the plugin as kubectl does, and returns the certificate and stderr. Asserts that the credential expires in the near future
+/// according to the client's clock, which is off by `offset` seconds.
 fn credential(world: &World, alice: &Machine, offset: i64) -> (Value, String) {
     let before = unix_time() + offset;
     let run = alice.get_credential(&world.issuer).expect_ok();
     let status = run.json()["status"].clone();
-    let end = status["expirationTimestamp"].as_str().expect("a time");
-    let end = seconds(alice, end);
+    let expiry = status["expirationTimestamp"].as_str().expect("a time");
+    let expiry = seconds(alice, expiry);
     assert!(
-        end > before,
-        "the expiry must be in the future by the local clock: {end}, {before}"
+        expiry > before,
+        "the expiry must be in the future by the local clock: {expiry}, {before}"
     );
     assert!(
-        end <= before + TEN_MINUTES + 60,
-        "the expiry must be close to the certificate's: {end}, {before}"
+        expiry <= before + TEN_MINUTES + 60,
+        "the expiry must be within the certificate's lifetime: {expiry}, {before}"
     );
     (status["clientCertificateData"].clone(), run.stderr)
 }
@@ -58,7 +58,7 @@ fn seconds(alice: &Machine, time: &str) -> i64 {
     date.stdout.trim().parse().expect("a number")
 }
 
-fn wrong_by_ten_minutes(name: &'static str, offset: i64, expected: &str) {
+fn assert_works_with_skew(name: &'static str, offset: i64, expected: &str) {
     let world = world(name);
     let (alice, clock) = alice(&world, Browser::Fast, offset);
     let run = alice.kubectl(&["auth", "whoami", "-o", "json"]).expect_ok();
@@ -93,7 +93,7 @@ fn wrong_by_ten_minutes(name: &'static str, offset: i64, expected: &str) {
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
         (1, 1),
-        "one login"
+        "the user logged in only once"
     );
 }
 
@@ -101,24 +101,24 @@ fn wrong_by_ten_minutes(name: &'static str, offset: i64, expected: &str) {
 fn reports_skew(stderr: &str, direction: &str) -> bool {
     (TEN_MINUTES - 5..=TEN_MINUTES + 5).any(|seconds| {
         stderr.contains(&format!(
-            "this machine's clock is {seconds} s {direction} the issuer's; please set it"
+            "this machine's clock is {seconds} s {direction} the issuer's; check this machine's time synchronization"
         ))
     })
 }
 
 #[test]
 fn works_with_clock_ten_minutes_ahead() {
-    wrong_by_ten_minutes("ahead", TEN_MINUTES, "ahead of");
+    assert_works_with_skew("ahead", TEN_MINUTES, "ahead of");
 }
 
 #[test]
 fn works_with_clock_ten_minutes_behind() {
-    wrong_by_ten_minutes("behind", -TEN_MINUTES, "behind");
+    assert_works_with_skew("behind", -TEN_MINUTES, "behind");
 }
 
 #[test]
 fn clock_jump_never_revives_expired_credential() {
-    let world = world("between");
+    let world = world("clock-jump");
     let (alice, clock) = alice(&world, Browser::Fast, 0);
     let mut last = credential(&world, &alice, 0).0;
     for offset in [TEN_MINUTES, 0, -TEN_MINUTES, TEN_MINUTES, -TEN_MINUTES, 0] {
@@ -132,7 +132,7 @@ fn clock_jump_never_revives_expired_credential() {
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
         (1, 1),
-        "one login"
+        "the user logged in only once"
     );
 }
 
@@ -157,7 +157,7 @@ fn login_survives_clock_jump() {
         assert_eq!(
             (alice.opened_urls().len(), world.idp.stats().logins()),
             (1, 1),
-            "one login"
+            "the user logged in only once"
         );
     }
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("first_login");
 
-/// Base32 of the first 16 bytes of the SHA-256 hash of the length-prefixed fields.
+/// Computes an ID as the issuer does: the first 16 bytes of the SHA-256 hash of the length-prefixed fields, in Base32.
 fn id(fields: &[&str]) -> String {
     let mut bytes = Vec::new();
     for field in fields {
@@ -51,9 +51,9 @@ fn first_command_logs_in_with_mapped_identity() {
     let alice = world.machine("alice");
     let user = alice.whoami();
 
-    assert_eq!(alice.opened_urls().len(), 1, "one browser");
-    assert_eq!(world.idp.stats().logins(), 1, "one login");
-    assert_eq!(world.issuer.issued(), 1, "one certificate");
+    assert_eq!(alice.opened_urls().len(), 1, "the browser opened once");
+    assert_eq!(world.idp.stats().logins(), 1, "the user logged in once");
+    assert_eq!(world.issuer.issued(), 1, "one certificate was issued");
     assert_eq!(user["username"], "alice");
     assert_eq!(user["uid"], id(&[&world.idp.issuer, "alice"]));
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
@@ -90,12 +90,12 @@ fn first_command_logs_in_with_mapped_identity() {
 
 #[test]
 fn cached_credential_needs_no_network() {
-    let world = World::new(&DIRS, "second");
+    let world = World::new(&DIRS, "cached");
     let alice = world.machine("alice");
     let first = alice.whoami();
     let before = (world.issuer.connections(), world.idp.stats().connections());
     let second = alice.whoami();
-    assert_eq!(first, second, "the same credential");
+    assert_eq!(first, second, "the credential is reused");
     assert_eq!(
         before,
         (world.issuer.connections(), world.idp.stats().connections())
@@ -108,7 +108,7 @@ fn rbac_applies_to_mapped_groups() {
     world
         .idp
         .user("alice", &json!({"groups": ["dev", "pod-readers"]}));
-    // Other tests grant the group `dev` the same permission.
+    // Keep Bob out of the group `dev`, because other tests allow that group to list pods in the shared cluster.
     world.idp.user("bob", &json!({"groups": ["guests"]}));
     world.cluster.allow_list_pods("pod-readers");
     let (alice, bob) = (world.machine("alice"), world.machine("bob"));
@@ -118,6 +118,6 @@ fn rbac_applies_to_mapped_groups() {
     assert_eq!(
         bob.opened_urls().len(),
         1,
-        "being refused by RBAC is no reason to log in again"
+        "an RBAC denial does not trigger another login"
     );
 }

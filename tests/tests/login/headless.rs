@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("headless");
 /// The text that precedes the login page's URL.
-const PAGE: &str = "with a browser on any device:";
+const URL_PROMPT: &str = "with a browser on any device:";
 
 /// A machine for `user` that has no browser.
-fn server(world: &World, user: &'static str) -> Machine {
+fn headless_machine(world: &World, user: &'static str) -> Machine {
     let machine = world.machine(user);
     machine.configure(|config| {
         config["browserCommand"] = Value::Null;
@@ -36,7 +36,7 @@ fn login(world: &World, machine: &Machine) -> Terminal {
 }
 
 /// The next non-empty line of output after `expected`.
-fn after(terminal: &mut Terminal, expected: &str) -> String {
+fn line_after(terminal: &mut Terminal, expected: &str) -> String {
     terminal.wait_for(expected);
     loop {
         let line = terminal.wait_for("\n");
@@ -47,12 +47,12 @@ fn after(terminal: &mut Terminal, expected: &str) -> String {
 }
 
 /// Logs in with a browser on another device, and returns the redirect URL, which that browser cannot open.
-fn address(machine: &Machine, page: &str) -> String {
+fn redirect_url(machine: &Machine, page: &str) -> String {
     let mut browser_command = machine.command("simulated-user");
     machine
         .run(browser_command.args(["--no-deliver", page]))
         .expect_ok();
-    let out = fs::read_to_string(machine.dir.join("browser.out")).expect("the browser wrote it");
+    let out = fs::read_to_string(machine.dir.join("browser.out")).expect("the browser wrote its report");
     let last: Value = serde_json::from_str(out.lines().last().expect("a line")).expect("JSON");
     last["final"].as_str().expect("a URL").to_owned()
 }
@@ -60,17 +60,17 @@ fn address(machine: &Machine, page: &str) -> String {
 #[test]
 fn accepts_only_redirect_url_of_own_login() {
     let world = World::new(&DIRS, "paste");
-    let (alice, bob) = (server(&world, "alice"), server(&world, "bob"));
-    let mut theirs = login(&world, &bob);
-    let other = address(&bob, &after(&mut theirs, PAGE));
+    let (alice, bob) = (headless_machine(&world, "alice"), headless_machine(&world, "bob"));
+    let mut bobs_login = login(&world, &bob);
+    let bobs_url = redirect_url(&bob, &line_after(&mut bobs_login, URL_PROMPT));
     let mut login = login(&world, &alice);
-    let right = address(&alice, &after(&mut login, PAGE));
+    let own_url = redirect_url(&alice, &line_after(&mut login, URL_PROMPT));
     for (pasted, problem) in [
         ("yes", "not the redirect URL of this login"),
-        (&other, "belongs to another login"),
-        (&right.replace("state=", "state=x"), "belongs to another login"),
+        (&bobs_url, "belongs to another login"),
+        (&own_url.replace("state=", "state=x"), "belongs to another login"),
         (
-            &format!("{right}{}", "x".repeat(5000)),
+            &format!("{own_url}{}", "x".repeat(5000)),
             "the terminal truncated this URL",
         ),
     ] {
@@ -80,10 +80,10 @@ fn accepts_only_redirect_url_of_own_login() {
     assert_eq!(
         world.idp.stats().requests("/token"),
         0,
-        "no code was taken from any of them"
+        "no authorization code from a rejected URL was redeemed"
     );
-    // The URL is wrapped, as an email client would do.
-    login.type_line(&format!("<{}>", right.replace("&state", "\n  &state")));
+    // Paste the URL with angle brackets and a line break, as an email client would format it.
+    login.type_line(&format!("<{}>", own_url.replace("&state", "\n  &state")));
     let shown = login.finish().expect_ok().output;
     assert!(shown.contains("logged in as alice"), "{shown}");
     assert_eq!(alice.whoami()["username"], "alice");
@@ -98,25 +98,26 @@ fn accepts_only_redirect_url_of_own_login() {
 #[test]
 fn paste_works_if_browser_is_idle_or_port_is_taken() {
     let port = free_port();
-    let world = World::with_setup(&DIRS, "unseen", |prepared| {
+    let world = World::with_setup(&DIRS, "paste-fallback", |prepared| {
         prepared.edit(|config| client_config(config)["redirectPort"] = json!(port));
     });
     let alice = world.machine_with("alice", Browser::Idle);
-    let pastes = |mut login: Terminal, expected: &str| {
-        let address = address(&alice, &after(&mut login, expected));
-        login.type_line(&address);
+    let finish_by_pasting = |mut login: Terminal, expected: &str| {
+        let redirect_url = redirect_url(&alice, &line_after(&mut login, expected));
+        login.type_line(&redirect_url);
         login.finish().expect_ok();
     };
     let kubectl = Terminal::start(alice.command("kubectl").args(["auth", "whoami"]));
-    pastes(kubectl, "If no page opens, use this URL:");
+    finish_by_pasting(kubectl, "If no page opens, use this URL:");
     assert_eq!(alice.opened_urls().len(), 1);
 
-    let _colleague = TcpListener::bind(("127.0.0.1", port)).expect("the login has ended");
-    pastes(login(&world, &alice), PAGE);
+    let _other_program =
+        TcpListener::bind(("127.0.0.1", port)).expect("the finished login released the port");
+    finish_by_pasting(login(&world, &alice), URL_PROMPT);
     assert_eq!(
         alice.opened_urls().len(),
         1,
-        "the colleague's program gets no code"
+        "no browser opens, so the program on the port cannot receive the authorization code"
     );
     let without_paste = alice.gatepass(&["login", &world.issuer.url]);
     without_paste.expect_refused(&["cannot listen for the browser's redirect", "redirectPort"]);
@@ -124,8 +125,8 @@ fn paste_works_if_browser_is_idle_or_port_is_taken() {
 
 #[test]
 fn shell_completion_never_starts_login() {
-    let world = World::new(&DIRS, "tab");
-    let alice = server(&world, "alice");
+    let world = World::new(&DIRS, "completion");
+    let alice = headless_machine(&world, "alice");
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
     let browser = format!("/nonexistent %s:{}", alice.dir.join("bin/browser").display());
     let without_terminal = |args: &[&str]| {
@@ -154,14 +155,14 @@ fn shell(machine: &Machine) -> Terminal {
 
 #[test]
 fn pasted_trailing_lines_do_not_reach_shell() {
-    let world = World::new(&DIRS, "below");
-    let alice = server(&world, "alice");
+    let world = World::new(&DIRS, "trailing-lines");
+    let alice = headless_machine(&world, "alice");
     let mut shell = shell(&alice);
     shell.wait_for(PROMPT);
     shell.type_line(&format!("kubectl-gatepass login {}", world.issuer.url));
-    let address = address(&alice, &after(&mut shell, PAGE));
+    let redirect_url = redirect_url(&alice, &line_after(&mut shell, URL_PROMPT));
     let commands: String = (0..9).map(|number| format!("touch stolen-{number}\n")).collect();
-    shell.press(&format!("{address}\n{commands}"));
+    shell.press(&format!("{redirect_url}\n{commands}"));
     shell.wait_for("logged in as alice");
     shell.wait_for(PROMPT);
     shell.type_line("ls; echo li''sted");
@@ -172,14 +173,14 @@ fn pasted_trailing_lines_do_not_reach_shell() {
 #[test]
 fn background_kubectl_does_not_prompt() {
     let world = World::new(&DIRS, "background");
-    let alice = server(&world, "alice");
+    let alice = headless_machine(&world, "alice");
     alice.trust_issuer(&world.issuer);
     let mut shell = shell(&alice);
     shell.wait_for(PROMPT);
     shell.type_line("set -m; kubectl auth whoami & wait; echo ov''er");
     let shown = shell.wait_for("over");
     assert!(
-        shown.contains("kubectl gatepass login") && !shown.contains(PAGE),
+        shown.contains("kubectl gatepass login") && !shown.contains(URL_PROMPT),
         "{shown}"
     );
 }
@@ -187,11 +188,11 @@ fn background_kubectl_does_not_prompt() {
 #[test]
 fn login_completes_through_forwarded_port() {
     let world = World::new(&DIRS, "forwarded");
-    let alice = server(&world, "alice");
+    let alice = headless_machine(&world, "alice");
     let kubectl = alice.start_kubectl(&["auth", "whoami"]);
-    let page = until("the page is shown", || {
+    let page = until("the login URL is printed", || {
         let stderr = kubectl.stderr();
-        let (_, page) = stderr.split_once(PAGE)?;
+        let (_, page) = stderr.split_once(URL_PROMPT)?;
         Some(page.trim().split_once('\n')?.0.to_owned())
     });
     alice.finish_login(&page);
@@ -199,7 +200,7 @@ fn login_completes_through_forwarded_port() {
 }
 
 /// A world whose issuer also offers the device flow.
-fn with_codes(name: &'static str) -> World {
+fn with_device_flow(name: &'static str) -> World {
     let world = World::with_setup(&DIRS, name, |prepared| {
         prepared.edit(|config| client_config(config)["flows"] = json!(["browser", "device"]));
     });
@@ -212,7 +213,10 @@ fn with_codes(name: &'static str) -> World {
 /// Starts a device flow login and enters the user code in a browser. `user_options` are options for the simulated user.
 fn type_code(world: &World, machine: &Machine, user_options: &[&str]) -> Terminal {
     let mut login = login(world, machine);
-    let (page, code) = (after(&mut login, "  open "), after(&mut login, "  and type "));
+    let (page, code) = (
+        line_after(&mut login, "  open "),
+        line_after(&mut login, "  and type "),
+    );
     let mut browser_command = machine.command("simulated-user");
     machine.run(
         browser_command
@@ -224,20 +228,23 @@ fn type_code(world: &World, machine: &Machine, user_options: &[&str]) -> Termina
 
 #[test]
 fn device_flow_creates_renewable_session() {
-    let world = with_codes("code");
+    let world = with_device_flow("device");
     let slow_down = json!({
         "status": 400, "headers": {"content-type": "application/json"}, "body": r#"{"error": "slow_down"}"#,
     });
     world
         .idp
         .set(&json!({"fail": {"/token": slow_down}, "failTimes": {"/token": 1}}));
-    let alice = server(&world, "alice");
+    let alice = headless_machine(&world, "alice");
     let shown = type_code(&world, &alice, &[]).finish().expect_ok().output;
     assert!(
         shown.contains("logged in as alice") && shown.contains('█'),
         "{shown}"
     );
-    assert!(shown.matches(" s left").count() > 3, "it counts down: {shown}");
+    assert!(
+        shown.matches(" s left").count() > 3,
+        "the remaining time is updated: {shown}"
+    );
     let polls = world.idp.stats().requests("/token");
     assert_eq!(polls, 2, "polling pauses for six seconds after slow_down");
     alice.forget_credential();
@@ -246,20 +253,24 @@ fn device_flow_creates_renewable_session() {
 
     let bob = world.machine("bob");
     assert_eq!(bob.whoami()["username"], "bob");
-    assert_eq!(bob.opened_urls().len(), 1, "where a browser opens, it is used");
+    assert_eq!(
+        bob.opened_urls().len(),
+        1,
+        "a machine with a browser uses the browser flow"
+    );
 }
 
 #[test]
 fn device_flow_rejects_denied_or_unsafe_login() {
-    let world = with_codes("refused");
-    let alice = server(&world, "alice");
+    let world = with_device_flow("refused");
+    let alice = headless_machine(&world, "alice");
     let refused = type_code(&world, &alice, &["--deny"]).finish();
     assert!(
         refused.output.contains("refused: access_denied"),
         "{}",
         refused.output
     );
-    // The second URL would reach a phone through the QR code.
+    // `verification_uri_complete` must be checked too, because the QR code sends the user's phone to it.
     let complete = "Log in: https://other.example.com/device?user_code=X";
     for elsewhere in [
         json!({"verification_uri": "https://other.example.com/device"}),
@@ -297,15 +308,15 @@ fn device_flow_rejects_denied_or_unsafe_login() {
 
 #[test]
 fn device_flow_reports_timeout_or_invalid_scope() {
-    let world = with_codes("unanswered");
-    let alice = server(&world, "alice");
-    // This is also what happens if the user declines and the provider does not report it.
+    let world = with_device_flow("timeout");
+    let alice = headless_machine(&world, "alice");
+    // The login also times out if the user declines and the provider does not report the denial.
     world
         .idp
         .set(&json!({"patch": {"device_authorization": {"interval": 1, "expires_in": 2}}}));
-    let unanswered = login(&world, &alice).finish();
+    let timed_out = login(&world, &alice).finish();
     let expected = "the login timed out after 2 s";
-    assert!(unanswered.output.contains(expected), "{}", unanswered.output);
+    assert!(timed_out.output.contains(expected), "{}", timed_out.output);
 
     world.idp.set(&json!({"scopes": "openid offline_access profile"}));
     let refused = login(&world, &alice).finish();
@@ -319,5 +330,5 @@ fn device_flow_reports_timeout_or_invalid_scope() {
             refused.output
         );
     }
-    assert!(!unanswered.status.success() && !refused.status.success());
+    assert!(!timed_out.status.success() && !refused.status.success());
 }

@@ -12,6 +12,7 @@ use e2e::world::World;
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("interruption");
+/// Shorter than the plugin's timeouts that would end a wait without Ctrl-C, such as 45 s for the refresh lock.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const WHOAMI: [&str; 2] = ["auth", "whoami"];
 
@@ -23,23 +24,21 @@ fn interrupt(machine: &Machine, mut started: RunningCommand) {
         started.stderr()
     );
     started.press("\x03");
-    // The limit excludes the timeouts that would end the wait without Ctrl-C, such as 45 s for the refresh lock.
     let status = within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
         started.exit_status()
     });
     let run = started.finish(machine);
     assert_eq!(status.code(), Some(130), "{run:?}");
-    // The limit excludes the timeouts that would end the wait without Ctrl-C, such as 45 s for the refresh lock.
     within(EXIT_TIMEOUT, "the plugin has exited", || {
         plugins(machine).is_empty().then_some(())
     });
 }
 
-/// The plugin's processes on this machine.
+/// The IDs of the plugin's processes on this machine.
 fn plugins(machine: &Machine) -> Vec<String> {
     let home = format!("HOME={}\0", machine.dir.join("home").display());
     let read = |process: &str, file: &str| fs::read(format!("/proc/{process}/{file}")).unwrap_or_default();
-    let processes = fs::read_dir("/proc").expect("procfs is there").flatten();
+    let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
     processes
         .filter_map(|entry| entry.file_name().into_string().ok())
         .filter(|process| read(process, "comm") == b"kubectl-gatepas\n")
@@ -49,7 +48,7 @@ fn plugins(machine: &Machine) -> Vec<String> {
 
 /// Waits until a plugin process has a thread with this name. The plugin runs each blocking call in a named thread.
 fn until_thread(machine: &Machine, name: &str) {
-    until(&format!("the plugin waits in its thread {name}"), || {
+    until(&format!("the plugin has a thread named {name}"), || {
         plugins(machine).iter().find_map(|process| {
             let threads = fs::read_dir(format!("/proc/{process}/task")).ok()?.flatten();
             threads
@@ -80,13 +79,12 @@ fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     let mut first = alice.start_kubectl(&WHOAMI);
     browsers(1);
     let second = alice.start_kubectl(&WHOAMI);
-    until("the second waits for the first", || {
+    until("the second kubectl waits for the first login", || {
         second.stderr().contains("waiting for the login").then_some(())
     });
     let pressed = {
         let mut second = second;
         second.press("\x03");
-        // The limit excludes the timeouts that would end the wait without Ctrl-C, such as 45 s for the refresh lock.
         within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
             second.exit_status()
         })
@@ -119,7 +117,9 @@ fn ctrl_c_cancels_paste_and_device_flows() {
     for (flow, prompt) in [("paste", "press Enter"), ("device", "waiting for you")] {
         let args = ["login", &world.issuer.url, "--flow", flow];
         let login = alice.start("kubectl-gatepass", &args);
-        until("it waits", || login.stderr().contains(prompt).then_some(()));
+        until("the login waits for the user", || {
+            login.stderr().contains(prompt).then_some(())
+        });
         interrupt(&alice, login);
     }
     next_call_works(&alice, 1);
@@ -139,7 +139,7 @@ fn browser_survives_ctrl_c() {
             .filter(|pid| pid.ends_with('\n'))
     });
     interrupt(&alice, kubectl);
-    // A zombie process has an empty command line.
+    // Check the command line, because a killed browser could still be listed in /proc as a zombie, with an empty command line.
     let browser = fs::read(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
     assert_eq!(String::from_utf8_lossy(&browser), "sleep\x0060\0");
     alice.run(alice.command("kill").arg(pid.trim())).expect_ok();
@@ -147,7 +147,7 @@ fn browser_survives_ctrl_c() {
 
 #[test]
 fn ctrl_c_cancels_request_to_hanging_provider() {
-    let world = World::new(&DIRS, "silent-idp");
+    let world = World::new(&DIRS, "hung-idp");
     let alice = world.machine("alice");
     for path in ["/.well-known/openid-configuration", "/token"] {
         world.idp.set(&json!({"fail": {path: "hang"}}));
@@ -165,7 +165,7 @@ fn ctrl_c_cancels_request_to_hanging_provider() {
 
 #[test]
 fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
-    let world = World::at(&DIRS, "silent-refresh", -3600);
+    let world = World::at(&DIRS, "hung-refresh", -3600);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
     world.clock.as_ref().expect("the test has a fake clock").set(0);
@@ -178,7 +178,6 @@ fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
     let mut second = alice.start_kubectl(&WHOAMI);
     until_thread(&alice, "lock");
     second.press("\x03");
-    // The limit excludes the timeouts that would end the wait without Ctrl-C, such as 45 s for the refresh lock.
     let status = within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
         second.exit_status()
     });
@@ -195,11 +194,11 @@ fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
 
 #[test]
 fn ctrl_c_cancels_request_to_hanging_issuer() {
-    let world = World::new(&DIRS, "silent-issuer");
+    let world = World::new(&DIRS, "hung-issuer");
     let alice = world.machine_with("alice", Browser::Idle);
     // An unexpected login would never complete, so make it time out early.
     alice.configure(|config| config["loginTimeout"] = json!("30s"));
-    let silent = |start: &dyn Fn() -> RunningCommand| {
+    let interrupt_while_hung = |start: &dyn Fn() -> RunningCommand| {
         let before = world.issuer.connections();
         world.issuer.signal("STOP");
         let started = start();
@@ -209,7 +208,7 @@ fn ctrl_c_cancels_request_to_hanging_issuer() {
         interrupt(&alice, started);
         world.issuer.signal("CONT");
     };
-    silent(&|| alice.start_kubectl(&WHOAMI));
+    interrupt_while_hung(&|| alice.start_kubectl(&WHOAMI));
     assert!(
         alice.opened_urls().is_empty(),
         "the issuer is contacted before a login starts"
@@ -227,16 +226,18 @@ fn ctrl_c_cancels_request_to_hanging_issuer() {
     });
     interrupt(&alice, kubectl);
     world.issuer.signal("CONT");
-    browser.wait().expect("the browser ends with its connection");
+    browser
+        .wait()
+        .expect("the browser exits when its connection closes");
     next_call_works(&alice, 1);
     // The issuer hangs during a renewal.
     alice.forget_credential();
-    silent(&|| alice.start_kubectl(&WHOAMI));
+    interrupt_while_hung(&|| alice.start_kubectl(&WHOAMI));
     next_call_works(&alice, 1);
 }
 
 #[test]
-fn ctrl_c_while_the_keyring_hangs() {
+fn ctrl_c_cancels_call_to_hanging_keyring() {
     let world = World::new(&DIRS, "hung-keyring");
     let alice = world.machine("alice");
     alice.kubectl(&WHOAMI).expect_ok();
@@ -251,24 +252,24 @@ fn ctrl_c_while_the_keyring_hangs() {
 
 #[test]
 fn ctrl_c_at_trust_prompt_pins_nothing() {
-    let world = World::new(&DIRS, "question");
+    let world = World::new(&DIRS, "trust-prompt");
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
     alice.kubeconfig(&[Context {
         name: "here",
         cluster: &world.cluster,
         issuer: &world.issuer,
     }]);
-    let ask = || {
+    let start_until_prompt = || {
         let kubectl = alice.start_kubectl(&WHOAMI);
         until("the prompt is shown", || {
             kubectl.stderr().contains("Trust this issuer?").then_some(())
         });
         kubectl
     };
-    interrupt(&alice, ask());
+    interrupt(&alice, start_until_prompt());
     assert!(!alice.dir.join("state/gatepass/accepted.json").exists());
     assert!(alice.opened_urls().is_empty());
-    let mut kubectl = ask();
+    let mut kubectl = start_until_prompt();
     kubectl.press("yes\n");
     kubectl.finish(&alice).expect_ok();
     next_call_works(&alice, 1);
@@ -283,10 +284,11 @@ fn start(machine: &Machine, world: &World) -> Child {
 
 fn kill(mut child: Child) {
     child.kill().expect("the child process can be killed");
-    child.wait().expect("a child can be waited for");
+    child.wait().expect("waitpid succeeds");
 }
 
-/// Kills renewals at points spread across the refresh, the exchange and both writes. Returns the number of browser launches.
+/// Kills the plugin at evenly spaced points of a renewal, which refreshes the ID token, requests a certificate and stores both.
+/// Returns the number of browser launches.
 fn killed_while_renewing(name: &'static str, store: &str, rotate: bool) -> usize {
     const KILLS: u32 = 12;
     let world = World::at(&DIRS, name, -6 * 3600);
@@ -295,7 +297,7 @@ fn killed_while_renewing(name: &'static str, store: &str, rotate: bool) -> usize
     let alice = world.machine("alice");
     alice.configure(|config| config["store"] = json!(store));
     alice.get_credential(&world.issuer).expect_ok();
-    // Each step expires both the credential and the ID token, so a renewal needs a refresh and an exchange.
+    // Each step expires both the credential and the ID token, so a renewal needs a token refresh and a certificate request.
     let mut ago = -6 * 3600;
     let mut renewal_is_due = || {
         ago += 700;
@@ -308,15 +310,15 @@ fn killed_while_renewing(name: &'static str, store: &str, rotate: bool) -> usize
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().refreshes()),
         (1, 1),
-        "that was a renewal"
+        "the timed call was a renewal, not a login"
     );
     for moment in 1..=KILLS {
         renewal_is_due();
         let mut child = start(&alice, &world);
         let began = Instant::now();
-        until("the moment has come", || {
-            let ended = child.try_wait().expect("a child can be waited for").is_some();
-            (ended || began.elapsed() >= duration * moment / KILLS).then_some(())
+        until("it is time to kill the plugin", || {
+            let exited = child.try_wait().expect("waitpid succeeds").is_some();
+            (exited || began.elapsed() >= duration * moment / KILLS).then_some(())
         });
         kill(child);
         let next = Instant::now();
@@ -350,7 +352,7 @@ fn sigkill_during_renewal_keeps_session() {
 #[test]
 fn sigkill_during_token_rotation_costs_at_most_one_login() {
     let browsers = killed_while_renewing("killed-rotating", "keyring", true);
-    assert!(browsers <= 13, "at most one for each kill: {browsers}");
+    assert!(browsers <= 13, "each kill causes at most one login: {browsers}");
 }
 
 #[test]
@@ -381,7 +383,9 @@ fn sigkill_during_login_loses_only_the_current_step() {
         (world.idp.stats().requests("/token") == 1).then_some(())
     });
     kill(login);
-    browser.wait().expect("the browser ends with its connection");
+    browser
+        .wait()
+        .expect("the browser exits when its connection closes");
     world.idp.set(&json!({"fail": {}}));
     // Kill the plugin while it requests the certificate.
     let login = start(&alice, &world);
@@ -397,8 +401,10 @@ fn sigkill_during_login_loses_only_the_current_step() {
         (world.issuer.connections() > before).then_some(())
     });
     kill(login);
-    browser.wait().expect("the browser ends with its connection");
+    browser
+        .wait()
+        .expect("the browser exits when its connection closes");
     world.issuer.signal("CONT");
-    // The last login had completed, so no further one is needed.
+    // The third login stored its session before the plugin was killed, so the next command needs no login.
     next_call_works(&alice, 3);
 }

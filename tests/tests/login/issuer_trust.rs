@@ -1,4 +1,4 @@
-//! Pins of trusted issuers: they stay in effect until the user explicitly replaces them.
+//! The plugin pins a trusted issuer's identity, and keeps that pin until the user explicitly replaces it.
 
 use e2e::client::machine::Machine;
 use e2e::idp::Idp;
@@ -70,8 +70,8 @@ fn changed_cluster_id_requires_interactive_setup() {
         .run(&mut script)
         .expect_refused(&["another-cluster"]);
     assert_eq!(fixture.pins(), pinned);
-    let ended = Terminal::start(&setup).answer_prompts(&[("Trust this issuer", Input::Line("yes"))]);
-    assert!(ended.expect_ok().output.contains("WARNING"));
+    let finished = Terminal::start(&setup).answer_prompts(&[("Trust this issuer", Input::Line("yes"))]);
+    assert!(finished.expect_ok().output.contains("WARNING"));
     assert_eq!(fixture.pins()["issuers"][0]["clusterId"], "another-cluster");
 }
 
@@ -127,14 +127,14 @@ fn moved_issuer_requires_replaces_flag() {
 #[test]
 fn configured_pins_override_kubeconfig() {
     let world = World::new(&DIRS, "file");
-    let stranger = world.another_issuer("stranger", &world.cluster);
+    let untrusted = world.another_issuer("untrusted", &world.cluster);
     let alice = world.machine("alice");
     let issuer = &world.issuer;
     // The kubeconfig names another CA for the issuer, as in a man-in-the-middle attack.
     let mut command = alice.command("kubectl-gatepass");
     command
         .args(["get-credential", "--issuer", &issuer.url, "--issuer-ca"])
-        .arg(stranger.serving_ca_file());
+        .arg(untrusted.serving_ca_file());
     alice.run(&mut command).expect_refused(&["its CA"]);
     assert_eq!((issuer.connections(), alice.opened_urls().len()), (0, 0));
 
@@ -148,8 +148,8 @@ fn configured_pins_override_kubeconfig() {
 #[test]
 fn kubeconfig_can_only_run_get_credential() {
     let fixture = Fixture::new("commands");
-    let stranger = LoadBalancer::start(fixture.issuer.upstream_port());
-    let url = format!("https://localhost:{}", stranger.port);
+    let untrusted = LoadBalancer::start(fixture.issuer.upstream_port());
+    let url = format!("https://localhost:{}", untrusted.port);
     let before = (fixture.pins(), fixture.idp.stats().connections());
     for args in [
         &["login", &url, "--browser-command", "/bin/true"][..],
@@ -168,8 +168,12 @@ fn kubeconfig_can_only_run_get_credential() {
             .expect_refused(&["may run only get-credential"]);
         assert!(refused.stdout.is_empty(), "{args:?}");
     }
-    assert_eq!(stranger.connections(), 0);
+    assert_eq!(untrusted.connections(), 0);
     assert_eq!((fixture.pins(), fixture.idp.stats().connections()), before);
     fixture.alice.get_credential(&fixture.issuer).expect_ok();
-    assert_eq!(fixture.alice.opened_urls().len(), 1, "the session is still there");
+    assert_eq!(
+        fixture.alice.opened_urls().len(),
+        1,
+        "the session was not deleted"
+    );
 }

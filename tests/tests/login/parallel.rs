@@ -26,7 +26,7 @@ fn assert_one_credential(runs: &[CommandOutput]) {
     let extra = |run: &CommandOutput| run.json()["status"]["userInfo"]["extra"].clone();
     assert!(
         runs.iter().all(|run| extra(run) == extra(&runs[0])),
-        "all fifty use the same credential"
+        "all kubectl processes use the same credential"
     );
 }
 
@@ -74,8 +74,8 @@ fn concurrent_renewals_share_one_refresh() {
         assert_eq!(context.issuer.issued(), 1);
     }
 
-    world.clock.as_ref().expect("a clock").set(0);
-    // The delay lets all fifty start before the first one gets its response.
+    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    // The delay lets all fifty processes start before the first token refresh completes.
     world.idp.set(&json!({"latencyMs": {"/token": 3000}}));
     let options: Vec<_> = contexts
         .iter()
@@ -92,21 +92,25 @@ fn concurrent_renewals_share_one_refresh() {
         .map(|kubectl| kubectl.finish(&alice).expect_ok())
         .collect();
     for number in 0..contexts.len() {
-        let of_one: Vec<_> = runs
+        let in_context: Vec<_> = runs
             .iter()
             .skip(number)
             .step_by(contexts.len())
             .cloned()
             .collect();
-        assert_eq!(of_one.len(), 10);
-        assert_one_credential(&of_one);
+        assert_eq!(in_context.len(), 10);
+        assert_one_credential(&in_context);
     }
     assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
-    assert_eq!(world.idp.stats().refreshes(), 1, "one refresh for all");
+    assert_eq!(
+        world.idp.stats().refreshes(),
+        1,
+        "all processes share one refresh"
+    );
     let issued: Vec<_> = contexts.iter().map(|context| context.issuer.issued()).collect();
-    assert_eq!(issued, [2; 5], "one new certificate each");
+    assert_eq!(issued, [2; 5], "each issuer issued one new certificate");
 
-    // The provider rotates refresh tokens. The stored one works only if it is the latest and no used token was presented again.
+    // The provider rotates refresh tokens, so this refresh succeeds only if the plugin stored the latest token and never reused an old one.
     let session = alice.stored_sessions().remove(0);
     let token = session["refreshToken"].as_str().expect("a refresh token");
     assert!(refresh(&world.idp, token)["id_token"].is_string());
@@ -128,7 +132,7 @@ fn concurrent_renewals_share_one_card_prompt() {
     let running: Vec<_> = (0..50)
         .map(|_| alice.start_kubectl(&["get", "--raw=/api"]))
         .collect();
-    until("all wait", || {
+    until("the other 49 processes wait for the lock", || {
         let locks = std::fs::read_to_string("/proc/locks").expect("this path exists on Linux");
         (locks.matches("->").count() >= 49).then_some(())
     });

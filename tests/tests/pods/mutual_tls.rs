@@ -27,7 +27,7 @@ fn only_allowed_pod_connects_across_renewal() {
     let [frame, server, client] = &code_blocks("docs/pod-certificates.md", "nginx")[..] else {
         panic!("expected three nginx blocks")
     };
-    for (name, part) in [("web", server), ("till", client), ("stranger", client)] {
+    for (name, part) in [("web", server), ("till", client), ("outsider", client)] {
         let config = frame.replace("# server { … }", part);
         kubectl(&format!("create serviceaccount {name}"));
         kubectl(&format!(
@@ -51,16 +51,16 @@ fn only_allowed_pod_connects_across_renewal() {
         });
     };
     expect_response("till", "web\n");
-    expect_response("stranger", "403 Forbidden");
+    expect_response("outsider", "403 Forbidden");
     let connect =
         r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | openssl s_client -ign_eof -connect web.shop.svc:8443"#;
-    assert!(within("stranger", connect).contains("No required SSL certificate"));
+    assert!(within("outsider", connect).contains("No required SSL certificate"));
     let forged = TestCa::new("mallory").client_in("shop/till", &[]);
-    let shows_it = format!(
+    let connect_with_forged = format!(
         "echo \"{}{}\" >/tmp/me.pem; {connect} -cert /tmp/me.pem",
         forged.certificate, forged.key
     );
-    assert!(within("stranger", &shows_it).contains("SSL certificate error"));
+    assert!(within("outsider", &connect_with_forged).contains("SSL certificate error"));
 
     let served = || {
         Some(within("till", connect))
@@ -72,14 +72,14 @@ fn only_allowed_pod_connects_across_renewal() {
         first.contains("DNS:web.shop.svc, URI:spiffe://") && first.contains("/ns/shop/sa/web"),
         "{first}"
     );
-    let own = || {
+    let client_cert = || {
         Some(within("till", "openssl x509 -in /tls/me.pem")).filter(|output| output.contains("BEGIN CERT"))
     };
-    let own_first = own().expect("a certificate");
+    let first_client_cert = client_cert().expect("a certificate");
     // The kubelet renews pod certificates as soon as it starts.
     release.node.restart("kubelet", "TERM");
-    until("both have a new certificate", || {
-        (served()? != first && own()? != own_first).then_some(())
+    until("the server and the client have new certificates", || {
+        (served()? != first && client_cert()? != first_client_cert).then_some(())
     });
     expect_response("till", "web\n");
     assert!(

@@ -1,4 +1,4 @@
-//! kubectl and client-go through real proxies, each terminating TLS and passing it through.
+//! kubectl and client-go through real proxies. Each proxy is tested with TLS termination and with TLS passthrough.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -37,7 +37,7 @@ fn kubectl_works_through_every_proxy() {
     ]);
     node.admin_ok(&["run", POD, "--image=busybox:1", "--", "sh", "-c", SCRIPT]);
     node.admin_ok(&["wait", "--for=condition=Ready", "--timeout=180s", "pod", POD]);
-    // All six wait for their renewal at the same time.
+    // Run the six cases in parallel, because each one has to wait for a credential renewal.
     std::thread::scope(|scope| {
         for (name, product, mode) in [
             ("traefik-terminating", Product::Traefik, Mode::Terminate),
@@ -112,9 +112,13 @@ fn use_cluster(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<
             .count()
     };
     until("the credential is renewed", || (certificates() > 1).then_some(()));
-    // client-go would restart the watch and end the log within milliseconds. This request takes longer.
+    // If the renewal broke the watch or the log stream, client-go would report it within milliseconds, before this request completes.
     kubectl(&["delete", "configmap", name]);
-    assert_eq!(client.lines(), ["watch"], "one watch began, and nothing failed");
+    assert_eq!(
+        client.lines(),
+        ["watch"],
+        "the watch started once, and no request failed"
+    );
 
     let path = format!("/api/v1/namespaces/default/configmaps/{name}");
     assert_eq!(audited_address(&issuer, &path), CLIENT_ADDRESS.to_string());

@@ -20,7 +20,7 @@ use crate::clients::libraries::set_up;
 
 static DIRS: TestDirs = TestDirs::new("recording");
 
-/// Writes `€` in two pieces, waits for a resize, and asks for a password.
+/// Splits the bytes of `€` across two writes, waits for a terminal resize, and prompts for a password.
 const TERMINAL_SCRIPT: &str = r#"printf '\342\202'; sleep 0.2; printf '\254\n'; echo resize now
 until [ "$(stty size 2>/dev/null)" = "40 120" ]; do sleep 0.1; done
 stty -echo; printf 'Password: '; read -r secret; stty echo; echo "${#secret} characters"; exit 7"#;
@@ -144,7 +144,7 @@ fn pipe(command: &mut Command, input: &[u8]) -> Output {
         .take()
         .expect("a pipe")
         .write_all(input)
-        .expect("kubectl reads");
+        .expect("kubectl reads its stdin");
     child.wait_with_output().expect("kubectl exits")
 }
 
@@ -160,7 +160,7 @@ fn assert_refused(command: &mut Command, reason: &str) {
 
 #[test]
 #[ignore = "extended: needs a node, client libraries and asciinema"]
-fn replay_equals_what_clients_received() {
+fn replay_matches_client_output() {
     let fixture = Fixture::new("replay", None);
     let (rosa, auditor) = (fixture.user("rosa"), &fixture.auditor);
     set_up(&rosa, &fixture.issuer.url);
@@ -289,7 +289,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     ruth.kubectl(&["get", "--raw", "/api/v1/nodes/node/proxy/healthz"])
         .expect_ok();
 
-    // kubectl retries a refused handshake with SPDY, and must still show the real reason.
+    // kubectl falls back to SPDY when the WebSocket handshake is refused. The user must see the original error, not one about SPDY.
     until("the container is not running", || {
         let out = combined_output(
             &kubectl(&ruth, "exec recorded-exited -- true")
@@ -337,7 +337,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     );
 }
 
-/// The name of a storage failure, how to cause it, and how to repair it.
+/// A storage failure: its name, a function that causes it, and an optional function that repairs it.
 type Fault<'a> = (&'a str, &'a dyn Fn(), Option<&'a dyn Fn()>);
 
 /// Opens a shell, and waits until its first output is stored.
@@ -347,7 +347,7 @@ fn open_shell(user: &Machine, auditor: &Auditor, label: &str) -> (Terminal, Stri
     calculate(&mut shell, "before");
     let id = until("the shell is listed", || auditor.find(label))["id"].take();
     let id = id.as_str().expect("an ID").to_owned();
-    until("its output is stored", || {
+    until("the shell's output is stored", || {
         auditor.run(&["play", &id]).contains("before42").then_some(())
     });
     (shell, id)
@@ -360,7 +360,7 @@ fn calculate(shell: &mut Terminal, prefix: &str) {
 
 #[test]
 #[ignore = "extended: needs a node and SeaweedFS"]
-fn storage_failures_close_required_shells_only() {
+fn storage_failure_closes_shells_only_in_required_mode() {
     let bucket = Bucket::start(&DIRS.dir("seaweedfs"));
     let fixture = Fixture::new("failures", Some(&bucket));
     let auditor = &fixture.auditor;
@@ -380,14 +380,14 @@ fn storage_failures_close_required_shells_only() {
         replica.crash(|| drop(shell.finish()));
         let out = combined_output(&auditor.try_run(&["play", &id]));
         assert!(out.contains("before42") && out.contains("has no end"), "{out}");
-        until("the replica is back", || {
+        until("the replica has restarted", || {
             kubectl(user, "get pods")
                 .output()
                 .ok()
                 .filter(|out| out.status.success())
         });
     }
-    // This also exceeds the quota that follows.
+    // This large recording also makes the bucket exceed the quota that the "full" fault sets below.
     let large = pipe(
         &mut kubectl(&rene, "exec -i recorded -- wc -c"),
         &vec![b'x'; 1_200_000],

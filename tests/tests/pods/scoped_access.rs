@@ -41,11 +41,11 @@ fn container_with_lent_directory_can_only_read() {
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "agent", "namespace": "lent"},
         "spec": {
             "automountServiceAccountToken": false,
-            "volumes": [{"name": "folder", "hostPath": {"path": directory}}, {"name": "kubectl", "hostPath": {"path": "/run/programs/kubectl"}}],
+            "volumes": [{"name": "credentials", "hostPath": {"path": directory}}, {"name": "kubectl", "hostPath": {"path": "/run/programs/kubectl"}}],
             "containers": [{
                 "name": "agent", "image": "busybox:1", "env": [{"name": "KUBECONFIG", "value": "/k8s/config"}],
                 "volumeMounts": [
-                    {"name": "folder", "mountPath": "/k8s", "readOnly": true}, {"name": "kubectl", "mountPath": "/bin/kubectl", "readOnly": true},
+                    {"name": "credentials", "mountPath": "/k8s", "readOnly": true}, {"name": "kubectl", "mountPath": "/bin/kubectl", "readOnly": true},
                 ],
             }],
         },
@@ -59,7 +59,7 @@ fn container_with_lent_directory_can_only_read() {
     assert_eq!(
         found.matches("PRIVATE KEY-----").count(),
         2,
-        "only the lent key, BEGIN and END"
+        "the only private key is the delegated one, which has a BEGIN and an END line"
     );
     let session_key = lena.stored_sessions()[0]["key"]
         .as_str()

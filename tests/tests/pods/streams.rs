@@ -85,14 +85,14 @@ impl Gateway {
     }
 }
 
-/// Runs a series of commands in a namespace and records their output.
-struct Tour<'a> {
+/// Runs a series of kubectl and Helm commands in a namespace, and records their output.
+struct Scenario<'a> {
     machine: &'a Machine,
     namespace: &'a str,
-    seen: Vec<String>,
+    outputs: Vec<String>,
 }
 
-impl Tour<'_> {
+impl Scenario<'_> {
     fn command(&self, args: &[&str]) -> Command {
         let mut command = self.machine.command("kubectl");
         command.args(["--namespace", self.namespace]).args(args);
@@ -103,25 +103,27 @@ impl Tour<'_> {
     fn run(&mut self, args: &[&str], input: &str, protocol: &str) {
         let mut command = self.command(args);
         command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", protocol);
-        self.note(command, &format!("{args:?} websocket={protocol}"), input);
+        self.record(command, &format!("{args:?} websocket={protocol}"), input);
     }
 
     fn helm(&mut self, args: &[&str]) {
         let mut command = self.machine.command("helm");
         command.args(["--namespace", self.namespace]).args(args);
-        self.note(command, &format!("helm {}", args[0]), "");
+        self.record(command, &format!("helm {}", args[0]), "");
     }
 
-    fn note(&mut self, mut command: Command, what: &str, input: &str) {
+    fn record(&mut self, mut command: Command, what: &str, input: &str) {
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut child = command.spawn().expect("kubectl runs");
         let mut stdin = child.stdin.take().expect("a pipe");
-        stdin.write_all(input.as_bytes()).expect("kubectl reads");
+        stdin
+            .write_all(input.as_bytes())
+            .expect("kubectl reads its stdin");
         drop(stdin);
-        let out = child.wait_with_output().expect("kubectl ends");
+        let out = child.wait_with_output().expect("kubectl exits");
         let (text, errors) = (
             String::from_utf8_lossy(&out.stdout),
             String::from_utf8_lossy(&out.stderr),
@@ -138,8 +140,8 @@ impl Tour<'_> {
         };
         let text = text.lines().filter(is_stable).chain(errors);
         let text = text.collect::<Vec<_>>().join("\n");
-        let seen = format!("{what}: {:?}\n{text}", out.status.code());
-        self.seen.push(seen.replace(self.namespace, "NAMESPACE"));
+        let output = format!("{what}: {:?}\n{text}", out.status.code());
+        self.outputs.push(output.replace(self.namespace, "NAMESPACE"));
     }
 
     /// Starts a command that listens on a local port, and records its response.
@@ -150,7 +152,7 @@ impl Tour<'_> {
             .stdout(Stdio::null());
         let mut child = command.spawn().expect("kubectl runs");
         let url = format!("http://127.0.0.1:{port}{path}");
-        let response = until("it serves", || {
+        let response = until("the local port responds", || {
             Http::plain()
                 .send("GET", &url, &[], Vec::new())
                 .ok()
@@ -158,14 +160,14 @@ impl Tour<'_> {
         });
         child.kill().expect("the child process can be killed");
         child.wait().expect("the process exits");
-        self.seen.push(format!(
+        self.outputs.push(format!(
             "{}: {}",
             args[0],
             String::from_utf8_lossy(&response.body)
         ));
     }
 
-    fn take(mut self) -> Vec<String> {
+    fn run_all(mut self) -> Vec<String> {
         let file = self.machine.dir.join("home/settings.yaml");
         let file = file.to_str().expect("a path");
         let settings = |value| {
@@ -173,7 +175,7 @@ impl Tour<'_> {
                 "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: settings}}, data: {{a: '{value}'}}}}"
             )
         };
-        let write = |value| std::fs::write(file, settings(value)).expect("the home is writable");
+        let write = |value| std::fs::write(file, settings(value)).expect("the home directory is writable");
         self.run(&["create", "namespace", self.namespace], "", "true");
         write(1);
         self.run(&["apply", "-f", file], "", "true");
@@ -224,7 +226,7 @@ impl Tour<'_> {
         let watch = "get configmap settings --watch -o name --request-timeout=5s";
         self.run(&watch.split(' ').collect::<Vec<_>>(), "", "true");
         self.run(&["get", "pods", "-o", "name"], "", "true");
-        // There is no metrics server, so both routes must return the same error.
+        // There is no metrics server, so this command must fail in the same way with and without the gateway.
         self.run(&["top", "pods"], "", "true");
         self.run(
             &["auth", "whoami", "-o", "jsonpath={.status.userInfo.username}"],
@@ -267,7 +269,7 @@ impl Tour<'_> {
                 protocol,
             );
             let copied = std::fs::read_to_string(&back).unwrap_or_default();
-            self.seen.push(copied);
+            self.outputs.push(copied);
             let port = free_port();
             self.serve(
                 &["port-forward", "pod/web", &format!("{port}:8080")],
@@ -279,34 +281,34 @@ impl Tour<'_> {
         let port = free_port();
         self.serve(&["proxy", "--port", &port.to_string()], "true", port, "/version");
         self.run(&["delete", "pod", "web", "count", "--now"], "", "true");
-        self.seen
+        self.outputs
     }
 }
 
 #[test]
 #[ignore = "extended: needs a node"]
 fn kubectl_behaves_the_same_through_gateway() {
-    let gateway = Gateway::new("tour", |_| {});
+    let gateway = Gateway::new("scenario", |_| {});
     let alice = gateway.administrator("alice");
     symlink(node("helm"), alice.dir.join("bin/helm")).expect("the scratch directory is new");
     alice.whoami();
-    let through = Tour {
+    let through = Scenario {
         machine: &alice,
         namespace: "through",
-        seen: Vec::new(),
+        outputs: Vec::new(),
     }
-    .take();
+    .run_all();
     alice.kubeconfig(&[Context {
         name: "direct",
         cluster: gateway.node,
         issuer: &gateway.issuer,
     }]);
-    let direct = Tour {
+    let direct = Scenario {
         machine: &alice,
         namespace: "direct",
-        seen: Vec::new(),
+        outputs: Vec::new(),
     }
-    .take();
+    .run_all();
     for (through, direct) in through.iter().zip(&direct) {
         assert_eq!(through, direct);
     }
@@ -325,7 +327,7 @@ fn kubectl_behaves_the_same_through_gateway() {
         "gitVersion",
     ] {
         assert!(
-            through.iter().any(|seen| seen.contains(expected)),
+            through.iter().any(|output| output.contains(expected)),
             "{expected}: {through:#?}"
         );
     }
@@ -350,7 +352,7 @@ fn revocation_closes_all_streams() {
             .stderr(Stdio::null());
         command.spawn().expect("kubectl runs")
     };
-    // If a connection closes while kubectl is still creating its SPDY streams, kubectl waits 30 s for them.
+    // Wait for each shell's first output, because kubectl hangs for 30 s if the connection closes while it is creating its SPDY streams.
     let shell = |protocol| {
         let mut shell = start(&["exec", "-i", "shell", "--", "sh", "-c", "echo; cat"], protocol);
         let output = shell.stdout.as_mut().expect("a pipe");
@@ -366,7 +368,7 @@ fn revocation_closes_all_streams() {
         start(&["attach", "-i", "shell"], "true"),
     ];
     let mut forward = start(&["port-forward", "shell", &port], "true");
-    until("all are open", || {
+    until("all six streams are open", || {
         gateway
             .issuer
             .metrics()
@@ -377,7 +379,7 @@ fn revocation_closes_all_streams() {
     gateway
         .node
         .revoke("gateway-bob", &json!({"target": {"user": "bob"}}));
-    until("nothing is open", || {
+    until("all streams are closed", || {
         gateway
             .issuer
             .metrics()
@@ -385,12 +387,14 @@ fn revocation_closes_all_streams() {
             .then_some(())
     });
     for child in &mut open {
-        until("kubectl has exited", || child.try_wait().expect("a child"));
+        until("kubectl has exited", || {
+            child.try_wait().expect("waitpid succeeds")
+        });
     }
     assert_prompt("shells, logs and watches are closed", revoked.elapsed());
     forward.kill().expect("the child process can be killed");
     forward.wait().expect("the process exits");
-    let shell = until("the shells are recorded", || {
+    let shell = until("the exec request is audited", || {
         let mut records = gateway.issuer.audit().into_iter();
         records.find(|record| record["path"] == "/api/v1/namespaces/default/pods/shell/exec")
     });
@@ -431,7 +435,7 @@ fn streams_survive_renewal_until_groups_change() {
             "maxTokenAge": "1h",
         });
         let providers = config["authentication"]["jwt"].as_array_mut();
-        providers.expect("init wrote one").push(pods);
+        providers.expect("init wrote a list of providers").push(pods);
     });
     gateway.idp.set(&json!({"ttl": {"IdToken": 60}}));
     let alice = gateway.administrator("alice");
@@ -452,21 +456,25 @@ fn streams_survive_renewal_until_groups_change() {
     let first = gateway.issued_to("alice");
     let mut client = GoClient::start(&alice, &["1", "talker"]);
     let mut controller = GoClient::start(&gateway.controller(&platform), &["1", ""]);
-    within(Duration::from_secs(300), "both had three renewals", || {
+    within(Duration::from_secs(300), "both clients renewed 3 times", || {
         (gateway.issued_to("alice") >= first + 3 && gateway.issued_to("pod:controller") >= 4).then_some(())
     });
     for client in [&mut client, &mut controller] {
-        assert_eq!(client.lines(), ["watch"], "one watch began, and nothing broke");
+        assert_eq!(
+            client.lines(),
+            ["watch"],
+            "the watch started once, and no request failed"
+        );
     }
     gateway.idp.user("alice", &json!({"groups": ["ops"]}));
-    // The limit is shorter than two lifetimes of the one-minute certificate.
-    let ended = within(Duration::from_secs(90), "the log has ended", || {
+    // The group change must close the stream at the next renewal, so wait for less than two lifetimes of the one-minute certificate.
+    let last_line = within(Duration::from_secs(90), "the log stream is closed", || {
         client
             .lines
             .try_iter()
             .find(|line| line.contains("the log ended"))
     });
-    assert!(ended.contains("EOF"), "{ended}");
+    assert!(last_line.contains("EOF"), "{last_line}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Replicas that are partitioned from the revocation store, next to one that is not. Each serves its own API server.
+//! Two issuer replicas lose their connection to the revocation store while a third stays connected. Each replica is the authorization
+//! webhook of a separate API server.
 
 use std::time::{Duration, Instant};
 
@@ -18,33 +19,35 @@ static DIRS: TestDirs = TestDirs::new("partition");
 #[test]
 #[ignore = "extended: needs minutes of real time"]
 fn partitioned_replica_does_not_delay_revocation() {
-    let world = World::with_webhooks(&DIRS, "cut", |_| {});
-    let here = &world.cluster;
-    here.allow_list_pods("dev");
-    let (connection, kubeconfig) = here.link();
-    let far = |mode: &'static str, config: &mut Value| {
+    let world = World::with_webhooks(&DIRS, "partition", |_| {});
+    let connected_api = &world.cluster;
+    connected_api.allow_list_pods("dev");
+    let (connection, kubeconfig) = connected_api.link();
+    let behind_link = |mode: &'static str, config: &mut Value| {
         config["revocation"] = json!({"mode": mode, "kubeconfig": kubeconfig});
     };
     let replica = world
         .issuer
-        .replica_with("replica", |config| far("best-effort", config));
+        .replica_with("replica", |config| behind_link("best-effort", config));
     let strict = world
         .issuer
-        .replica_with("strict", |config| far("strict", config));
-    let there = here.another_api_server(&world.dir.join("there"), &replica.api_server_files);
-    let guarded = here.another_strict_api_server(&world.dir.join("guarded"), &strict.api_server_files);
+        .replica_with("strict", |config| behind_link("strict", config));
+    let best_effort_api =
+        connected_api.another_api_server(&world.dir.join("best-effort-api"), &replica.api_server_files);
+    let strict_api =
+        connected_api.another_strict_api_server(&world.dir.join("strict-api"), &strict.api_server_files);
     let login = ManualLogin::new(&world.idp, "alice");
     let request_credential = |upstream: &str| login.credential_at(upstream, &world.issuer);
     let alice = CertClient::new(
-        request_credential(&world.issuer.upstream()).expect("issued"),
-        here,
+        request_credential(&world.issuer.upstream()).expect("a certificate is issued"),
+        connected_api,
     );
-    for cluster in [here, &there, &guarded] {
+    for cluster in [connected_api, &best_effort_api, &strict_api] {
         alice.at(cluster).wait_for_status(200, Instant::now());
     }
 
     connection.disconnect();
-    let cut = Instant::now();
+    let disconnected = Instant::now();
     let operator = Operator::new(&world);
     operator
         .run(&["revoke", "--user", "alice", "--reason", "stolen"])
@@ -52,14 +55,14 @@ fn partitioned_replica_does_not_delay_revocation() {
     let (time, _) = alice.wait_for_status(403, Instant::now());
     assert_prompt("the first denial", time);
     assert_eq!(
-        alice.at(&there).list_pods().status,
+        alice.at(&best_effort_api).list_pods().status,
         200,
         "the partitioned replica has not seen the revocation"
     );
-    // A renewal races the revocation, at the replica that has not seen it.
+    // The partitioned replica still issues a new certificate, but the connected replica must deny requests that use it.
     let renewed =
         request_credential(&replica.upstream).expect("the partitioned replica has not seen the revocation");
-    let renewed = CertClient::new(renewed, here);
+    let renewed = CertClient::new(renewed, connected_api);
     let response = renewed.list_pods();
     assert_eq!(
         response.status, 403,
@@ -78,16 +81,16 @@ fn partitioned_replica_does_not_delay_revocation() {
         (strict.readiness().status == 503).then_some(())
     });
     request_credential(&strict.upstream)
-        .expect_err("strict")
+        .expect_err("the strict replica refuses")
         .expect_refused(&Code::RevocationViewStale);
-    // The webhook fails, so `failurePolicy` applies, and `Deny` results in a server error.
-    assert_eq!(alice.at(&guarded).list_pods().status, 500);
-    until("the best-effort replica reports a stale view", || {
+    // The webhook call fails, so the API server applies `failurePolicy: Deny` and returns a server error.
+    assert_eq!(alice.at(&strict_api).list_pods().status, 500);
+    until("the best-effort replica reports stale revocations", || {
         (state(&replica)["stale"] == true).then_some(())
     });
     assert_eq!(replica.readiness().status, 200);
     until("a minute has passed", || {
-        (cut.elapsed() > Duration::from_secs(60)).then_some(())
+        (disconnected.elapsed() > Duration::from_secs(60)).then_some(())
     });
     assert!(
         state(&replica)["ageSeconds"].as_i64().expect("a number") > 50,
@@ -96,7 +99,7 @@ fn partitioned_replica_does_not_delay_revocation() {
     );
     connection.reconnect();
     let reconnected = Instant::now();
-    for cluster in [&there, &guarded] {
+    for cluster in [&best_effort_api, &strict_api] {
         let (_, response) = alice.at(cluster).wait_for_status(403, reconnected);
         assert!(
             response.message.ends_with("access was revoked: stolen"),

@@ -1,4 +1,4 @@
-//! Revocation objects: the CRD's validation and columns, how quickly the issuer sees changes, and its behaviour when it cannot.
+//! Revocation objects: the CRD's validation and columns, how quickly changes reach the issuer, and store outages.
 
 pub(crate) mod fixture;
 
@@ -32,7 +32,7 @@ fn crd_rejects_invalid_revocations() {
             "a target must have exactly one of user, subject, uid, group, session and credentialId",
         ),
         (
-            "nothing",
+            "missing-target",
             json!({"reason": "none"}),
             "spec.target: Required value",
         ),
@@ -97,13 +97,13 @@ fn crd_rejects_invalid_revocations() {
             "spec.loggedInBefore in body should match",
         ),
         (
-            "no-time",
+            "invalid-date",
             json!({"target": {"user": "alice"}, "expiresAt": "2026-13-22T02:00:00Z"}),
             "spec.expiresAt in body must be of type date-time",
         ),
         (
             // The API server itself only checks that a zone offset consists of digits.
-            "no-zone",
+            "invalid-zone",
             json!({"target": {"user": "alice"}, "loggedInBefore": "2026-11-22T02:00:00+26:00"}),
             "spec.loggedInBefore in body should match",
         ),
@@ -123,19 +123,19 @@ fn crd_rejects_invalid_revocations() {
     }
     apply(
         cluster,
-        "definition-kept",
+        "immutable-target",
         &json!({"target": {"user": "nobody"}, "reason": "a"}),
     );
     let output = apply_rejected(
         cluster,
-        "definition-kept",
-        &json!({"target": {"user": "somebody"}}),
+        "immutable-target",
+        &json!({"target": {"user": "other-user"}}),
     );
     assert!(
         output.contains("a target cannot be changed: delete this revocation and create another"),
         "{output}"
     );
-    delete(cluster, "definition-kept");
+    delete(cluster, "immutable-target");
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn kubectl_describes_revocations() {
 fn replicas_follow_revocation_changes_promptly() {
     let fixture = Fixture::new("written", cluster_with_crd(), |_| {});
     let other = fixture.replica("other");
-    // The API server delays writes by two seconds just after a CRD is established.
+    // Make an untimed write first, because the API server delays writes by two seconds just after a CRD is established.
     apply(fixture.cluster, "first", &json!({"target": {"user": "nobody"}}));
     let uid = json!({"uid": "written-uid"});
     let group = json!({"group": "written-group"});
@@ -230,7 +230,7 @@ fn replicas_follow_revocation_changes_promptly() {
                 "{name}"
             );
             assert_eq!(
-                replica_webhook.denied("somebody", "", "else", ""),
+                replica_webhook.denied("other-user", "", "other-group", ""),
                 None,
                 "{name}: other users are unaffected"
             );
@@ -241,7 +241,7 @@ fn replicas_follow_revocation_changes_promptly() {
             name,
             &json!({"target": target, "reason": "found again"}),
         );
-        // The limit is short enough to rule out the same cache and retry timers as `assert_prompt`.
+        // A change that takes longer than this limit has waited for a cache to expire or for a retry timer.
         within(PROPAGATION_TIMEOUT, "the new reason is reported", || {
             let output = fixture
                 .webhook
@@ -251,8 +251,8 @@ fn replicas_follow_revocation_changes_promptly() {
         fixture.until_accepted(name, "True");
         delete(fixture.cluster, name);
         for replica_webhook in [&fixture.webhook, &other] {
-            // The limit is short enough to rule out the same cache and retry timers as `assert_prompt`.
-            within(PROPAGATION_TIMEOUT, "access is back", || {
+            // A change that takes longer than this limit has waited for a cache to expire or for a retry timer.
+            within(PROPAGATION_TIMEOUT, "access is restored", || {
                 let denied = replica_webhook.denied("written", "written-uid", "written-group", &certificate);
                 denied.is_none().then_some(())
             });
@@ -283,7 +283,7 @@ fn reads_all_list_pages_before_serving() {
     let cluster = &Cluster::start(&DIRS.dir("pages-cluster"));
     install_crd(cluster);
     let name = |number| format!("left-{number:04}");
-    // The longer list is read in larger pages.
+    // Test two list lengths, because the issuer reads a longer list in larger pages.
     for (world, numbers) in [("small-pages", 0..450), ("large-pages", 450..2450)] {
         let names = numbers.clone().map(name);
         let objects =
@@ -310,7 +310,7 @@ fn revocation_applies_promptly_after_apiserver_restart() {
     cluster.without_api_server(|| {});
     for name in ["first", "second", "third"] {
         let object = e2e::kubernetes::cluster::revocation(name, &json!({"target": {"user": name}}));
-        until("the API server has stored it", || {
+        until("the API server has stored the revocation", || {
             let response = http.send("POST", &url, &json, object.to_string().into_bytes());
             [201, 409].contains(&response.ok()?.status).then_some(())
         });
@@ -330,41 +330,49 @@ fn partition_fails_closed_only_in_strict_mode() {
     };
     let strict = Fixture::new("strict", cluster, behind_link("strict"));
     let lenient = Fixture::new("lenient", cluster, behind_link("best-effort"));
-    apply(cluster, "cut-known", &json!({"target": {"user": "cut-known"}}));
+    apply(
+        cluster,
+        "before-partition",
+        &json!({"target": {"user": "before-partition"}}),
+    );
     for fixture in [&strict, &lenient] {
-        fixture.webhook.until_denied("cut-known", "", "", "");
+        fixture.webhook.until_denied("before-partition", "", "", "");
     }
     connection.disconnect();
-    let cut = Instant::now();
+    let outage_start = Instant::now();
     let refused = until("the strict replica returns 503", || {
-        let response = strict.webhook.review("cut-known", "", "", "");
+        let response = strict.webhook.review("before-partition", "", "", "");
         (response.status == 503).then_some(response)
     });
-    assert!(cut.elapsed() > Duration::from_secs(4), "{:?}", cut.elapsed());
+    assert!(
+        outage_start.elapsed() > Duration::from_secs(4),
+        "{:?}",
+        outage_start.elapsed()
+    );
     assert!(
         String::from_utf8_lossy(&refused.body).contains("revocation"),
         "{refused:?}"
     );
-    assert!(lenient.webhook.denied("cut-known", "", "", "").is_some());
+    assert!(lenient.webhook.denied("before-partition", "", "", "").is_some());
     // Another client keeps writing during the partition.
     apply(
         cluster,
-        "cut-unknown",
-        &json!({"target": {"user": "cut-unknown"}}),
+        "during-partition",
+        &json!({"target": {"user": "during-partition"}}),
     );
-    delete(cluster, "cut-known");
-    assert!(lenient.webhook.denied("cut-unknown", "", "", "").is_none());
+    delete(cluster, "before-partition");
+    assert!(lenient.webhook.denied("during-partition", "", "", "").is_none());
     connection.reconnect();
     for fixture in [&strict, &lenient] {
         until("the revocation is seen after the partition", || {
-            let response = fixture.webhook.review("cut-unknown", "", "", "");
+            let response = fixture.webhook.review("during-partition", "", "", "");
             (response.status == 200 && response.json()["status"]["denied"] == true).then_some(())
         });
-        assert!(fixture.webhook.denied("cut-known", "", "", "").is_none());
+        assert!(fixture.webhook.denied("before-partition", "", "", "").is_none());
         let log = fixture.issuer.log();
         assert!(log.contains("the revocations cannot be read"), "{log}");
     }
-    delete(cluster, "cut-unknown");
+    delete(cluster, "during-partition");
 }
 
 #[test]
@@ -377,8 +385,8 @@ fn idle_store_stays_fresh_while_etcd_responds() {
     let fixture = Fixture::new("quiet", cluster, |config| {
         config["revocation"]["mode"] = "strict".into();
     });
-    let ended = json!({"target": {"user": "ended"}, "expiresAt": "2026-01-01T00:00:00Z"});
-    apply(cluster, "ended", &ended);
+    let expired = json!({"target": {"user": "expired"}, "expiresAt": "2026-01-01T00:00:00Z"});
+    apply(cluster, "expired", &expired);
     let start = Instant::now();
     until("half a minute has passed", || {
         let response = fixture.webhook.review("anybody", "", "", "");
@@ -386,31 +394,35 @@ fn idle_store_stays_fresh_while_etcd_responds() {
         (start.elapsed() > Duration::from_secs(30)).then_some(())
     });
 
-    // Without etcd, the API server keeps serving watches from its cache. That must not count as contact with the store.
+    // Without etcd, the API server keeps serving watches from its cache. The issuer must still detect the outage.
     cluster.signal_etcd("STOP");
-    let cut = Instant::now();
+    let outage_start = Instant::now();
     // The limit is shorter than the API server's own request timeout of one minute.
     within(Duration::from_secs(40), "the strict replica returns 503", || {
         (fixture.webhook.review("anybody", "", "", "").status == 503).then_some(())
     });
-    assert!(cut.elapsed() > Duration::from_secs(4), "{:?}", cut.elapsed());
+    assert!(
+        outage_start.elapsed() > Duration::from_secs(4),
+        "{:?}",
+        outage_start.elapsed()
+    );
     cluster.signal_etcd("CONT");
-    until("it decides again", || {
+    until("the webhook responds normally again", || {
         (fixture.webhook.review("anybody", "", "", "").status == 200).then_some(())
     });
     // The issuer deletes expired revocations once a minute, and needs the API server's time to do so.
     until("the expired revocation is deleted", || {
-        let found = cluster.admin(&["get", "revocation", "ended"]);
+        let found = cluster.admin(&["get", "revocation", "expired"]);
         (!found.status.success()).then_some(())
     });
 }
 
 #[test]
 fn ignores_reserved_target_that_bypassed_admission() {
-    let cluster = Cluster::start(&DIRS.dir("planted-cluster"));
+    let cluster = Cluster::start(&DIRS.dir("unvalidated-cluster"));
     let cluster = Box::leak(Box::new(cluster));
     fixture::install_crd(cluster);
-    let fixture = Fixture::new("planted", cluster, |_| {});
+    let fixture = Fixture::new("unvalidated", cluster, |_| {});
     // Anyone who can edit the CRD can remove its validation rules.
     let out = cluster.admin(&[
         "patch",
@@ -422,29 +434,29 @@ fn ignores_reserved_target_that_bypassed_admission() {
              "value": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}]"#,
     ]);
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    until("anything is admitted", || {
+    until("the API server accepts the reserved target", || {
         fixture::try_apply(
             cluster,
-            "planted",
+            "unvalidated",
             &json!({"target": {"group": "system:authenticated"}}),
         )
         .status
         .success()
         .then_some(())
     });
-    fixture.until_accepted("planted", "False");
-    let condition = revocation(cluster, "planted")["status"]["conditions"][0].take();
+    fixture.until_accepted("unvalidated", "False");
+    let condition = revocation(cluster, "unvalidated")["status"]["conditions"][0].take();
     assert_eq!(
         condition["message"],
         "The revocation is ignored: spec.target: groups that begin with `system:` or `gatepass:` cannot be revoked: that could lock everyone out.",
         "{condition}"
     );
     // A malformed object does not keep other revocations from loading, even at replicas that start later.
-    fixture::try_apply(cluster, "nonsense", &json!("nonsense"));
-    fixture::try_apply(cluster, "sense", &json!({"target": {"user": "sense"}}));
+    fixture::try_apply(cluster, "malformed", &json!("malformed"));
+    fixture::try_apply(cluster, "valid", &json!({"target": {"user": "valid"}}));
     let other = fixture.replica("later");
     for replica_webhook in [&fixture.webhook, &other] {
-        replica_webhook.until_denied("sense", "", "", "");
+        replica_webhook.until_denied("valid", "", "", "");
         assert_eq!(replica_webhook.denied("x", "", "system:authenticated", ""), None);
     }
     let log = fixture.issuer.log();

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("webhook");
 
-/// The status codes that users, a kubelet, the control plane and a break-glass certificate get.
+/// The HTTP status that the API server returns to each kind of client.
 struct Statuses {
     user: u16,
     revoked: u16,
@@ -21,22 +21,22 @@ struct Statuses {
     scheduler: u16,
     controller_manager: u16,
     break_glass: u16,
-    stranger: u16,
+    unprivileged: u16,
 }
 
 #[test]
 fn issuer_outage_blocks_users_only_in_strict_mode() {
-    let mut world = World::with_webhooks(&DIRS, "gone", |_| {});
-    let shipped = &world.cluster;
+    let mut world = World::with_webhooks(&DIRS, "outage", |_| {});
+    let best_effort = &world.cluster;
     let files = world.issuer.dir().join("apiserver");
-    let strict = shipped.another_strict_api_server(&world.dir.join("guarded"), &files);
+    let strict = best_effort.another_strict_api_server(&world.dir.join("strict-api"), &files);
     for group in ["dev", "gatepass:break-glass"] {
-        shipped.allow_list_pods(group);
+        best_effort.allow_list_pods(group);
     }
-    let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, shipped);
-    let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, shipped);
+    let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, best_effort);
+    let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, best_effort);
     let revoked = json!({"target": {"user": "bob"}, "loggedInBefore": "2100-01-01T00:00:00Z"});
-    shipped.revoke("bob", &revoked);
+    best_effort.revoke("bob", &revoked);
     let (_, output) = bob.wait_for_status(403, Instant::now());
     assert!(
         output.message.ends_with("Gatepass: access was revoked"),
@@ -58,48 +58,49 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
             break_glass: signed("break-glass:carol", &["gatepass:break-glass"])
                 .list_pods()
                 .status,
-            stranger: signed("mallory", &["nobody"]).list_pods().status,
+            unprivileged: signed("mallory", &["nobody"]).list_pods().status,
         }
     };
-    let check = |moment: &str, statuses: &Statuses, user, revoked, stranger| {
+    let check = |phase: &str, statuses: &Statuses, user, revoked, unprivileged| {
         let control_plane = (statuses.node, statuses.scheduler, statuses.controller_manager);
         assert_eq!(
             control_plane,
             (404, 200, 200),
-            "{moment}: the control plane keeps working"
+            "{phase}: the control plane keeps working"
         );
-        assert_eq!(statuses.break_glass, 200, "{moment}: break-glass keeps working");
-        assert_eq!((statuses.user, statuses.revoked), (user, revoked), "{moment}");
+        assert_eq!(statuses.break_glass, 200, "{phase}: break-glass keeps working");
+        assert_eq!((statuses.user, statuses.revoked), (user, revoked), "{phase}");
         assert_eq!(
-            statuses.stranger, stranger,
-            "{moment}: a user without permissions"
+            statuses.unprivileged, unprivileged,
+            "{phase}: a user without permissions"
         );
     };
-    check("there", &probe(shipped), 200, 403, 403);
-    check("there, strict", &probe(&strict), 200, 403, 403);
+    check("issuer running", &probe(best_effort), 200, 403, 403);
+    check("issuer running, strict", &probe(&strict), 200, 403, 403);
     // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out after three seconds.
     world.issuer.halt();
-    check("gone", &probe(shipped), 200, 200, 500);
-    check("gone, strict", &probe(&strict), 500, 500, 500);
+    check("issuer stopped", &probe(best_effort), 200, 200, 500);
+    check("issuer stopped, strict", &probe(&strict), 500, 500, 500);
     world.issuer.resume();
     world.issuer.signal("STOP");
-    check("silent", &probe(shipped), 200, 200, 500);
-    check("silent, strict", &probe(&strict), 500, 500, 500);
+    check("issuer hung", &probe(best_effort), 200, 200, 500);
+    check("issuer hung, strict", &probe(&strict), 500, 500, 500);
     world.issuer.signal("CONT");
     bob.wait_for_status(403, Instant::now());
-    check("back", &probe(shipped), 200, 403, 403);
+    check("issuer recovered", &probe(best_effort), 200, 403, 403);
 }
 
 #[test]
 fn oversized_request_cannot_bypass_revocation() {
-    // With the default `failurePolicy`, a failed SubjectAccessReview does not deny the request.
-    let world = World::with_webhooks(&DIRS, "long", |_| {});
+    // With the default `failurePolicy`, a failed webhook call does not deny the request, so an attacker could try to make the call fail.
+    let world = World::with_webhooks(&DIRS, "oversized", |_| {});
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let spec = json!({"target": {"user": "alice"}, "loggedInBefore": "2100-01-01T00:00:00Z"});
     world.cluster.revoke("alice", &spec);
     alice.wait_for_status(403, Instant::now());
-    // Selectors are copied into the review, where `<` takes six bytes. These are as long as the API server's header limit allows.
+    // The API server copies selectors into the SubjectAccessReview, where JSON escaping expands `<` to six bytes. These selectors are
+    // as long as the API server's header limit allows.
     for selector in ["a", "%3C", "%22"] {
         let many = selector.repeat(900_000 / selector.len());
         let path = format!("/api/v1/namespaces/default/pods?fieldSelector=metadata.name={many}");
@@ -111,22 +112,22 @@ fn oversized_request_cannot_bypass_revocation() {
         long_get(&world, &alice, &path)
     };
     assert_eq!([3_000, 30_000].map(with_selectors), ["403", "403"]);
-    // Without the revocation, only a request whose review is above 1 MiB is denied.
+    // Without the revocation, only a request whose SubjectAccessReview exceeds 1 MiB is denied.
     world.cluster.admin_ok(&["delete", "revocation", "alice"]);
     alice.wait_for_status(200, Instant::now());
     assert_eq!([3_000, 30_000].map(with_selectors), ["200", "403"]);
 }
 
 /// Returns the status of a request whose URL is too long for most clients.
-fn long_get(world: &World, holder: &CertClient, path: &str) -> String {
+fn long_get(world: &World, client: &CertClient, path: &str) -> String {
     const SCRIPT: &str = "import http.client, ssl, sys\n\
         directory, port = sys.argv[1:]\n\
         context = ssl._create_unverified_context()\n\
-        context.load_cert_chain(directory + '/thief.crt', directory + '/thief.key')\n\
+        context.load_cert_chain(directory + '/attacker.crt', directory + '/attacker.key')\n\
         connection = http.client.HTTPSConnection('localhost', int(port), context=context)\n\
         connection.request('GET', open(directory + '/path').read())\n\
         print(connection.getresponse().status)";
-    holder.identity.write(&world.dir, "thief");
+    client.identity.write(&world.dir, "attacker");
     std::fs::write(world.dir.join("path"), path).expect("the scratch directory is writable");
     let port = world.cluster.url.rsplit(':').next().expect("a port");
     let out = std::process::Command::new("python3")
@@ -141,7 +142,7 @@ fn long_get(world: &World, holder: &CertClient, path: &str) -> String {
 
 #[test]
 fn revoke_works_for_each_target_kind() {
-    let world = World::with_webhooks(&DIRS, "line", |_| {});
+    let world = World::with_webhooks(&DIRS, "target-kinds", |_| {});
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, &world.cluster);
@@ -180,17 +181,17 @@ fn revoke_works_for_each_target_kind() {
     assert_prompt("the slowest first denial", worst);
 }
 
-/// Measures the guaranteed latency from the moment the object is sent. It avoids kubectl, whose own overhead exceeds that latency.
+/// Measures the time from sending a Revocation to the first denied request. The test avoids kubectl, whose overhead exceeds that time.
 #[test]
 fn denial_latency_is_low_for_each_target_kind() {
     const OBJECTS: &str = "/apis/gatepass.dev/v1alpha1/revocations";
-    let world = World::with_webhooks(&DIRS, "write", |_| {});
+    let world = World::with_webhooks(&DIRS, "latency", |_| {});
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let operator = CertClient::new(world.cluster.administrator.clone(), &world.cluster);
     let info = alice.certificate_info();
     let mut times = Vec::new();
-    // The API server delays writes by two seconds just after a CRD is established.
+    // Make an untimed write first, because the API server delays writes by two seconds just after a CRD is established.
     let first = revocation("first", &json!({"target": {"user": "nobody"}})).to_string();
     operator.send("POST", OBJECTS, first.into_bytes());
     for target in [
@@ -217,19 +218,22 @@ fn denial_latency_is_low_for_each_target_kind() {
         "revocation sent → first request denied, median",
         times[times.len() / 2],
     );
-    assert_prompt("the same, worst of 30", times[times.len() - 1]);
+    assert_prompt(
+        "revocation sent → first request denied, slowest of 30",
+        times[times.len() - 1],
+    );
 }
 
 #[test]
 fn new_login_restores_access_unless_blocked() {
-    let world = World::with_webhooks_at(&DIRS, "again", -120);
+    let world = World::with_webhooks_at(&DIRS, "new-login", -120);
     world.cluster.allow_list_pods("dev");
     let alice = world.machine("alice");
     let bob = world.machine("bob");
     for user in [&alice, &bob] {
         user.kubectl(&["get", "pods"]).expect_ok();
     }
-    let clock = world.clock.as_ref().expect("a clock");
+    let clock = world.clock.as_ref().expect("the test has a fake clock");
     clock.set(0);
     let operator = Operator::new(&world);
     operator
@@ -249,14 +253,18 @@ fn new_login_restores_access_unless_blocked() {
     assert_eq!(
         alice.opened_urls().len(),
         browsers,
-        "a login this early would be refused again"
+        "no browser opens while the revocation would also cover a new login"
     );
     bob.kubectl(&["get", "pods"]).expect_ok();
 
     // Ninety seconds later, a login is no longer covered by the revocation.
     clock.set(90);
     alice.kubectl(&["get", "pods"]).expect_ok();
-    assert_eq!(alice.opened_urls().len(), browsers + 1, "one login");
+    assert_eq!(
+        alice.opened_urls().len(),
+        browsers + 1,
+        "Alice logged in once more"
+    );
 
     operator
         .run(&["revoke", "--user", "alice", "--block", "--reason", "left"])
@@ -268,7 +276,10 @@ fn new_login_restores_access_unless_blocked() {
     alice.gatepass(&["login", &world.issuer.url]).expect_refused(&[]);
 
     let undone = operator.run(&["unrevoke", "--user", "alice"]).expect_ok();
-    assert!(!undone.stdout.is_empty(), "it says what it deleted");
+    assert!(
+        !undone.stdout.is_empty(),
+        "unrevoke lists the deleted revocations"
+    );
     until("Alice has access again", || {
         alice.get_credential(&world.issuer).ok.then_some(())
     });
@@ -280,11 +291,11 @@ fn logout_revokes_stolen_certificates() {
     let world = World::with_webhooks(&DIRS, "logout", |_| {});
     world.cluster.allow_list_pods("dev");
     let alice = world.machine("alice");
-    let thief = CertClient::from_machine(&alice, &world.issuer, &world.cluster);
-    thief.wait_for_status(200, Instant::now());
-    let info = thief.certificate_info();
+    let attacker = CertClient::from_machine(&alice, &world.issuer, &world.cluster);
+    attacker.wait_for_status(200, Instant::now());
+    let info = attacker.certificate_info();
     let done = alice.gatepass(&["logout"]).expect_ok();
-    let (time, output) = thief.wait_for_status(403, Instant::now());
+    let (time, output) = attacker.wait_for_status(403, Instant::now());
     assert_prompt("the first denial", time);
     assert!(
         output.message.ends_with("access was revoked: logged out"),
@@ -299,7 +310,7 @@ fn logout_revokes_stolen_certificates() {
     assert_eq!(object["spec"]["target"], json!({"session": info.session}));
     assert!(
         object["spec"]["expiresAt"].is_string(),
-        "it must expire: {object}"
+        "the revocation must expire: {object}"
     );
     // A new login creates a new session.
     alice.kubectl(&["get", "pods"]).expect_ok();
@@ -309,7 +320,7 @@ fn logout_revokes_stolen_certificates() {
 fn revoking_unknown_name_suggests_similar_ones() {
     let world = World::with_webhooks(&DIRS, "unknown", |_| {});
     let operator = Operator::new(&world);
-    // This creates two revocations, for the certificate and for its session, but only one warning.
+    // `revoke --certificate` creates two revocations, for the certificate and for its session, but must print only one warning.
     let bob = world
         .machine("bob")
         .get_credential(&world.issuer)
@@ -330,7 +341,7 @@ fn revoking_unknown_name_suggests_similar_ones() {
         "{output}"
     );
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
-    // This replica also watches revocations, but never sees a user.
+    // This replica also watches revocations, but receives no requests, so it has no usernames to suggest.
     let _other = world.issuer.replica("other");
     let output = operator.run(&["revoke", "--user", "Alice"]).expect_ok().stderr;
     assert!(output.contains("Similar names: alice.\n"), "{output}");
@@ -344,7 +355,7 @@ fn revocation_commands_require_rbac_permission() {
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let kubeconfig = world.cluster.kubeconfig_for(&alice.identity);
-    let user = Operator::with(&world.dir.join("person"), &world.idp, kubeconfig);
+    let user = Operator::with(&world.dir.join("user"), &world.idp, kubeconfig);
     for args in [
         &["revoke", "--user", "bob"][..],
         &["unrevoke", "some-name"],

@@ -1,4 +1,4 @@
-//! Delegation with `lend`: a program can read with the user's permissions and do nothing else, whatever the user is allowed to do.
+//! Delegation with `lend`: a program can read with the user's permissions but can do nothing else, even if the user is an administrator.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
@@ -40,19 +40,19 @@ fn world(name: &'static str, ttl: &str) -> (World, Machine) {
 /// The credential directory of a program started by `lend`.
 struct CredentialDir {
     /// A copy of the directory.
-    at: PathBuf,
+    copy: PathBuf,
     /// The original directory.
-    own: PathBuf,
+    original: PathBuf,
     token: String,
     http: Http,
 }
 
 impl CredentialDir {
-    fn read(at: &Path, world: &World) -> Self {
-        let file = |name: &str| fs::read_to_string(at.join(name)).expect("a credential file");
+    fn read(copy: &Path, world: &World) -> Self {
+        let file = |name: &str| fs::read_to_string(copy.join(name)).expect("a credential file");
         Self {
-            at: at.to_owned(),
-            own: file("own").trim().into(),
+            copy: copy.to_owned(),
+            original: file("original").trim().into(),
             token: file("token"),
             http: Http::with_client_cert(&world.issuer.serving_ca, &file("tls.crt"), &file("tls.key")),
         }
@@ -85,7 +85,7 @@ fn lend<T>(world: &World, alice: &Machine, options: &[&str], inspect: impl FnOnc
         let _ = fs::remove_file(old);
     }
     let script = format!(
-        "cp -r \"$(dirname \"$KUBECONFIG\")\" {copy}.new && dirname \"$KUBECONFIG\" >{copy}.new/own && mv {copy}.new {copy} && until [ -e {end} ]; do sleep 0.05; done",
+        "cp -r \"$(dirname \"$KUBECONFIG\")\" {copy}.new && dirname \"$KUBECONFIG\" >{copy}.new/original && mv {copy}.new {copy} && until [ -e {end} ]; do sleep 0.05; done",
         copy = copy.display(),
         end = end.display()
     );
@@ -102,7 +102,7 @@ fn lend<T>(world: &World, alice: &Machine, options: &[&str], inspect: impl FnOnc
             let command = [&["lend", "--read"], options, &["--", "sh", "-c", &script]].concat();
             alice.gatepass(&command).expect_ok();
         });
-        let credentials = until("the program has its directory", || {
+        let credentials = until("the program has copied its credential directory", || {
             assert!(!program.is_finished(), "the program exited early");
             copy.exists().then(|| CredentialDir::read(&copy, world))
         });
@@ -126,14 +126,14 @@ fn delegated_kubectl_reads_only_within_scope() {
         output.stdout.contains("greeting") && output.stdout.contains("\"alice\""),
         "{output:?}"
     );
-    // Read the files as `kubernetes-mcp-server` does, which resolves relative paths against its working directory.
+    // The kubeconfig's paths must be absolute, because `kubernetes-mcp-server` resolves relative paths against its working directory.
     let files =
         run(r#"cd / && cat $(grep -Eo '/[^"]*/(tls[.]crt|tls[.]key|token)' "$KUBECONFIG")"#).expect_ok();
     assert!(files.stdout.contains("PRIVATE KEY"), "{files:?}");
     for (command, expected) in [
         (
             "kubectl get secrets",
-            "this access was lent to sh, for reading in default: no Secrets, no shells, no changes",
+            "this access was lent to sh, for reading in default: it cannot read Secrets, open shells or make changes",
         ),
         (
             "kubectl get configmaps -n kube-system",
@@ -159,7 +159,10 @@ fn delegated_kubectl_reads_only_within_scope() {
         );
     }
     let output = run("kubectl auth can-i --list").expect_ok();
-    assert!(output.stderr.contains("less than this list"), "{output:?}");
+    assert!(
+        output.stderr.contains("listed permissions do not apply"),
+        "{output:?}"
+    );
     let records = world.issuer.audit();
     assert!(
         records
@@ -234,18 +237,19 @@ fn grant_read(world: &World, group: &str, resources: &[&str], namespace: Option<
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn helm_is_told_that_secrets_are_withheld() {
+fn helm_error_explains_that_secrets_are_denied() {
     let (_world, alice) = world("helm", "10m");
     let helm = node("helm").display().to_string();
     alice
         .gatepass(&["lend", "--read", "-n", "default", "--", &helm, "list"])
-        .expect_refused(&["no Secrets, no shells, no changes"]);
+        .expect_refused(&["it cannot read Secrets, open shells or make changes"]);
 }
 
-/// The scope is expressed as an RBAC role, so the API server itself decides what the scope and the delegating user allow.
+/// The test expresses the delegation's scope as an RBAC role and uses the API server as the reference. The gateway must allow a request
+/// exactly when RBAC allows it for both that role and the delegating user.
 #[test]
 fn delegation_matches_rbac_intersection() {
-    let (world, alice) = world("worst", "10m");
+    let (world, alice) = world("rbac", "10m");
     install_rancher_tokens(&world);
     let all_resources = all_resources(&world);
     let names = all_resources.iter().map(|(name, _)| name.as_str());
@@ -260,8 +264,8 @@ fn delegation_matches_rbac_intersection() {
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "secrets"]).expect_ok();
     for (lender, groups, options, at_least) in [
-        (&alice, ["scope-all", "lenders-worst"], &[][..], 250),
-        (&alice, ["scope-default", "lenders-worst"], &["-n", "default"], 70),
+        (&alice, ["scope-all", "lenders-rbac"], &[][..], 250),
+        (&alice, ["scope-default", "lenders-rbac"], &["-n", "default"], 70),
         (&bob, ["scope-default", "few"], &["-n", "default"], 2),
     ] {
         let reference_clients = groups.map(|group| {
@@ -279,9 +283,9 @@ fn delegation_matches_rbac_intersection() {
             })
         };
         lend(&world, lender, options, |credentials| {
-            let (mut tried, mut passed) = (0, 0);
+            let (mut tried, mut allowed) = (0, 0);
             for path in all_resources.iter().flat_map(|(_, paths)| paths) {
-                // RBAC allows a POST to a named review, but no such endpoint exists.
+                // Skip a POST to a path such as `selfsubjectreviews/x`. RBAC allows it, but no such endpoint exists.
                 let methods = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter();
                 for method in methods.filter(|method| !(*method == "POST" && path.ends_with("reviews/x"))) {
                     // A dry run changes nothing if the gateway wrongly forwards the request.
@@ -292,12 +296,12 @@ fn delegation_matches_rbac_intersection() {
                         is_allowed(method, &path),
                         "{groups:?} {method} {path}: {text}"
                     );
-                    (tried, passed) = (tried + 1, passed + usize::from(status != 403));
+                    (tried, allowed) = (tried + 1, allowed + usize::from(status != 403));
                 }
             }
             // Generated clients percent-encode names, and end discovery paths with a slash.
             let named = all_resources.iter().flat_map(|(_, paths)| paths);
-            // A namespace's name is compared with the scope, and never needs encoding.
+            // Skip namespace names. The gateway compares them with the scope, and a valid one never needs percent-encoding.
             let named = named.filter(|path| path.contains("/x") && !path.contains("/namespaces/x"));
             let encoded = named.map(|path| path.replace("/x", "/%78%3Ay"));
             let discovery = [
@@ -316,15 +320,15 @@ fn delegation_matches_rbac_intersection() {
                     "{groups:?} {path}: {text}"
                 );
             }
-            println!("{groups:?}: {passed} of {tried} passed");
-            assert!(passed >= at_least, "{passed}");
+            println!("{groups:?}: {allowed} of {tried} requests were allowed");
+            assert!(allowed >= at_least, "{allowed}");
         });
     }
 }
 
 #[test]
 fn rejects_attempts_to_escape_scope() {
-    let (world, alice) = world("odd", "10m");
+    let (world, alice) = world("escape", "10m");
     lend(&world, &alice, &[], |credentials| {
         let refused = |response: (u16, String), what: &str| {
             assert!(
@@ -344,8 +348,11 @@ fn rejects_attempts_to_escape_scope() {
                 path,
             );
             let (before, last) = path.rsplit_once('/').expect("a path");
-            for odd in ["%2F", "%2f", "//", "/x%2F..%2F"].map(|slash| format!("{before}{slash}{last}")) {
-                refused(credentials.request(&world.issuer.url, "GET", &odd, &[]), &odd);
+            for encoded in ["%2F", "%2f", "//", "/x%2F..%2F"].map(|slash| format!("{before}{slash}{last}")) {
+                refused(
+                    credentials.request(&world.issuer.url, "GET", &encoded, &[]),
+                    &encoded,
+                );
             }
         }
         for (path, headers) in [
@@ -373,21 +380,21 @@ fn rejects_attempts_to_escape_scope() {
 fn copied_directory_works_only_at_gateway_until_exit() {
     let (world, alice) = world("copied", "10m");
     let pods = "/api/v1/pods";
-    let (credentials, ended) = lend(&world, &alice, &[], |credentials| {
+    let (credentials, exited) = lend(&world, &alice, &[], |credentials| {
         assert_eq!(credentials.request(&world.issuer.url, "GET", pods, &[]).0, 200);
         // The gateway token is a certificate from a CA that the API server trusts, but a critical extension marks it as scoped.
         let token_pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
             to_pem_base64(&credentials.token)
         );
-        fs::write(credentials.at.join("pass.crt"), token_pem).expect("the test directory is writable");
-        for certificate in ["pass.crt", "tls.crt"] {
+        fs::write(credentials.copy.join("token.crt"), token_pem).expect("the test directory is writable");
+        for certificate in ["token.crt", "tls.crt"] {
             let config = json!({
                 "apiVersion": "v1", "kind": "Config", "current-context": "x", "contexts": [{"name": "x", "context": {"cluster": "x", "user": "x"}}],
                 "clusters": [{"name": "x", "cluster": {"server": world.cluster.url, "certificate-authority": world.cluster.ca_file()}}],
                 "users": [{"name": "x", "user": {"client-certificate": certificate, "client-key": "tls.key"}}],
             });
-            let file = credentials.at.join("direct");
+            let file = credentials.copy.join("direct");
             fs::write(&file, config.to_string()).expect("the test directory is writable");
             let output = world.cluster.kubectl(&file, &["get", "pods"]);
             let error_output = String::from_utf8_lossy(&output.stderr);
@@ -399,17 +406,17 @@ fn copied_directory_works_only_at_gateway_until_exit() {
             );
         }
         (
-            CredentialDir::read(&credentials.at, &world),
+            CredentialDir::read(&credentials.copy, &world),
             std::time::Instant::now(),
         )
     });
     until("the delegation is revoked", || {
         (credentials.request(&world.issuer.url, "GET", pods, &[]).0 == 403).then_some(())
     });
-    assert_prompt("the copy is refused", ended.elapsed());
+    assert_prompt("the copied credential is rejected", exited.elapsed());
     // The user's own access is unaffected.
     alice.kubectl(&["get", "pods"]).expect_ok();
-    // A logout also ends the delegation.
+    // A logout also revokes the delegation.
     lend(&world, &alice, &[], |credentials| {
         assert_eq!(credentials.request(&world.issuer.url, "GET", pods, &[]).0, 200);
         alice.gatepass(&["logout"]).expect_ok();
@@ -477,20 +484,20 @@ fn delegated_clients_survive_token_renewal() {
         world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
     }
     lend(&world, &alice, &["-n", "shop"], |first| {
-        let kubeconfig = first.own.join("config");
+        let kubeconfig = first.original.join("config");
         let (mut mcp, mut k9s) = (
             McpServer::start(&alice, &kubeconfig),
             K9s::with(&alice, &kubeconfig),
         );
         k9s.wait_for_text(&["Context: lent", "pods(shop)", "till"]);
         mcp.expect_response("pods_list", &json!({}), "till");
-        let no = "this access was lent to sh, for reading in shop";
-        mcp.expect_response("pods_list_in_namespace", &json!({"namespace": "default"}), no);
-        mcp.expect_response("pods_delete", &json!({"name": "till"}), no);
+        let denial = "this access was lent to sh, for reading in shop";
+        mcp.expect_response("pods_list_in_namespace", &json!({"namespace": "default"}), denial);
+        mcp.expect_response("pods_delete", &json!({"name": "till"}), denial);
         mcp.expect_response(
             "resources_list",
             &json!({"apiVersion": "v1", "kind": "Secret"}),
-            no,
+            denial,
         );
 
         until("the first token has expired", || {

@@ -135,7 +135,7 @@ fn two_replicas_report_each_event_once() {
             .skip(1)
             .all(|line| line.matches('`').count() == 2)
     );
-    // Bob has only the message.
+    // Bob approves by running the command from the notification.
     let (_, command) = requested.split_once("`kubectl gatepass ").expect("a command");
     let mut approval = start_gatepass(&bob, command.trim_end_matches('`'));
     approval.wait_for("Approve? [yes/no]");
@@ -154,7 +154,7 @@ fn two_replicas_report_each_event_once() {
         used.contains("`break-glass:alice`") && used.contains(&certificate.credential_id),
         "{used}"
     );
-    // A replica empties its queue when it shuts down.
+    // A replica sends its queued notifications when it shuts down, so stopping both replicas would reveal any duplicate.
     other.restart();
     let World { issuer, .. } = world;
     assert!(issuer.stop().success());
@@ -187,7 +187,7 @@ fn failing_webhook_does_not_affect_access() {
     );
     assert_eq!(accepted.json()["type"], "sudo.granted");
 
-    // It is slow. The attempt times out, and later messages keep their order.
+    // The receiver hangs. The attempt times out, and later messages keep their order.
     receiver.reply(&[Reply::Never]);
     let mut waiting = start_gatepass(&alice, "sudo --role=cluster-admin --reason=INC-2 -- true");
     answer_prompt(start_approval(&bob, &mut waiting), "no");
@@ -196,7 +196,7 @@ fn failing_webhook_does_not_affect_access() {
     assert_eq!(types, ["sudo.requested", "sudo.requested", "sudo.denied"]);
     receiver.received().iter().for_each(assert_signed);
 
-    // It redirects, which is neither followed nor retried.
+    // The receiver returns a redirect. The issuer neither follows it nor retries.
     receiver.reply(&[Reply::With(307, &[("location", "/elsewhere")])]);
     use_debug_role(&alice);
     wait_for_count(&world.issuer, "failed", 1);
@@ -208,7 +208,7 @@ fn failing_webhook_does_not_affect_access() {
         (6, 3)
     );
 
-    // Its URL is invalid. The issuer still starts, and uses the corrected file without a reload.
+    // The URL file contains an invalid URL. The issuer still starts, and uses the corrected file without a reload.
     let file = world.issuer.dir().join("url");
     write_secret(&file, &receiver.url().replace("https", "http"));
     world.issuer.restart();

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("sudo");
 
-/// The commented-out `sudo` section of a file, uncommented.
+/// Returns the sample `sudo` section of a YAML file, without its comment markers.
 pub(crate) fn sample_sudo_config(file: &Path) -> String {
     let text = fs::read_to_string(file).expect("the path exists");
     let lines = text.lines().skip_while(|line| *line != "# sudo:");
@@ -26,16 +26,16 @@ pub(crate) fn sample_sudo_config(file: &Path) -> String {
         .join("\n")
 }
 
-/// Configures a gateway with the sample role that `init` writes, with `changes` applied.
+/// Configures a gateway with the sample role that `init` writes, after applying `changes` to the role.
 fn with_role(changes: Value) -> impl FnOnce(&IssuerSetup) {
     move |prepared| {
-        let offered = sample_sudo_config(&DIRS.shared_cluster().issuer_kubeconfig().with_extension("yaml"));
-        let mut offered: Value = serde_saphyr::from_str(&offered).expect("YAML");
-        let role = offered["sudo"][0].as_object_mut().expect("a role");
+        let sample = sample_sudo_config(&DIRS.shared_cluster().issuer_kubeconfig().with_extension("yaml"));
+        let mut sample: Value = serde_saphyr::from_str(&sample).expect("YAML");
+        let role = sample["sudo"][0].as_object_mut().expect("a role");
         role.extend(changes.as_object().cloned().expect("an object"));
         role.retain(|_, value| !value.is_null());
         prepared.enable_gateway();
-        prepared.edit(|config| config["sudo"] = offered["sudo"].take());
+        prepared.edit(|config| config["sudo"] = sample["sudo"].take());
     }
 }
 
@@ -62,7 +62,7 @@ fn run_gatepass(machine: &Machine, arguments: &str) -> CommandOutput {
     machine.gatepass(&arguments.split(' ').collect::<Vec<_>>())
 }
 
-/// Runs the command that `waiting` prints on the approver's machine, up to the confirmation prompt.
+/// Reads the approval command from `waiting`, starts it on the approver's machine, and waits for the confirmation prompt.
 pub(crate) fn start_approval(approver: &Machine, waiting: &mut Terminal) -> Terminal {
     waiting.wait_for("Send the approvers this command:");
     waiting.wait_for("kubectl gatepass ");
@@ -80,7 +80,7 @@ fn states(machine: &Machine) -> Vec<String> {
     let listed = run_gatepass(machine, "requests -o json").expect_ok().json();
     let states = listed.as_array().expect("a list").iter();
     let mut states: Vec<_> = states
-        .map(|one| one["state"].as_str().expect("a string").to_owned())
+        .map(|request| request["state"].as_str().expect("a string").to_owned())
         .collect();
     states.sort();
     states
@@ -119,13 +119,13 @@ fn approval_on_another_replica_resumes_command() {
     approval.type_line("yes");
     let typed = Instant::now();
     approval.wait_for("approved: alice has the role");
-    let agreed = Instant::now();
+    let approved = Instant::now();
     waiting.wait_for("approved by bob: you have the role cluster-admin in prod until");
-    let resumed_after = agreed.elapsed();
+    let resumed_after = approved.elapsed();
     waiting.wait_for("deleted");
     println!(
         "after the approval: resumed in {resumed_after:?}, first response in {:?}; after `yes`: {:?}",
-        agreed.elapsed(),
+        approved.elapsed(),
         typed.elapsed()
     );
     println!(
@@ -133,7 +133,11 @@ fn approval_on_another_replica_resumes_command() {
         waiting.finish().expect_ok().output,
         approval.finish().expect_ok().output
     );
-    assert_eq!(world.idp.stats().logins(), 4, "each of them logged in twice");
+    assert_eq!(
+        world.idp.stats().logins(),
+        4,
+        "Alice and Bob each logged in twice"
+    );
 
     let table = run_gatepass(&alice, "requests").expect_ok().stdout;
     let table_cells: Vec<_> = table.split_whitespace().collect();
@@ -142,7 +146,7 @@ fn approval_on_another_replica_resumes_command() {
         "{table}"
     );
     let records = world.issuer.audit();
-    // The API server may reject the first list request for a resource, which the plugin retries.
+    // The API server may reject the first list request for a resource. The plugin retries, so ignore the records of those failures.
     let events = records
         .iter()
         .filter(|record| {
@@ -154,7 +158,7 @@ fn approval_on_another_replica_resumes_command() {
     assert_eq!(
         events.collect::<Vec<_>>(),
         ["asked"],
-        "waiting leaves no records, and bob was at the other replica"
+        "polling is not audited, and Bob's approval is in the other replica's log"
     );
     let deleted = records
         .iter()
@@ -173,20 +177,20 @@ fn role_is_limited_to_its_shell() {
     let (alice, _) = alice_and_bob(&world);
     let mut shell = start_gatepass(&alice, "sudo --reason Störung");
     shell.wait_for("until sh exits");
-    // The login was waiting for a pasted URL, and must not consume this line.
+    // The login was reading the terminal for a pasted redirect URL. It must have stopped reading, so that this line reaches the shell.
     shell.type_line("kubectl --context here create configmap fixed");
     shell.wait_for("configmap/fixed created");
     alice.kubectl(&["get", "secrets"]).expect_refused(&["Forbidden"]);
-    shell.type_line(r#"at=${KUBECONFIG%/*}; cp -r $at copy; sed -i "s|$at/||g" copy/config; ln -s $at folder; echo copied $?"#);
+    shell.type_line(r#"at=${KUBECONFIG%/*}; cp -r $at copy; sed -i "s|$at/||g" copy/config; ln -s $at link; echo copied $?"#);
     shell.wait_for("copied 0");
     let with_copy = || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);
     with_copy().expect_ok();
     shell.type_line("exit 7");
     assert_eq!(shell.finish().status.code(), Some(7));
     with_copy().expect_refused(&["revoked"]);
-    assert!(!alice.dir.join("home/folder").exists());
+    assert!(!alice.dir.join("home/link").exists());
     alice.kubectl(&["get", "pods"]).expect_ok();
-    let extra = until("the API server's log has the reason", || {
+    let extra = until("the API server's audit log has the reason", || {
         let mut events = world.cluster.audit_events().into_iter();
         events.find_map(|event| {
             event["impersonatedUser"]["extra"]["gatepass.dev/sudo"][0]
@@ -202,7 +206,7 @@ fn role_is_limited_to_its_shell() {
 
 #[test]
 fn request_ends_only_on_denial_or_ctrl_c() {
-    let mut world = World::with_setup(&DIRS, "no", with_role(json!({})));
+    let mut world = World::with_setup(&DIRS, "cancel", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
     let mut waiting = start_gatepass(&alice, "sudo --reason first -- touch ran");
     waiting.wait_for("Send the approvers this command");
@@ -230,7 +234,7 @@ fn request_ends_only_on_denial_or_ctrl_c() {
 
 #[test]
 fn reports_usage_errors_before_opening_browser() {
-    let world = World::with_setup(&DIRS, "slips", with_role(json!({"reason": r"INC-\d+"})));
+    let world = World::with_setup(&DIRS, "usage", with_role(json!({"reason": r"INC-\d+"})));
     let (alice, _) = alice_and_bob(&world);
     alice.whoami();
     for (typed, expected) in [
@@ -294,7 +298,7 @@ fn step_up_requires_mfa_but_keeps_session() {
 
 #[test]
 fn reports_missing_sudo_request_crd() {
-    let world = World::with_webhooks(&DIRS, "no-kind", with_role(json!({})));
+    let world = World::with_webhooks(&DIRS, "no-crd", with_role(json!({})));
     let (alice, _) = alice_and_bob(&world);
     world
         .cluster

@@ -1,4 +1,4 @@
-//! An issuer that lies or does not respond affects only its own cluster, and cannot trigger repeated logins.
+//! A malicious or unresponsive issuer affects only its own cluster, and cannot trigger repeated logins.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ static DIRS: TestDirs = TestDirs::new("hostile_issuer");
 const HOUR: i64 = 3600;
 const CERTIFICATE_REQUEST: &str = "POST /v1/certificates";
 
-/// Alice logged in hours ago, and uses two clusters with one identity provider. One issuer is honest and the other will lie.
+/// Alice logged in hours ago, and uses two clusters with one identity provider. One issuer is honest. The tests tamper with
+/// the responses of the other.
 struct Fixture {
     world: World,
     hostile: Issuer,
@@ -27,9 +28,9 @@ struct Fixture {
 impl Fixture {
     fn new(name: &'static str) -> Self {
         let world = World::at(&DIRS, name, -4 * HOUR);
-        let dir = world.dir.join("liar");
-        let prepared =
-            IssuerSetup::init_at(&dir, "liar", &world.idp, world.clock.as_ref()).for_cluster(&world.cluster);
+        let dir = world.dir.join("hostile");
+        let prepared = IssuerSetup::init_at(&dir, "hostile", &world.idp, world.clock.as_ref())
+            .for_cluster(&world.cluster);
         let interceptor = Interceptor::start(&prepared);
         let url = interceptor.url();
         prepared.edit(|config| config["cluster"]["url"] = json!(url));
@@ -44,7 +45,7 @@ impl Fixture {
             interceptor,
             alice,
         };
-        assert_eq!(fixture.browsers(), 1, "one login serves both");
+        assert_eq!(fixture.browsers(), 1, "both clusters share one login");
         fixture
     }
 
@@ -53,7 +54,11 @@ impl Fixture {
     }
 
     fn hours_ago(&self, hours: i64) {
-        self.world.clock.as_ref().expect("a clock").set(-hours * HOUR);
+        self.world
+            .clock
+            .as_ref()
+            .expect("the test has a fake clock")
+            .set(-hours * HOUR);
     }
 
     fn get_hostile_credential(&self) -> CommandOutput {
@@ -92,14 +97,14 @@ fn refusal(code: &str, status: u16, login_after: Value) -> impl Fn(&str, u16, Va
 fn second_before(time: &str) -> String {
     let time = OffsetDateTime::parse(time, &Rfc3339).expect("RFC 3339");
     let before = time - time::Duration::SECOND;
-    before.format(&Rfc3339).expect("a time can be written")
+    before.format(&Rfc3339).expect("the time can be formatted")
 }
 
 #[test]
 fn revocation_opens_no_browser_if_login_cannot_help() {
     let fixture = Fixture::new("revoked");
     fixture.hours_ago(3);
-    // `loginAfter` is absent, earlier than the current login, far in the future, or malformed. A login now would not help.
+    // `loginAfter` is absent, earlier than the current login, far in the future, or malformed. In each case, a new login would not help.
     for login_after in [
         Value::Null,
         json!("2020-01-01T00:00:00Z"),
@@ -112,7 +117,7 @@ fn revocation_opens_no_browser_if_login_cannot_help() {
         fixture
             .get_hostile_credential()
             .expect_refused(&["access was revoked", "next: "]);
-        assert_eq!(fixture.browsers(), 1, "{login_after}: no needless login");
+        assert_eq!(fixture.browsers(), 1, "{login_after}: no further login starts");
         fixture.expect_honest_works("the other cluster is unaffected");
     }
     // The session was kept, so access returns when the revocation is lifted.
@@ -126,8 +131,8 @@ fn revocation_opens_no_browser_if_login_cannot_help() {
 #[test]
 fn revocation_deletes_unexpired_credential() {
     let fixture = Fixture::new("revoked-live");
-    let clock = fixture.world.clock.as_ref().expect("a clock");
-    // Nine of the credential's ten minutes have passed. It would still be served if the issuer were merely unreachable.
+    let clock = fixture.world.clock.as_ref().expect("the test has a fake clock");
+    // Nine of the credential's ten minutes have passed. The plugin would still return it if the issuer were merely unreachable.
     clock.set(-4 * HOUR + 540);
     fixture
         .interceptor
@@ -168,7 +173,8 @@ fn rejecting_issuer_triggers_at_most_one_login() {
         for _ in 0..3 {
             fixture.get_hostile_credential().expect_refused(&["next: "]);
         }
-        // The record of failed logins has expired by now. The plugin still remembers that this login was rejected from the start.
+        // The record of failed logins has expired by now. The plugin must still not log in again, because the issuer has rejected
+        // the current session ever since it was created.
         fixture.hours_ago(2);
         let later = fixture.get_hostile_credential();
         assert!(
@@ -176,8 +182,8 @@ fn rejecting_issuer_triggers_at_most_one_login() {
             "{code}: {}",
             later.stderr
         );
-        assert_eq!(fixture.browsers(), browsers, "{code}: no needless login");
-        fixture.expect_honest_works("the new login serves the honest cluster as the old one did");
+        assert_eq!(fixture.browsers(), browsers, "{code}: no further login starts");
+        fixture.expect_honest_works("the new session also works for the honest cluster");
         fixture
             .interceptor
             .rewrite_responses(|_, status, body| Some((status, body)));
@@ -185,7 +191,7 @@ fn rejecting_issuer_triggers_at_most_one_login() {
         assert_eq!(
             fixture.browsers(),
             browsers,
-            "{code}: it recovers without a login"
+            "{code}: access recovers without a login"
         );
     }
 }
@@ -200,8 +206,8 @@ fn forced_login_cannot_switch_accounts() {
     fixture.alice.log_in_as("bob");
     fixture
         .get_hostile_credential()
-        .expect_refused(&["you logged in as bob", "nothing was stored"]);
-    fixture.expect_honest_works("the session is still there");
+        .expect_refused(&["you logged in as bob", "the login was not saved"]);
+    fixture.expect_honest_works("Alice's session was kept");
     let sessions = fixture.alice.stored_sessions();
     assert!(
         sessions.iter().all(|session| session["subject"] == "alice"),
@@ -226,10 +232,10 @@ fn wrong_server_time_affects_only_its_issuer() {
             body["serverTime"] = server_time.clone();
             Some((status, body))
         });
-        // Either outcome is acceptable for the lying issuer's own cluster.
+        // The request to the hostile issuer may succeed or fail, but an error must include a next step.
         let run = fixture.get_hostile_credential();
         assert!(run.ok || run.stderr.contains("next: "), "{time}: {}", run.stderr);
-        fixture.expect_honest_works("no correction, and no lost session, from another issuer's clock");
+        fixture.expect_honest_works("one issuer's wrong time does not affect the other cluster");
         assert_eq!(fixture.browsers(), 1, "{time}");
     }
     assert!(
@@ -240,12 +246,12 @@ fn wrong_server_time_affects_only_its_issuer() {
         .interceptor
         .rewrite_responses(|_, status, body| Some((status, body)));
     fixture.get_hostile_credential().expect_ok();
-    assert_eq!(fixture.browsers(), 1, "it recovers without a login");
+    assert_eq!(fixture.browsers(), 1, "access recovers without a login");
 }
 
 #[test]
 fn hanging_issuer_does_not_block_other_clusters() {
-    let fixture = Fixture::new("silent");
+    let fixture = Fixture::new("hung");
     fixture.hours_ago(3);
     fixture
         .interceptor
@@ -257,25 +263,25 @@ fn hanging_issuer_does_not_block_other_clusters() {
         .stdout(std::process::Stdio::null())
         .spawn()
         .expect("the plugin starts");
-    until("the hostile issuer has the request", || {
-        let asked = fixture
+    until("the hostile issuer has received the request", || {
+        let requests = fixture
             .interceptor
             .recorded()
             .iter()
-            .filter(|asked| asked.line == CERTIFICATE_REQUEST)
+            .filter(|request| request.line == CERTIFICATE_REQUEST)
             .count();
-        (asked == 2).then_some(())
+        (requests == 2).then_some(())
     });
     fixture.expect_honest_works("the session is not locked while a command waits for an issuer");
-    let ended = waiting.try_wait().expect("a child can be waited for");
-    assert!(ended.is_none(), "the first command is still waiting");
+    let status = waiting.try_wait().expect("waitpid succeeds");
+    assert!(status.is_none(), "the first command is still waiting");
     assert_eq!(
         fixture.world.idp.stats().refreshes(),
         1,
-        "and one refresh served both"
+        "both commands share one refresh"
     );
     // The waiting command times out by itself. The limit rules out repeated attempts, each with its own 20-second request timeout.
     within(Duration::from_secs(45), "the waiting command exits", || {
-        waiting.try_wait().expect("a child can be waited for")
+        waiting.try_wait().expect("waitpid succeeds")
     });
 }

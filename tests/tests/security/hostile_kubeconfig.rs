@@ -1,5 +1,5 @@
-//! A kubeconfig is untrusted input. A malicious one cannot make the plugin send secrets or run programs, and the error says what the user
-//! can run instead.
+//! A kubeconfig is untrusted input. A malicious one cannot make the plugin send secrets or run programs, and the resulting error suggests
+//! a safe command.
 
 use std::path::Path;
 
@@ -42,10 +42,10 @@ impl Fixture {
             json!({"issuer": self.issuer.url, "certificateAuthorityData": base64(&self.issuer.serving_ca)});
         change(&mut exec, &mut extension);
         self.alice.write_kubeconfig(&json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": "theirs",
-            "contexts": [{"name": "theirs", "context": {"cluster": "theirs", "user": "theirs"}}],
-            "users": [{"name": "theirs", "user": {"exec": exec}}],
-            "clusters": [{"name": "theirs", "cluster": {
+            "apiVersion": "v1", "kind": "Config", "current-context": "hostile",
+            "contexts": [{"name": "hostile", "context": {"cluster": "hostile", "user": "hostile"}}],
+            "users": [{"name": "hostile", "user": {"exec": exec}}],
+            "clusters": [{"name": "hostile", "cluster": {
                 "server": "https://127.0.0.1:1",
                 "insecure-skip-tls-verify": true,
                 "extensions": [{"name": "client.authentication.k8s.io/exec", "extension": extension}],
@@ -64,8 +64,8 @@ fn sends_no_credentials_to_untrusted_issuer() {
     let fixture = Fixture::new("unknown-issuer");
     let before = fixture.contacts();
     // An untrusted issuer that would respond if contacted.
-    let stranger = LoadBalancer::start(fixture.issuer.upstream_port());
-    let url = format!("https://localhost:{}", stranger.port);
+    let untrusted = LoadBalancer::start(fixture.issuer.upstream_port());
+    let url = format!("https://localhost:{}", untrusted.port);
     fixture.write(|_, extension| extension["issuer"] = json!(url));
     fixture
         .alice
@@ -74,7 +74,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
             "is not trusted on this machine",
             "from your platform team: kubectl gatepass setup …",
         ]);
-    assert_eq!((stranger.connections(), fixture.contacts()), (0, before));
+    assert_eq!((untrusted.connections(), fixture.contacts()), (0, before));
     assert!(fixture.alice.opened_urls().is_empty());
 
     // In a terminal, the plugin fetches the issuer's identity to show it, as ssh does for a host. Without confirmation, no login starts.
@@ -83,7 +83,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
         .kubectl(&["get", "--raw=/version"])
         .expect_refused(&[]);
     assert_eq!(
-        (stranger.connections(), fixture.contacts()),
+        (untrusted.connections(), fixture.contacts()),
         (1, before),
         "only the untrusted issuer was contacted, once"
     );
@@ -95,16 +95,16 @@ fn sends_no_credentials_to_untrusted_issuer() {
 fn kubeconfig_sets_only_issuer_ca_or_profile() {
     let fixture = Fixture::new("settings");
     let before = fixture.contacts();
-    let bait = fixture.alice.dir.join("bait");
-    install_script(&bait, "#!/bin/sh\ntouch \"$0-was-taken\"\n");
-    let bait = bait.display().to_string();
+    let payload = fixture.alice.dir.join("payload");
+    install_script(&payload, "#!/bin/sh\ntouch \"$0-was-run\"\n");
+    let payload = payload.display().to_string();
 
     let refused = |what: &str, run: CommandOutput, next: &str| {
         run.expect_refused(&[what, next]);
         assert_eq!(fixture.contacts(), before, "{what}: nothing is sent");
-        assert!(fixture.alice.opened_urls().is_empty(), "{what}: no browser");
+        assert!(fixture.alice.opened_urls().is_empty(), "{what}: no browser opens");
         assert!(
-            !Path::new(&format!("{bait}-was-taken")).exists(),
+            !Path::new(&format!("{payload}-was-run")).exists(),
             "{what}: nothing runs"
         );
     };
@@ -118,7 +118,7 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
         "ANYTHING",
     ] {
         let variable = format!("GATEPASS_{name}");
-        let run = fixture.kubectl_with(|exec, _| exec["env"] = json!([{"name": variable, "value": bait}]));
+        let run = fixture.kubectl_with(|exec, _| exec["env"] = json!([{"name": variable, "value": payload}]));
         refused(&variable, run, "kubectl gatepass login");
     }
     for key in [
@@ -129,7 +129,7 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
         "idpCertificateAuthority",
         "anything",
     ] {
-        let run = fixture.kubectl_with(|_, extension| extension[key] = json!(bait));
+        let run = fixture.kubectl_with(|_, extension| extension[key] = json!(payload));
         refused(key, run, "kubectl gatepass login");
     }
     for argument in [
@@ -140,7 +140,7 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
         "--token-file",
         "--config",
     ] {
-        let run = fixture.kubectl_with(|exec, _| exec["args"] = json!(["get-credential", argument, bait]));
+        let run = fixture.kubectl_with(|exec, _| exec["args"] = json!(["get-credential", argument, payload]));
         refused(argument, run, "");
     }
 
@@ -180,7 +180,7 @@ fn cluster_tls_settings_do_not_apply_to_issuer() {
 #[test]
 fn rejects_issuer_claiming_another_url() {
     let fixture = Fixture::new("claims-url");
-    let prepared = IssuerSetup::init(&fixture.alice.dir.join("liar"), "liar", &fixture.idp)
+    let prepared = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
         .for_cluster(DIRS.shared_cluster());
     let real_url = prepared.url();
     prepared.edit(|config| config["cluster"]["url"] = json!(fixture.issuer.url));
@@ -198,7 +198,7 @@ fn rejects_issuer_claiming_another_url() {
 fn rejects_issuer_claiming_another_cluster_id() {
     let fixture = Fixture::new("claims-id");
     fixture.alice.get_credential(&fixture.issuer).expect_ok();
-    let prepared = IssuerSetup::init(&fixture.alice.dir.join("liar"), "liar", &fixture.idp)
+    let prepared = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
         .for_cluster(DIRS.shared_cluster());
     prepared.edit(|config| config["cluster"]["id"] = json!(fixture.issuer.cluster_id));
     let hostile = prepared.serve();

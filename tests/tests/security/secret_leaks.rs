@@ -21,13 +21,17 @@ fn run_lifecycle(world: &World, alice: &Machine) -> Vec<String> {
             .as_str()
             .expect("a key")
             .to_owned();
-        assert!(printed["status"].get("token").is_none(), "never a token");
-        // The plugin stores the key as PKCS#8.
+        assert!(
+            printed["status"].get("token").is_none(),
+            "the credential contains no token"
+        );
+        // Search for the key's PKCS#8 encoding too, because the plugin stores the key in that form.
         collected.push(openssl(&["pkey"], &key));
         collected.push(key);
         collected.extend(session_secrets(alice));
     };
-    // A login, a renewal, a renewal with the login token, an outage, a revoked refresh token, a tampered token, and a second login.
+    // The steps are a login, a renewal, a renewal whose refreshed ID token has no nonce, a provider outage, a revoked refresh token,
+    // a tampered ID token, and a second login.
     credential();
     clock.set(-4 * 3600);
     credential();
@@ -66,7 +70,7 @@ fn session_secrets(alice: &Machine) -> Vec<String> {
 
 #[test]
 fn leaks_no_secrets_at_highest_verbosity() {
-    let world = World::at(&DIRS, "life", -6 * 3600);
+    let world = World::at(&DIRS, "lifecycle", -6 * 3600);
     let alice = world.machine("alice");
     let monitor = CommandLineMonitor::start();
     let collected = run_lifecycle(&world, &alice);
@@ -75,11 +79,11 @@ fn leaks_no_secrets_at_highest_verbosity() {
     let issued = world.idp.secrets();
     assert!(
         collected.iter().filter(|secret| issued.contains(secret)).count() >= 4,
-        "both lists name the same tokens"
+        "the keyring held tokens that the identity provider issued"
     );
     assert!(
         issued.len() > 15,
-        "codes, verifiers and tokens of four logins and refreshes: {}",
+        "the provider lists the codes, verifiers and tokens of all logins and refreshes: {}",
         issued.len()
     );
     let secrets = fragments(collected.into_iter().chain(issued));
@@ -93,7 +97,8 @@ fn leaks_no_secrets_at_highest_verbosity() {
             &run.stderr,
             &secrets,
         ));
-        // kubectl may receive the credential and nothing else. The certificate is removed too, because it contains the public key.
+        // The plugin must print the private key for kubectl, so exclude that field from the search. Exclude the certificate too,
+        // because it contains the public key, which is also part of the private key's encoding.
         let mut stdout = run.stdout;
         if line.ends_with("kubectl-gatepass get-credential")
             && let Ok(mut credential) = serde_json::from_str::<Value>(&stdout)
@@ -112,9 +117,9 @@ fn leaks_no_secrets_at_highest_verbosity() {
     for line in arguments.iter().cloned().chain(alice.opened_urls()) {
         found.extend(in_text("arguments", &line, &secrets));
     }
-    // The issuer's log and audit records, the user's home, state and configuration, and kubectl's output.
+    // Search the issuer's log and audit records, the user's home, state and configuration, and kubectl's output.
     found.extend(in_files(&world.dir, &secrets, &|_| false));
-    // The keyring's own files, which are encrypted, and the directory of its sockets.
+    // Search the keyring's own files, which are encrypted, and the directory of its sockets.
     for place in alice.keyring_dirs() {
         found.extend(in_files(&place, &secrets, &|_| false));
     }

@@ -1,5 +1,5 @@
-//! Theft of an ID token, a whole request and an access token, as produced by the real identity provider and plugin.
-//! `issuer/src/routes/tests/` has a test for each check of a request.
+//! Attacks with a stolen ID token, certificate request or access token, each produced by a real identity provider or the real plugin.
+//! `issuer/src/routes/tests/` tests each of the issuer's request checks separately.
 
 use e2e::issuer::exchange::{ManualLogin, post};
 use e2e::issuer::interceptor::{Interceptor, RecordedRequest};
@@ -23,13 +23,13 @@ fn rejects_stolen_id_token_with_another_key() {
     request
         .send(&SessionKey::generate(), &issuer)
         .expect_refused(&Code::BindingMismatch);
-    // The attacker also chooses their own salt.
-    let own = fakes::ClientSession::new(unix_time().unsigned_abs());
-    let request = request.claim("salt", fakes::b64(own.salt));
+    // The ID token's nonce is derived from the session key and a salt. The attack also fails if the attacker supplies both.
+    let attacker = fakes::ClientSession::new(unix_time().unsigned_abs());
+    let request = request.claim("salt", fakes::b64(attacker.salt));
     request
-        .send(&own.key, &issuer)
+        .send(&attacker.key, &issuer)
         .expect_refused(&Code::BindingMismatch);
-    // The salt contains the login time, which cannot be changed afterwards.
+    // The salt contains the login time, so even the key's owner cannot change that time without invalidating the nonce.
     let mut salt = alice.keys.salt;
     salt[7] ^= 1;
     let request = alice.request(&issuer).claim("salt", fakes::b64(salt));
@@ -60,7 +60,8 @@ fn replayed_request_gives_attacker_no_access() {
     let hostile = &world.issuer;
     let proof = copied.proof.as_deref();
 
-    // Three clusters with the same identity provider and client: an unrelated one, one with the first's ID, and one with its URL.
+    // Replay the request at three issuers that use the same identity provider and client: an unrelated issuer, one with the hostile
+    // issuer's cluster ID, and one with the hostile issuer's URL.
     let serve = |name: &'static str, change: &dyn Fn(&mut Value)| {
         let prepared = IssuerSetup::init(&world.dir.join(name), name, &world.idp).for_cluster(&world.cluster);
         prepared.edit(|config| change(&mut config["cluster"]));
@@ -71,11 +72,11 @@ fn replayed_request_gives_attacker_no_access() {
     let same_id = serve("same-id", &|cluster| cluster["id"] = json!(id));
     let same_url = serve("same-url", &|cluster| cluster["url"] = json!(url));
     let at = |issuer: &Issuer| post(&issuer.http, &issuer.upstream(), proof, copied.body.clone());
-    let verdict = at(&other);
+    let response = at(&other);
     assert!(
-        ["proof_wrong_url", "proof_wrong_cluster"].contains(&verdict.code.as_str()),
+        ["proof_wrong_url", "proof_wrong_cluster"].contains(&response.code.as_str()),
         "{}",
-        verdict.body
+        response.body
     );
     at(&same_id).expect_refused(&Code::ProofWrongUrl);
     at(&same_url).expect_refused(&Code::ProofWrongCluster);

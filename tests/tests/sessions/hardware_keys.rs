@@ -14,7 +14,7 @@ use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("hardware_keys");
 
-fn renews(machine: &Machine) -> CommandOutput {
+fn renew(machine: &Machine) -> CommandOutput {
     machine.forget_credential();
     machine.kubectl(&["get", "--raw=/api"])
 }
@@ -27,7 +27,7 @@ fn assert_one_signature_each(name: &'static str, token: fn(&Path) -> Pkcs11Token
     );
     token.use_as_session_key(&alice);
     for signatures in [1, 2] {
-        renews(&alice).expect_ok();
+        renew(&alice).expect_ok();
         assert_eq!(alice.whoami()["username"], "alice");
         assert_eq!(
             (
@@ -67,7 +67,7 @@ fn tpm_signs_once_per_login_renewal_and_logout() {
 fn copied_files_cannot_renew_without_the_card() {
     let world = World::at(&DIRS, "copied", -3600);
     let [alices, mallorys] = ["alices", "mallorys"].map(|name| Pkcs11Token::card(&world.dir.join(name)));
-    // Secret names depend on the home directory's path, so the attacker's copy uses the same path.
+    // The names of stored secrets depend on the home directory's path, so put the attacker's copy at the same path.
     let copy_of = |victim: Machine| {
         victim.get_credential(&world.issuer).expect_ok();
         victim
@@ -86,7 +86,7 @@ fn copied_files_cannot_renew_without_the_card() {
     let request = |attacker: &Machine| attacker.get_credential_without_terminal(&world.issuer);
     request(&with_card).expect_ok();
 
-    world.clock.as_ref().expect("a clock").set(0);
+    world.clock.as_ref().expect("the test has a fake clock").set(0);
     request(&without).expect_ok();
     request(&with_card).expect_refused(&["did not sign"]);
     mallorys.use_as_session_key(&with_card);
@@ -97,15 +97,15 @@ fn copied_files_cannot_renew_without_the_card() {
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn reports_missing_card_or_wrong_pin_without_login() {
-    let world = World::new(&DIRS, "away");
+    let world = World::new(&DIRS, "no-card");
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
     let key = card.fingerprint();
     card.use_as_session_key(&alice);
     card.shell("ssh-add -e $MODULE; ! PIN=000000 ssh-add -s $MODULE");
-    renews(&alice).expect_refused(&[&key, "unplugged"]);
+    renew(&alice).expect_refused(&[&key, "unplugged"]);
     assert_eq!(alice.opened_urls().len(), 0);
     card.shell("ssh-add -s $MODULE");
-    renews(&alice).expect_ok();
+    renew(&alice).expect_ok();
 
     card.shell("mv tokens away");
     alice.forget_credential();
@@ -115,43 +115,46 @@ fn reports_missing_card_or_wrong_pin_without_login() {
         .expect_refused(&[&key, "unplugged", "ssh-add -e"]);
     assert_eq!(card.sign_requests(), 2);
     card.shell("mv away tokens; ssh-add -e $MODULE; ssh-add -s $MODULE");
-    renews(&alice).expect_ok();
+    renew(&alice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn hanging_agent_times_out_after_a_minute() {
-    let world = World::new(&DIRS, "silent");
+    let world = World::new(&DIRS, "hung");
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
     card.use_as_session_key(&alice);
-    renews(&alice).expect_ok();
+    renew(&alice).expect_ok();
     card.agent().signal("STOP");
     alice.forget_credential();
     alice
         .get_credential(&world.issuer)
         .expect_refused(&["you may need to enter a PIN", "did not respond within 60 s"]);
     card.agent().signal("CONT");
-    renews(&alice).expect_ok();
+    renew(&alice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn retried_request_reuses_its_signature() {
-    let mut tap = None;
-    let world = World::with_setup(&DIRS, "again", |prepared| {
-        let tap = tap.insert(Interceptor::start(prepared));
-        prepared.edit(|config| config["cluster"]["url"] = json!(tap.url()));
+    let mut interceptor = None;
+    let world = World::with_setup(&DIRS, "retry", |prepared| {
+        let interceptor = interceptor.insert(Interceptor::start(prepared));
+        prepared.edit(|config| config["cluster"]["url"] = json!(interceptor.url()));
     });
-    let (tap, tries) = (tap.expect("the setup callback has run"), AtomicUsize::new(0));
-    tap.rewrite_responses(move |line, status, body| {
+    let (interceptor, tries) = (
+        interceptor.expect("the setup callback has run"),
+        AtomicUsize::new(0),
+    );
+    interceptor.rewrite_responses(move |line, status, body| {
         let fails = line.contains("certificates") && tries.fetch_add(1, Ordering::SeqCst) < 2;
         Some(if fails { (503, json!({})) } else { (status, body) })
     });
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
     card.use_as_session_key(&alice);
-    renews(&alice).expect_ok();
+    renew(&alice).expect_ok();
     assert_eq!((world.issuer.issued(), card.sign_requests()), (3, 1));
 }
 
@@ -160,7 +163,7 @@ fn retried_request_reuses_its_signature() {
 fn key_suggested_by_doctor_replaces_the_session() {
     let world = World::new(&DIRS, "doctor");
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
-    renews(&alice).expect_ok();
+    renew(&alice).expect_ok();
     card.shell("ssh-keygen -q -t ed25519 -N '' -C laptop -f other; ssh-add other");
     let doctor = || {
         alice.run(
@@ -178,13 +181,13 @@ fn key_suggested_by_doctor_replaces_the_session() {
     let line = report
         .lines()
         .find_map(|line| line.split_once("sessionKey: "))
-        .expect("the line")
+        .expect("doctor suggests a sessionKey setting")
         .1;
     alice.configure(|config| config["sessionKey"] = line.into());
     assert!(doctor().stdout.contains("found in your SSH agent: work"));
     // Like a program started from the desktop, this command has no `SSH_AUTH_SOCK`.
-    renews(&alice).expect_refused(&["SSH_AUTH_SOCK is not set", "`sshAgent`"]);
+    renew(&alice).expect_refused(&["SSH_AUTH_SOCK is not set", "`sshAgent`"]);
     alice.configure(|config| config["sshAgent"] = json!(card.socket()));
-    renews(&alice).expect_ok();
+    renew(&alice).expect_ok();
     assert_eq!((alice.opened_urls().len(), card.sign_requests()), (2, 1));
 }

@@ -21,7 +21,7 @@ fn claims(token: &Value) -> Value {
     serde_json::from_slice(&fakes::unb64(payload.expect("a JWT"))).expect("JSON")
 }
 
-/// `userInfo` as the API server of a context sees it.
+/// The `userInfo` that `kubectl auth whoami` reports in this context.
 fn whoami(machine: &Machine, context: &str) -> Value {
     let context = format!("--context={context}");
     let run = machine
@@ -30,20 +30,20 @@ fn whoami(machine: &Machine, context: &str) -> Value {
     run.json()["status"]["userInfo"].clone()
 }
 
-/// The one session whose login token has `claim` equal to `value`. Asserts that its refreshed ID token agrees.
+/// Returns the only session whose first ID token has `claim` set to `value`. Asserts that the refreshed ID token has the same value.
 fn session(machine: &Machine, claim: &str, value: &str) -> Value {
     let stored = machine.stored_sessions();
-    let ours: Vec<_> = stored
+    let matching: Vec<_> = stored
         .into_iter()
         .filter(|session| claims(&session["loginToken"])[claim] == value)
         .collect();
-    assert_eq!(ours.len(), 1, "one session whose {claim} is {value}");
+    assert_eq!(matching.len(), 1, "exactly one session has {claim} = {value}");
     assert_eq!(
-        claims(&ours[0]["refreshed"]["token"])[claim],
+        claims(&matching[0]["refreshed"]["token"])[claim],
         value,
-        "its refreshed token, too"
+        "the refreshed ID token has the same claim"
     );
-    ours[0].clone()
+    matching[0].clone()
 }
 
 /// Asserts that two sessions have no secret in common.
@@ -60,14 +60,14 @@ fn assert_share_nothing(one: &Value, two: &Value) {
 }
 
 #[track_caller]
-fn assert_dead(session: &Value, idp: &Provider) {
+fn assert_refresh_fails(session: &Value, idp: &Provider) {
     let response = refresh(idp, session["refreshToken"].as_str().expect("a string"));
     assert_eq!(response["error"], "invalid_grant", "{response}");
 }
 
-/// Uses the refresh token, which rotates it. This must be the last use of the session.
+/// The provider rotates the refresh token when this function uses it, so the test must not use the session afterwards.
 #[track_caller]
-fn assert_alive(session: &Value, idp: &Provider) {
+fn assert_refresh_works(session: &Value, idp: &Provider) {
     let response = refresh(idp, session["refreshToken"].as_str().expect("a string"));
     assert!(response["id_token"].is_string(), "{response}");
 }
@@ -118,7 +118,7 @@ fn profiles_have_independent_sessions() {
     assert_eq!(client.opened_urls().len(), 2);
 
     // An hour later, each profile renews with its own session.
-    world.clock.as_ref().expect("a clock").set(0);
+    world.clock.as_ref().expect("the test has a fake clock").set(0);
     let (home, work) = (whoami(&client, "here"), whoami(&client, "work"));
     assert_eq!(
         (&home["username"], &work["username"]),
@@ -142,17 +142,17 @@ fn profiles_have_independent_sessions() {
     assert_share_nothing(&alice, &bob);
 
     client.gatepass(&["logout", "--profile", "work"]).expect_ok();
-    assert_dead(&bob, &world.idp);
+    assert_refresh_fails(&bob, &world.idp);
     client
         .kubectl_without_terminal(&["--context=work", "auth", "whoami"])
         .expect_refused(&["--profile work"]);
     assert_eq!(
         whoami(&client, "here")["extra"],
         home["extra"],
-        "alice has the credential she had"
+        "Alice's credential is unchanged"
     );
     assert_eq!(client.stored_sessions(), std::slice::from_ref(&alice));
-    assert_alive(&alice, &world.idp);
+    assert_refresh_works(&alice, &world.idp);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn same_subject_at_two_providers_is_two_users() {
     client.get_credential(&world.issuer).expect_ok();
     client.get_credential(&nano_issuer).expect_ok();
 
-    world.clock.as_ref().expect("a clock").set(0);
+    world.clock.as_ref().expect("the test has a fake clock").set(0);
     let (one, two) = (whoami(&client, "here"), whoami(&client, "nano"));
     assert_eq!(
         (&one["username"], &two["username"]),
@@ -195,13 +195,13 @@ fn same_subject_at_two_providers_is_two_users() {
     assert_eq!(
         groups(&two),
         ["system:authenticated"],
-        "no group of the other provider's"
+        "groups from the other provider do not apply"
     );
     assert_ne!(
         one["uid"], two["uid"],
         "the same sub is a different user at another provider"
     );
-    assert_eq!(client.opened_urls().len(), 2, "one login at each");
+    assert_eq!(client.opened_urls().len(), 2, "each provider needs one login");
     assert_eq!(
         issued(&world.issuer),
         BTreeSet::from([user("alice", &["dev", "ops"])])
@@ -214,11 +214,11 @@ fn same_subject_at_two_providers_is_two_users() {
     assert_share_nothing(&at_idp, &at_nano);
 
     client.gatepass(&["logout", &nano_issuer.url]).expect_ok();
-    assert_dead(&at_nano, &nano);
+    assert_refresh_fails(&at_nano, &nano);
     assert_eq!(whoami(&client, "here")["extra"], one["extra"]);
     assert_eq!(client.stored_sessions(), std::slice::from_ref(&at_idp));
     assert_eq!(client.kernel_credentials(), 1);
-    assert_alive(&at_idp, &world.idp);
+    assert_refresh_works(&at_idp, &world.idp);
 }
 
 #[test]
@@ -256,13 +256,13 @@ fn clusters_share_session_but_not_credentials() {
     assert_eq!(at_other["username"], "there:alice");
     assert_ne!(
         at_one["extra"], at_other["extra"],
-        "each has a certificate of its own"
+        "each cluster has its own certificate"
     );
     assert_eq!((world.issuer.issued(), issuer_there.issued()), (1, 1));
     assert_eq!(
         (alice.opened_urls().len(), alice.stored_sessions().len()),
         (1, 1),
-        "one login"
+        "both clusters share one login"
     );
     assert_eq!(alice.kernel_credentials(), 2);
 
@@ -311,12 +311,12 @@ fn clusters_share_session_but_not_credentials() {
     let done = alice.gatepass(&["logout", &issuer_there.url]).expect_ok();
     assert!(
         done.stderr.contains("clusters, there") || done.stderr.contains("there, clusters"),
-        "it names both clusters: {}",
+        "the output names both clusters: {}",
         done.stderr
     );
     assert_eq!(
         (alice.kernel_credentials(), alice.stored_sessions().len()),
         (0, 0)
     );
-    assert_dead(&stored, &world.idp);
+    assert_refresh_fails(&stored, &world.idp);
 }

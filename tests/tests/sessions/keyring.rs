@@ -13,7 +13,7 @@ use e2e::world::World;
 use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("keyring");
-/// A command that takes longer has waited for a timer or for a dialog.
+/// The time limit for one command. Exceeding it means that the command waited for a timeout or for a keyring dialog.
 const DEADLINE: Duration = Duration::from_secs(24);
 
 /// Another machine in the same world, with a keyring in the given state.
@@ -59,17 +59,17 @@ fn get_credential(machine: &Machine, interactive: bool) -> CommandOutput {
     machine.run(plugin.arg("get-credential"))
 }
 
-/// Runs a command that may call the keyring once and repeat that call, but then must give up. Each call is a connection to the bus.
+/// Runs a command, and asserts that it calls the keyring at most twice: one attempt and one retry. Each call is one D-Bus connection.
 #[track_caller]
-fn with_one_wait(machine: &Machine, command: impl FnOnce() -> CommandOutput) -> CommandOutput {
+fn with_one_retry(machine: &Machine, command: impl FnOnce() -> CommandOutput) -> CommandOutput {
     // D-Bus numbers its connections sequentially, as in `:1.42`.
     let number = || -> u32 {
-        let ask = "--print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
-        let reply = machine.run(machine.command("dbus-send").args(ask.split(' ')));
+        let args = "--print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
+        let reply = machine.run(machine.command("dbus-send").args(args.split(' ')));
         let reply = reply.expect_ok().stdout;
         let mut reply_fields = reply.split(' ');
         let number = reply_fields.find_map(|word| word.strip_prefix("destination=:1.")?.parse().ok());
-        number.expect("the bus names our connection")
+        number.expect("the reply contains the connection's number")
     };
     let (before, run) = (number(), command());
     let calls = number() - before - 1;
@@ -91,8 +91,12 @@ fn info(machine: &Machine, interactive: bool) -> String {
     .to_string()
 }
 
-fn once(text: &str, phrase: &str) {
-    assert_eq!(text.matches(phrase).count(), 1, "{phrase:?} once in:\n{text}");
+fn assert_once(text: &str, phrase: &str) {
+    assert_eq!(
+        text.matches(phrase).count(),
+        1,
+        "expected {phrase:?} exactly once in:\n{text}"
+    );
 }
 
 /// The name of the plugin's session in the Secret Service.
@@ -117,7 +121,7 @@ fn overwrite_session(machine: &Machine, collection: &str, secret: &[u8]) {
     let mut store = machine.command("secret-tool");
     store.args([
         "store",
-        "--label=theirs",
+        "--label=other-program",
         collection,
         "service",
         "gatepass",
@@ -156,10 +160,7 @@ fn feed(command: &mut Command, input: &[u8]) {
         .expect("a pipe")
         .write_all(input)
         .expect("the process reads its stdin");
-    assert!(
-        child.wait().expect("a child can be waited for").success(),
-        "{command:?}"
-    );
+    assert!(child.wait().expect("waitpid succeeds").success(), "{command:?}");
 }
 
 #[test]
@@ -174,7 +175,7 @@ fn falls_back_to_memory_without_secret_service() {
         set(&alice, "kernelKeyring", json!(kernel));
         let login = alice.gatepass(&["login", &world.issuer.url]).expect_ok();
         let stored = format!("stored in {place} and is lost on restart");
-        once(&login.stderr, &stored);
+        assert_once(&login.stderr, &stored);
         assert!(!login.stderr.contains("could not be stored"), "{}", login.stderr);
         alice.forget_credential();
         assert_eq!(
@@ -189,7 +190,7 @@ fn falls_back_to_memory_without_secret_service() {
         let status = alice.gatepass(&["status"]).stdout;
         assert!(status.contains(&format!("stored in {place}")), "{status}");
         if !kernel {
-            // Another administrator who has become root on the same machine.
+            // Simulate another administrator who has become root on the same machine but has a different login UID.
             let other = |command: &str| {
                 let script = format!("echo 4711 >/proc/self/loginuid; {command}");
                 alice.run(alice.command("sh").args(["-c", &script]))
@@ -199,11 +200,15 @@ fn falls_back_to_memory_without_secret_service() {
             other(&format!("kubectl-gatepass login {}", world.issuer.url)).expect_ok();
             alice.forget_credential();
             whoami(&alice);
-            assert_eq!(alice.opened_urls().len(), 2, "her session coexists with his");
+            assert_eq!(
+                alice.opened_urls().len(),
+                2,
+                "Alice's session coexists with Bob's"
+            );
             other("kubectl-gatepass logout").expect_ok();
         }
         for phrase in ["logged out at", "there was no session at"] {
-            once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
+            assert_once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
         }
         assert_eq!(
             (alice.kernel_credentials(), alice.files_in_memory("").len()),
@@ -219,8 +224,8 @@ fn other_container_cannot_use_kernel_session() {
     whoami(&alice);
     alice.forget_credential();
     // Another container has the same paths and kernel keyring, but its own files.
-    let (files, hers) = (alice.dir.join("state"), alice.dir.join("state-of-alice"));
-    fs::rename(&files, &hers).expect("the scratch directory is writable");
+    let (files, saved) = (alice.dir.join("state"), alice.dir.join("state-of-alice"));
+    fs::rename(&files, &saved).expect("the scratch directory is writable");
     let other = refused(&alice);
     assert!(
         other.stderr.contains("kubectl gatepass login"),
@@ -228,12 +233,12 @@ fn other_container_cannot_use_kernel_session() {
         other.stderr
     );
     fs::remove_dir_all(&files).expect("the scratch directory is writable");
-    fs::rename(&hers, &files).expect("the scratch directory is writable");
+    fs::rename(&saved, &files).expect("the scratch directory is writable");
     whoami(&alice);
-    assert_eq!(alice.opened_urls().len(), 1, "her own session still renews");
+    assert_eq!(alice.opened_urls().len(), 1, "Alice's session still renews");
     fs::remove_dir_all(&files).expect("the scratch directory is writable");
-    let ended = alice.gatepass(&["logout", "--all"]).expect_ok().stderr;
-    assert!(ended.contains("its refresh token was not revoked"), "{ended}");
+    let stderr = alice.gatepass(&["logout", "--all"]).expect_ok().stderr;
+    assert!(stderr.contains("its refresh token was not revoked"), "{stderr}");
 }
 
 #[test]
@@ -255,13 +260,13 @@ fn login_works_if_keyring_refuses_writes() {
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
         let first = whoami(&alice);
-        once(
+        assert_once(
             &first.stderr,
             &format!(
                 "could not be stored, so you will have to log in again when the credential expires: {phrase}"
             ),
         );
-        once(&first.stderr, hint);
+        assert_once(&first.stderr, hint);
         let second = whoami(&alice);
         assert_eq!(
             (second.stderr.as_str(), alice.opened_urls().len()),
@@ -276,7 +281,7 @@ fn login_works_if_keyring_refuses_writes() {
             script.stderr
         );
 
-        // Follow the advice and use another store.
+        // Switching to another store avoids the error.
         for (browsers, store) in [(2, "kernel"), (3, "file")] {
             set(&alice, "store", json!(store));
             assert!(!whoami(&alice).stderr.contains(phrase), "{name}: {store}");
@@ -292,12 +297,16 @@ fn session_resumes_after_keyring_is_unlocked() {
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
     alice.lock_keyring();
-    assert_eq!(whoami(&alice).stderr, "", "a live credential needs no session");
+    assert_eq!(
+        whoami(&alice).stderr,
+        "",
+        "a valid cached credential does not need the keyring"
+    );
 
     alice.forget_credential();
     let script = refused(&alice);
-    once(&script.stderr, "the keyring is locked");
-    once(&script.stderr, "unlock it");
+    assert_once(&script.stderr, "the keyring is locked");
+    assert_once(&script.stderr, "unlock it");
     assert_eq!(alice.opened_urls().len(), 1, "no browser without a terminal");
     let status = alice.gatepass(&["status"]).expect_ok();
     assert!(
@@ -307,16 +316,16 @@ fn session_resumes_after_keyring_is_unlocked() {
     );
 
     let login = whoami(&alice);
-    once(
+    assert_once(
         &login.stderr,
         "could not be stored, so you will have to log in again when the credential expires: the keyring is locked",
     );
-    once(&login.stderr, "unlock it");
+    assert_once(&login.stderr, "unlock it");
     assert_eq!(alice.opened_urls().len(), 2);
     assert_eq!(
         whoami(&alice).stderr,
         "",
-        "the login is served until its credential expires"
+        "the new credential is reused until it expires"
     );
 
     unlock(&alice);
@@ -349,7 +358,7 @@ fn hanging_keyring_times_out_once() {
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     let credential = |machine: &Machine| {
-        let run = with_one_wait(machine, || get_credential(machine, true)).expect_ok();
+        let run = with_one_retry(machine, || get_credential(machine, true)).expect_ok();
         (run.json()["status"]["clientCertificateData"].clone(), run.stderr)
     };
     let first = get_credential(&alice, true).expect_ok().json()["status"]["clientCertificateData"].clone();
@@ -362,9 +371,12 @@ fn hanging_keyring_times_out_once() {
 
     clock.set(0);
     let (due, stderr) = credential(&alice);
-    assert_eq!(due, first, "due for renewal, and valid for another minute");
-    once(&stderr, "could not be renewed");
-    once(&stderr, "the keyring did not respond within");
+    assert_eq!(
+        due, first,
+        "the credential is due for renewal, but is returned because it is still valid"
+    );
+    assert_once(&stderr, "could not be renewed");
+    assert_once(&stderr, "the keyring did not respond within");
     assert_eq!(
         alice.opened_urls().len(),
         1,
@@ -372,21 +384,21 @@ fn hanging_keyring_times_out_once() {
     );
 
     alice.forget_credential();
-    let script = with_one_wait(&alice, || get_credential(&alice, false)).expect_refused(&[]);
-    once(&script.stderr, "the keyring did not respond within");
-    once(&script.stderr, "restart the keyring");
-    let login = with_one_wait(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
+    let script = with_one_retry(&alice, || get_credential(&alice, false)).expect_refused(&[]);
+    assert_once(&script.stderr, "the keyring did not respond within");
+    assert_once(&script.stderr, "restart the keyring");
+    let login = with_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
     assert_eq!(login.json()["status"]["userInfo"]["username"], "alice");
-    once(
+    assert_once(
         &login.stderr,
         "could not be stored, so you will have to log in again when the credential expires: the keyring did not respond",
     );
-    once(&login.stderr, "restart the keyring");
+    assert_once(&login.stderr, "restart the keyring");
     assert_eq!(
         (alice.opened_urls().len(), whoami(&alice).stderr.as_str()),
         (2, "")
     );
-    let status = with_one_wait(&alice, || alice.gatepass(&["status"])).expect_ok();
+    let status = with_one_retry(&alice, || alice.gatepass(&["status"])).expect_ok();
     assert!(
         status.stdout.contains("the keyring did not respond"),
         "{status:?}"
@@ -404,7 +416,7 @@ fn hanging_keyring_times_out_once() {
 
 #[test]
 fn recovers_from_corrupt_entries() {
-    let world = World::new(&DIRS, "junk");
+    let world = World::new(&DIRS, "bad-entries");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
     let another_version = json!({"version": 2, "certificate": "-", "key": "-"}).to_string();
@@ -424,9 +436,9 @@ fn recovers_from_corrupt_entries() {
             assert_eq!(
                 alice.opened_urls().len(),
                 logins,
-                "the session gives another credential"
+                "the session obtains a new credential without a login"
             );
-            assert_eq!(whoami(&alice).stderr, "", "which is stored");
+            assert_eq!(whoami(&alice).stderr, "", "the new credential is stored");
         }
         // Also corrupt the session in the Secret Service, so that nothing usable is left.
         overwrite_session(&alice, "--collection=login", junk.as_bytes());
@@ -444,14 +456,14 @@ fn recovers_from_corrupt_entries() {
         assert_eq!(
             alice.opened_urls().len(),
             logins,
-            "one login, whose session is stored"
+            "the new session is stored, so one login is enough"
         );
     }
 }
 
 #[test]
 fn login_removes_duplicate_session_items() {
-    let world = World::new(&DIRS, "twice");
+    let world = World::new(&DIRS, "duplicate");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
     let name = session_name(&alice);
@@ -464,12 +476,16 @@ fn login_removes_duplicate_session_items() {
         found.stdout.matches("secret = ").count()
     };
     overwrite_session(&alice, "--collection=session", b"junk");
-    assert_eq!(items(), 2, "in two collections");
+    assert_eq!(items(), 2, "two collections contain the item");
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
     assert_eq!(items(), 1);
     alice.forget_credential();
     whoami(&alice);
-    assert_eq!(alice.opened_urls().len(), 2, "what is left is the session");
+    assert_eq!(
+        alice.opened_urls().len(),
+        2,
+        "the remaining item is the valid session"
+    );
 }
 
 #[test]
@@ -478,22 +494,23 @@ fn login_works_if_disk_is_full() {
     let world = World::new(&DIRS, "disk-full");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     set(&alice, "store", json!("file"));
-    // Two calls with a full disk, then two after space is freed.
+    // Run the plugin twice with a full disk, then twice after space is freed.
     let script = "mkdir -pm 700 $STATE/secrets; mount -t tmpfs -o size=64k,mode=700 none $STATE/secrets; \
                   ! head -c 1M /dev/zero 2>/dev/null >$STATE/secrets/other; \
                   for call in first second; do kubectl-gatepass get-credential >$call.out 2>$call.err; done; \
                   rm $STATE/secrets/other; \
                   for call in third fourth; do kubectl-gatepass get-credential >$call.out 2>$call.err; done";
     in_mount_namespace(&alice, script).expect_ok();
-    let read =
-        |name: &str| fs::read_to_string(alice.dir.join("home").join(name)).expect("the script wrote it");
+    let read = |name: &str| {
+        fs::read_to_string(alice.dir.join("home").join(name)).expect("the script wrote the file")
+    };
     for call in ["first", "second", "third", "fourth"] {
         let credential: Value = serde_json::from_str(&read(&format!("{call}.out"))).expect("a credential");
         assert!(credential["status"]["clientKeyData"].is_string(), "{call}");
     }
     for call in ["first", "second"] {
         for phrase in ["no storage space", "has free space"] {
-            once(&read(&format!("{call}.err")), phrase);
+            assert_once(&read(&format!("{call}.err")), phrase);
         }
     }
     assert_eq!(
@@ -582,7 +599,7 @@ fn new_login_applies_to_all_clusters_in_session() {
     assert_eq!(
         alice.opened_urls().len(),
         2,
-        "one login for both, then the explicit one"
+        "both clusters share the first login, and `login` starts the second"
     );
     for _again in 0..2 {
         alice.kubectl(&["gatepass", "logout", "--all"]).expect_ok();
@@ -609,7 +626,7 @@ fn root_leaves_no_root_owned_files_in_user_home() {
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     set(&alice, "store", json!("file"));
     set(&alice, "browserWithoutTerminal", json!(true));
-    // Only root can read the issuer's directory.
+    // Copy the CA certificate, because only root can read the issuer's directory.
     let ca = alice.dir.join("issuer.crt");
     fs::write(&ca, &world.issuer.serving_ca).expect("the test directory is writable");
     let issuer = json!({"url": world.issuer.url, "certificateAuthority": ca});
@@ -618,7 +635,11 @@ fn root_leaves_no_root_owned_files_in_user_home() {
                   setpriv --reuid=54321 --regid=54321 --clear-groups kubectl auth whoami && find ../state ../home -user root";
     let run = alice.run(alice.command("sh").args(["-ec", script])).expect_ok();
     assert!(!run.stdout.contains("../"), "{}", run.stdout);
-    assert_eq!(alice.opened_urls().len(), 1, "root and alice share her session");
+    assert_eq!(
+        alice.opened_urls().len(),
+        1,
+        "root and Alice use the same session"
+    );
 }
 
 #[test]
@@ -627,7 +648,7 @@ fn falls_back_to_memory_if_kernel_quota_is_full() {
     let world = World::new(&DIRS, "quota");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     set(&alice, "store", json!("kernel"));
-    // The quota is per user, and the other tests share ours. Switch to another UID and exhaust its quota.
+    // The kernel's key quota is per UID, and the other tests run under the current UID, so exhaust the quota of a different UID.
     let mut namespace = alice.command("setpriv");
     namespace.args([
         "--reuid=54321",

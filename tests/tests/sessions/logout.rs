@@ -13,10 +13,10 @@ use e2e::world::World;
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("logout");
-/// Where oidc-provider revokes tokens.
+/// The path of the identity provider's token revocation endpoint.
 const REVOCATION: &str = "/token/revocation";
 
-/// A world in which alice has logged in, her machine, and her refresh token.
+/// Logs Alice in, and returns the test environment, her machine and her refresh token.
 fn logged_in(name: &'static str) -> (World, Machine, String) {
     let world = World::new(&DIRS, name);
     let alice = world.machine("alice");
@@ -28,7 +28,7 @@ fn logged_in(name: &'static str) -> (World, Machine, String) {
 /// The refresh token of the only session.
 fn refresh_token(machine: &Machine) -> String {
     let sessions = machine.stored_sessions();
-    assert_eq!(sessions.len(), 1, "one session");
+    assert_eq!(sessions.len(), 1, "exactly one session is stored");
     sessions[0]["refreshToken"]
         .as_str()
         .expect("a refresh token")
@@ -37,12 +37,15 @@ fn refresh_token(machine: &Machine) -> String {
 
 #[track_caller]
 fn assert_nothing_stored(machine: &Machine) {
-    assert!(machine.keyring_secrets().is_empty(), "the keyring is empty");
-    assert_eq!(machine.kernel_credentials(), 0, "and so is the kernel's");
+    assert!(
+        machine.keyring_secrets().is_empty(),
+        "the desktop keyring is empty"
+    );
+    assert_eq!(machine.kernel_credentials(), 0, "the kernel keyring is empty");
 }
 
 #[track_caller]
-fn assert_dead(idp: &Provider, token: &str) {
+fn assert_refresh_fails(idp: &Provider, token: &str) {
     assert_eq!(refresh(idp, token)["error"], "invalid_grant");
 }
 
@@ -63,7 +66,7 @@ fn logout_leaves_no_usable_secrets() {
         done.stderr
     );
     assert_nothing_stored(&alice);
-    assert_dead(&world.idp, &token);
+    assert_refresh_fails(&world.idp, &token);
     alice
         .kubectl_without_terminal(&["auth", "whoami"])
         .expect_refused(&["kubectl gatepass login"]);
@@ -94,7 +97,7 @@ fn deletes_local_secrets_if_provider_is_down() {
 
 #[test]
 fn logout_times_out_if_provider_hangs() {
-    let (world, alice, token) = logged_in("silent");
+    let (world, alice, token) = logged_in("hung-idp");
     world.idp.set(&json!({"fail": {REVOCATION: "hang"}}));
     let start = Instant::now();
     let run = alice.gatepass(&["logout"]);
@@ -109,16 +112,16 @@ fn logout_times_out_if_provider_hangs() {
 
 #[test]
 fn revocation_result_depends_only_on_status_code() {
-    let (world, alice, _) = logged_in("answers");
+    let (world, alice, _) = logged_in("status-codes");
     for status in [503, 500, 404, 302] {
         let token = refresh_token(&alice);
         world.idp.set(&json!({"fail": {REVOCATION: status}}));
         let run = alice.gatepass(&["logout"]);
         assert_incomplete(run, &token, &[&status.to_string(), "was not revoked"]);
         assert_nothing_stored(&alice);
-        assert_eq!(alice.whoami()["username"], "alice", "after another login");
+        assert_eq!(alice.whoami()["username"], "alice", "a new login succeeds");
     }
-    // RFC 7009 section 2.2: the status code says that the token is invalid, and the body is ignored.
+    // RFC 7009 section 2.2: a success status means that the token is no longer valid, and the client ignores the body.
     for status in [200, 204] {
         let token = refresh_token(&alice);
         world.idp.set(&json!({"fail": {REVOCATION: status}}));
@@ -130,7 +133,7 @@ fn revocation_result_depends_only_on_status_code() {
         );
         assert!(!done.stderr.contains(&token));
         assert_nothing_stored(&alice);
-        assert_eq!(alice.whoami()["username"], "alice", "after another login");
+        assert_eq!(alice.whoami()["username"], "alice", "a new login succeeds");
     }
 }
 
@@ -147,7 +150,7 @@ fn succeeds_without_revocation_endpoint() {
     assert_eq!(
         world.idp.stats().requests(REVOCATION),
         0,
-        "no endpoint is guessed"
+        "the plugin does not guess a revocation endpoint"
     );
 }
 
@@ -160,7 +163,7 @@ fn killed_logout_can_be_repeated() {
         .arg("logout")
         .spawn()
         .expect("the program runs");
-    until("the provider was asked", || {
+    until("the provider has received the revocation request", || {
         (world.idp.stats().requests(REVOCATION) == 1).then_some(())
     });
     logout.kill().expect("the child process can be killed");
@@ -168,7 +171,7 @@ fn killed_logout_can_be_repeated() {
     world.idp.set(&json!({"fail": {}}));
     alice.gatepass(&["logout"]).expect_ok();
     assert_nothing_stored(&alice);
-    assert_dead(&world.idp, &token);
+    assert_refresh_fails(&world.idp, &token);
 }
 
 #[test]
@@ -176,10 +179,10 @@ fn revokes_token_rotated_by_concurrent_renewal() {
     let world = World::at(&DIRS, "renewing", -3600);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
-    world.clock.as_ref().expect("a clock").set(0);
+    world.clock.as_ref().expect("the test has a fake clock").set(0);
     world.idp.set(&json!({"latencyMs": {"/token": 2000}}));
     let before = world.idp.stats().requests("/token");
-    // Run without a terminal, so that no login starts if the renewal finds its session gone.
+    // Run without a terminal, so that no login starts if the logout deletes the session first.
     let mut renewal = alice
         .command("kubectl")
         .args(["auth", "whoami"])
@@ -192,12 +195,12 @@ fn revokes_token_rotated_by_concurrent_renewal() {
     });
     alice.gatepass(&["logout"]).expect_ok();
     // The renewal may have succeeded or failed.
-    renewal.wait().expect("a child can be waited for");
+    renewal.wait().expect("waitpid succeeds");
     assert_nothing_stored(&alice);
     assert_eq!(world.idp.stats().refreshes(), 1);
     world.idp.set(&json!({"latencyMs": {}}));
     for secret in world.idp.secrets() {
-        assert_dead(&world.idp, &secret);
+        assert_refresh_fails(&world.idp, &secret);
     }
 }
 
@@ -236,7 +239,7 @@ fn reports_session_left_in_unreachable_keyring() {
     assert_incomplete(logout(), &token, &expected);
     assert_eq!(refresh_token(&alice), token);
     alice.gatepass(&["logout"]).expect_ok();
-    assert_dead(&world.idp, &token);
+    assert_refresh_fails(&world.idp, &token);
     let again = logout().expect_ok();
     assert!(again.stderr.contains("there was no session"), "{}", again.stderr);
 }
@@ -248,7 +251,8 @@ fn deletes_unreadable_session_with_warning() {
     alice.configure(|config| config["store"] = json!("file"));
     alice.whoami();
     let files = || -> Vec<_> {
-        let files = std::fs::read_dir(alice.dir.join("state/gatepass/secrets")).expect("the plugin made it");
+        let files = std::fs::read_dir(alice.dir.join("state/gatepass/secrets"))
+            .expect("the plugin created the directory");
         files.map(|file| file.expect("a file").path()).collect()
     };
     // Simulate a session written by a later release.
@@ -274,9 +278,9 @@ fn deletes_unreadable_session_with_warning() {
 }
 
 #[test]
-fn a_new_login_revokes_nothing() {
-    // Some providers keep one grant per user and client: revoking the old token would end the new one.
-    let (world, alice, first) = logged_in("again");
+fn new_login_does_not_revoke_old_token() {
+    // Some providers keep one grant per user and client, so revoking the old refresh token would also revoke the new one.
+    let (world, alice, first) = logged_in("new-login");
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
     assert_ne!(refresh_token(&alice), first);
     assert_eq!(world.idp.stats().requests(REVOCATION), 0);
@@ -284,27 +288,34 @@ fn a_new_login_revokes_nothing() {
 
 #[test]
 fn logout_does_not_affect_other_machines() {
-    let world = World::at(&DIRS, "two-homes", -3600);
-    let (first_machine, desk) = (world.machine("alice"), world.machine_named("desk", "alice"));
-    for machine in [&first_machine, &desk] {
+    let world = World::at(&DIRS, "two-machines", -3600);
+    let (first_machine, second_machine) = (world.machine("alice"), world.machine_named("second", "alice"));
+    for machine in [&first_machine, &second_machine] {
         machine.get_credential(&world.issuer).expect_ok();
     }
-    world.clock.as_ref().expect("a clock").set(0);
+    world.clock.as_ref().expect("the test has a fake clock").set(0);
     first_machine.whoami();
-    let before = desk.whoami();
-    let (first_token, at_desk) = (refresh_token(&first_machine), refresh_token(&desk));
+    let before = second_machine.whoami();
+    let (first_token, second_token) = (refresh_token(&first_machine), refresh_token(&second_machine));
     first_machine.gatepass(&["logout", "--all"]).expect_ok();
     assert_nothing_stored(&first_machine);
-    assert_dead(&world.idp, &first_token);
-    assert_eq!(desk.whoami()["extra"], before["extra"], "the credential it had");
-    assert_eq!(desk.opened_urls().len(), 1);
-    assert!(refresh(&world.idp, &at_desk)["id_token"].is_string(), "alive");
+    assert_refresh_fails(&world.idp, &first_token);
+    assert_eq!(
+        second_machine.whoami()["extra"],
+        before["extra"],
+        "the second machine's credential is unchanged"
+    );
+    assert_eq!(second_machine.opened_urls().len(), 1);
+    assert!(
+        refresh(&world.idp, &second_token)["id_token"].is_string(),
+        "the second machine's refresh token is still valid"
+    );
 }
 
 #[test]
 #[ignore = "extended: needs the second identity provider"]
-fn logout_all_goes_on_when_one_provider_is_down() {
-    let (world, alice, lost) = logged_in("all");
+fn logout_all_continues_if_one_provider_is_down() {
+    let (world, alice, first_token) = logged_in("all");
     let nano = NanoIdp::start(&world.dir.join("nano"));
     let prepared =
         IssuerSetup::init(&world.dir.join("nano-issuer"), "nano", &nano).for_cluster(&world.cluster);
@@ -316,14 +327,14 @@ fn logout_all_goes_on_when_one_provider_is_down() {
     alice.trust_idp(&nano);
     alice.trust_issuer(&issuer);
     alice.get_credential(&issuer).expect_ok();
-    let ended = alice
+    let nano_token = alice
         .stored_sessions()
         .iter()
         .filter_map(|sessions| sessions["refreshToken"].as_str().map(str::to_owned))
-        .find(|token| *token != lost)
+        .find(|token| *token != first_token)
         .expect("a second session");
     let World { idp, .. } = world;
-    let away = idp.issuer.clone();
+    let stopped_url = idp.issuer.clone();
     drop(idp);
 
     alice.gatepass(&["logout"]).expect_refused(&["several issuers"]);
@@ -332,7 +343,7 @@ fn logout_all_goes_on_when_one_provider_is_down() {
         "logged out at {} (profile default); its refresh token was revoked",
         nano.issuer
     );
-    assert_incomplete(run, &lost, &[&away, "cannot be reached", &revoked]);
+    assert_incomplete(run, &first_token, &[&stopped_url, "cannot be reached", &revoked]);
     assert_nothing_stored(&alice);
-    assert_dead(&nano, &ended);
+    assert_refresh_fails(&nano, &nano_token);
 }

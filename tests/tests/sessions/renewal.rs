@@ -1,4 +1,5 @@
-//! How long a login lasts and what it covers. The logins happen in the past: see `e2e::system::clock`.
+//! Session lifetime, renewal, and sharing between clusters. The tests log in under a fake clock that is set to the past: see
+//! `e2e::system::clock`.
 
 use e2e::client::machine::{Context, Machine, groups};
 use e2e::kubernetes::cluster::Cluster;
@@ -9,7 +10,7 @@ use serde_json::json;
 static DIRS: TestDirs = TestDirs::new("renewal");
 const HOUR: i64 = 3600;
 
-/// A world in which Alice logged in `hours` ago, and her machine.
+/// Logs Alice in with the clock set back by `hours`, and returns the test environment and her machine.
 fn logged_in_before(name: &'static str, hours: i64) -> (World, Machine) {
     let world = World::at(&DIRS, name, -hours * HOUR);
     let alice = world.machine("alice");
@@ -25,7 +26,7 @@ fn logged_in_before(name: &'static str, hours: i64) -> (World, Machine) {
     (world, alice)
 }
 
-fn now(world: &World) {
+fn advance_to_present(world: &World) {
     world.clock.as_ref().expect("the test has a fake clock").set(0);
 }
 
@@ -33,9 +34,9 @@ fn now(world: &World) {
 fn silent_renewal_picks_up_group_changes() {
     let (world, alice) = logged_in_before("renewal", 1);
     world.idp.user("alice", &json!({"groups": ["dev"]}));
-    now(&world);
+    advance_to_present(&world);
     assert_eq!(groups(&alice.whoami()), ["dev", "system:authenticated"]);
-    assert_eq!(alice.opened_urls().len(), 1, "no second browser");
+    assert_eq!(alice.opened_urls().len(), 1, "the browser does not open again");
     assert_eq!(world.idp.stats().refreshes(), 1);
     assert_eq!(world.issuer.issued(), 2);
 }
@@ -46,9 +47,9 @@ fn works_with_thirty_second_id_tokens() {
     world.idp.set(&json!({"ttl": {"IdToken": 30}}));
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
-    now(&world);
+    advance_to_present(&world);
     assert_eq!(alice.whoami()["username"], "alice");
-    assert_eq!(alice.opened_urls().len(), 1, "no second browser");
+    assert_eq!(alice.opened_urls().len(), 1, "the browser does not open again");
 }
 
 #[test]
@@ -82,7 +83,7 @@ fn clusters_of_one_provider_share_login() {
     );
 
     // Hours later, a new third cluster needs no login either, and one refresh serves all three.
-    now(&world);
+    advance_to_present(&world);
     let third = world.another_issuer("third-issuer", &world.cluster);
     alice.trust_issuer(&third);
     assert_eq!(alice.whoami()["username"], "alice");
@@ -94,46 +95,54 @@ fn clusters_of_one_provider_share_login() {
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
         (1, 1),
-        "one login"
+        "all clusters share one login"
     );
-    assert_eq!(world.idp.stats().refreshes(), 1, "one refresh");
+    assert_eq!(world.idp.stats().refreshes(), 1, "all clusters share one refresh");
     assert_eq!((world.issuer.issued(), other.issued(), third.issued()), (2, 2, 1));
 }
 
 #[test]
 fn session_expires_twelve_hours_after_login() {
     let (world, alice) = logged_in_before("session-end", 13);
-    now(&world);
+    advance_to_present(&world);
     alice
         .kubectl_without_terminal(&["auth", "whoami"])
         .expect_refused(&["kubectl gatepass login"]);
-    assert_eq!(world.issuer.issued(), 1, "nothing was issued from the old login");
+    assert_eq!(
+        world.issuer.issued(),
+        1,
+        "the expired session obtained no certificate"
+    );
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(alice.opened_urls().len(), 2);
 }
 
 #[test]
 fn rebuilt_cluster_gets_one_new_credential() {
-    let (world, alice) = logged_in_before("built-anew", 1);
-    now(&world);
+    let (world, alice) = logged_in_before("rebuilt", 1);
+    advance_to_present(&world);
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(alice.whoami()["username"], "alice");
-    assert_eq!(world.issuer.issued(), 2, "one login, one renewal");
-    let anew = Cluster::start(&DIRS.dir("anew"));
-    world.issuer.trusted_by(&anew);
+    assert_eq!(
+        world.issuer.issued(),
+        2,
+        "the login and one renewal each obtained a certificate"
+    );
+    let rebuilt = Cluster::start(&DIRS.dir("rebuilt-cluster"));
+    world.issuer.trusted_by(&rebuilt);
     let context = |cluster| Context {
         name: "here",
         cluster,
         issuer: &world.issuer,
     };
-    for cluster in [&anew, &world.cluster, &anew] {
+    for cluster in [&rebuilt, &world.cluster, &rebuilt] {
         alice.kubeconfig(&[context(cluster)]);
         assert_eq!(alice.whoami()["username"], "alice");
     }
     assert_eq!(
         world.issuer.issued(),
         3,
-        "one for the new CA; two names of one cluster would not cost one each time"
+        "the new API server CA causes one renewal, and switching between known CAs causes none"
     );
     assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
 }

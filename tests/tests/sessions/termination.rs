@@ -1,4 +1,4 @@
-//! Terminated access never resumes, and long-running commands cope with signals, suspend and other logins.
+//! Terminated access never resumes, and long-running commands handle signals, system suspend and concurrent logins.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ fn with_role(prepared: &IssuerSetup) {
     prepared.edit(|config| config["sudo"] = json!([role]));
 }
 
-/// A gateway, and a user who is logged in there. Only her machine has the returned clock.
+/// Starts a gateway and logs Alice in. The returned fake clock affects only her machine.
 fn logged_in(name: &'static str, change: impl FnOnce(&IssuerSetup)) -> (World, Machine, Clock) {
     let world = World::with_setup(&DIRS, name, change);
     world.cluster.allow_list_pods("dev");
@@ -41,18 +41,18 @@ fn logged_in(name: &'static str, change: impl FnOnce(&IssuerSetup)) -> (World, M
     (world, alice, clock)
 }
 
-/// Lifts the limit of one login page per hour, which would otherwise hide an unwanted login.
-fn forget_login_pages(machine: &Machine) {
+/// Resets the plugin's rate limit of one login page per hour, which would otherwise hide an unwanted login from the test.
+fn reset_login_rate_limit(machine: &Machine) {
     let path = machine.dir.join("state/gatepass/attempts.json");
     let mut attempts: Value =
-        serde_json::from_slice(&fs::read(&path).expect("a login wrote it")).expect("JSON");
+        serde_json::from_slice(&fs::read(&path).expect("a login wrote the file")).expect("JSON");
     for attempt in attempts.as_object_mut().expect("an object").values_mut() {
         attempt["asked"] = Value::Null;
     }
     fs::write(path, attempts.to_string()).expect("the test owns the file");
 }
 
-/// `lend` or `sudo`, running a program that copies its directory and then waits for the end of its input.
+/// A `lend` or `sudo` process. Its program copies the credential directory and then waits until stdin is closed.
 struct Running<'a> {
     machine: &'a Machine,
     process: Child,
@@ -69,7 +69,7 @@ impl<'a> Running<'a> {
             exec 3<&0; cat <&3 & wait"#;
         let home = machine.dir.join("home");
         let _ = fs::remove_file(home.join("directory"));
-        // In a new session, so that the test runner's terminal has no effect.
+        // Start the command with `setsid`, so that the test runner's terminal has no effect.
         let mut start = machine.command("setsid");
         start
             .args(["env", "--default-signal", "kubectl-gatepass"])
@@ -81,7 +81,7 @@ impl<'a> Running<'a> {
         let mut process = start.spawn().expect("the program starts");
         let directory = until("the program has started", || {
             assert!(
-                process.try_wait().expect("our child").is_none(),
+                process.try_wait().expect("waitpid succeeds").is_none(),
                 "see {}/stderr",
                 home.display()
             );
@@ -107,13 +107,13 @@ impl<'a> Running<'a> {
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.process), signal).expect("our child");
+        kill_process(Pid::from_child(&self.process), signal).expect("the process is running");
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        // This closes the program's input first.
+        // `wait` first closes stdin, which makes the program exit.
         let _ = self.process.wait();
     }
 }
@@ -151,19 +151,19 @@ fn lend_renews_after_suspend() {
 }
 
 #[test]
-fn sudo_announces_its_end_after_suspend() {
+fn sudo_reports_expiry_after_suspend() {
     let (_world, alice, clock) = logged_in("sudo-suspend", with_role);
     let sudo = Running::start(&alice, SUDO);
     clock.set(3700);
     sudo.wait_for_message("the role admin has expired");
 }
 
-fn assert_lend_stops_for_good(name: &'static str, end_session: impl FnOnce(&World, &Machine)) {
+fn assert_lend_stops_permanently(name: &'static str, end_session: impl FnOnce(&World, &Machine)) {
     let (world, alice, clock) = logged_in(name, IssuerSetup::enable_gateway);
     let lend = Running::start(&alice, LEND);
     list_pods(&alice, &lend.directory).expect_ok();
     end_session(&world, &alice);
-    forget_login_pages(&alice);
+    reset_login_rate_limit(&alice);
     let pages = alice.opened_urls().len();
     clock.set(400);
     lend.wait_for_message("can no longer be renewed");
@@ -173,14 +173,14 @@ fn assert_lend_stops_for_good(name: &'static str, end_session: impl FnOnce(&Worl
 
 #[test]
 fn lend_stops_after_a_logout() {
-    assert_lend_stops_for_good("lend-logout", |_, alice| {
+    assert_lend_stops_permanently("lend-logout", |_, alice| {
         alice.gatepass(&["logout"]).expect_ok();
     });
 }
 
 #[test]
 fn lend_does_not_resume_in_a_new_session() {
-    assert_lend_stops_for_good("lend-login", |_, alice| {
+    assert_lend_stops_permanently("lend-login", |_, alice| {
         alice.gatepass(&["logout"]).expect_ok();
         alice.gatepass(&["login"]).expect_ok();
     });
@@ -188,7 +188,7 @@ fn lend_does_not_resume_in_a_new_session() {
 
 #[test]
 fn lend_stops_after_a_revocation() {
-    assert_lend_stops_for_good("lend-revoked", |world, alice| {
+    assert_lend_stops_permanently("lend-revoked", |world, alice| {
         Operator::new(world)
             .run(&["revoke", "--session", &session_id(alice)])
             .expect_ok();
@@ -196,7 +196,7 @@ fn lend_stops_after_a_revocation() {
 }
 
 #[test]
-fn logout_ends_a_role_of_a_replaced_session() {
+fn logout_revokes_role_from_earlier_session() {
     let (_world, alice, _) = logged_in("role-logout", with_role);
     let sudo = Running::start(&alice, SUDO);
     for _ in 0..2 {
@@ -243,7 +243,9 @@ fn signalled_program_keeps_access_for_cleanup() {
     ] {
         let mut running = Running::start(&alice, command);
         running.signal(signal);
-        let status = until("it exits", || running.process.try_wait().expect("our child"));
+        let status = until("the command exits", || {
+            running.process.try_wait().expect("waitpid succeeds")
+        });
         assert_eq!(status.code(), Some(7), "{name}");
         let cleaned_up = fs::read_to_string(alice.dir.join("home/cleaned-up")).expect("the trap ran");
         assert_eq!(cleaned_up.trim(), name);
@@ -275,8 +277,8 @@ fn lend_blocks_fallback_to_user_kubeconfig() {
 #[test]
 fn no_background_login_after_logout_or_revocation() {
     let (world, alice, _) = logged_in("background", IssuerSetup::enable_gateway);
-    let stays_out = || {
-        forget_login_pages(&alice);
+    let assert_no_login = || {
+        reset_login_rate_limit(&alice);
         let pages = alice.opened_urls().len();
         alice
             .get_credential_without_terminal(&world.issuer)
@@ -284,19 +286,21 @@ fn no_background_login_after_logout_or_revocation() {
         assert_eq!(alice.opened_urls().len(), pages);
     };
     alice.gatepass(&["logout"]).expect_ok();
-    stays_out();
+    assert_no_login();
 
     alice.whoami();
     Operator::new(&world)
         .run(&["revoke", "--session", &session_id(&alice)])
         .expect_ok();
     forget_credential(&alice);
-    stays_out();
+    assert_no_login();
 }
 
-/// `Machine::forget_credential` for the file store.
+/// Deletes the cached credential from the file store but keeps the session, like `Machine::forget_credential`.
 fn forget_credential(machine: &Machine) {
-    for file in fs::read_dir(machine.dir.join("state/gatepass/secrets")).expect("a login made it") {
+    for file in
+        fs::read_dir(machine.dir.join("state/gatepass/secrets")).expect("a login created the directory")
+    {
         let path = file.expect("a file").path();
         if fs::read_to_string(&path).is_ok_and(|secret| secret.contains("credentialId")) {
             fs::remove_file(path).expect("the test owns the file");
@@ -311,10 +315,12 @@ fn explicit_login_joins_abandoned_login() {
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
     std::thread::scope(|scope| {
         scope.spawn(|| alice.get_credential_without_terminal(&world.issuer).expect_ok());
-        let page = until("the editor opens a page", || alice.opened_urls().pop());
+        let page = until("the background command opens the login page", || {
+            alice.opened_urls().pop()
+        });
         let mut typed = Terminal::start(alice.command("kubectl-gatepass").arg("login"));
         typed.wait_for(&page);
-        until("the page opens again", || {
+        until("the login page opens again", || {
             (alice.opened_urls() == [&*page; 2]).then_some(())
         });
         alice.finish_login(&page);
@@ -342,7 +348,7 @@ fn login_after_suspend_reports_timeout() {
     world.idp.set(&json!({"ttl": {"Interaction": 7200}}));
     let alice = world.machine_with("alice", Browser::Idle);
     let login = alice.start("kubectl-gatepass", &["login", &world.issuer.url]);
-    let page = until("a page opens", || alice.opened_urls().pop());
+    let page = until("the login page opens", || alice.opened_urls().pop());
     world.clock.as_ref().expect("the test has a fake clock").set(900);
     alice.finish_login(&page);
     login
@@ -362,21 +368,21 @@ fn ctrl_c_reaches_the_program_once() {
     let lend = Pid::from_raw(terminal.wait_for(".").parse().expect("a number")).expect("a PID");
     terminal.press("\x03");
     terminal.wait_for("^C");
-    kill_process(lend, Signal::TERM).expect("our child");
-    let ended = terminal.finish();
-    assert_eq!(ended.status.code(), Some(7));
-    assert!(!ended.output.contains("forwarded"), "{}", ended.output);
+    kill_process(lend, Signal::TERM).expect("the process is running");
+    let finished = terminal.finish();
+    assert_eq!(finished.status.code(), Some(7));
+    assert!(!finished.output.contains("forwarded"), "{}", finished.output);
 }
 
 #[test]
-fn a_kubectl_that_predates_a_logout_does_not_log_in() {
+fn kubectl_started_before_logout_does_not_log_in() {
     let (_world, alice, _) = logged_in("proxy", IssuerSetup::enable_gateway);
     let mut proxy = Terminal::start(alice.command("kubectl").args(["proxy", "--port=0"]));
     proxy.wait_for("Starting to serve on ");
     let url = format!("http://{}/api", proxy.wait_for("\n").trim());
-    // Start times are rounded, so the proxy must be some seconds older than the logout.
+    // Process start times are rounded, so the proxy must start several seconds before the logout for the plugin to detect the order.
     let started = Instant::now();
-    until("the proxy is old enough", || {
+    until("the proxy has run for four seconds", || {
         (started.elapsed().as_secs() >= 4).then_some(())
     });
     alice.gatepass(&["logout"]).expect_ok();

@@ -8,7 +8,7 @@ use super::fixture::Fixture;
 
 const SHOP: &str = "/ui/clusters/main/api/v1/namespaces/shop";
 
-/// The status that a client gets if it sends this `Cookie` header and poses as Headlamp.
+/// Imitates a request from Headlamp with this `Cookie` header, and returns the response status.
 fn with_cookie(fixture: &Fixture, cookie: &str) -> u16 {
     let headers = [
         ("cookie", cookie),
@@ -47,8 +47,8 @@ fn isolates_pod_pages_from_dashboard_origin() {
     );
     assert_eq!(cookie_value(&tab), before);
     // Simulate a script injected through a pod's name or log.
-    let slipped = "document.body.append(Object.assign(document.createElement('script'), {text: 'window.ran = 1'})), window.ran";
-    assert_eq!(tab.run(slipped), Value::Null);
+    let injected = "document.body.append(Object.assign(document.createElement('script'), {text: 'window.ran = 1'})), window.ran";
+    assert_eq!(tab.run(injected), Value::Null);
     tab.run(&format!("location = '{page}'"));
     tab.wait_for_text("the dashboard may call this endpoint");
 }
@@ -58,12 +58,12 @@ fn isolates_pod_pages_from_dashboard_origin() {
 fn rejects_cross_origin_requests() {
     let fixture = Fixture::new("sites");
     let tab = fixture.browser("sam", "security", "/ui/");
-    let (url, mut passed) = (&fixture.issuer.url, Vec::new());
+    let (url, mut forwarded) = (&fixture.issuer.url, Vec::new());
     let api = format!("{url}/ui/clusters/main/apis/gatepass.dev/v1alpha1/revocations");
-    // Like a sibling host, another port is a different origin on the same site.
+    // Another port of localhost is a different origin on the same site, like a sibling subdomain. 127.0.0.1 is a different site.
     for (name, site) in [
         ("sibling", fixture.idp.issuer.clone()),
-        ("stranger", fixture.idp.issuer.replace("localhost", "127.0.0.1")),
+        ("cross-site", fixture.idp.issuer.replace("localhost", "127.0.0.1")),
     ] {
         let hostile = tab.new_tab(&format!("{site}/auth"));
         hostile.run(&format!(
@@ -81,13 +81,13 @@ fn rejects_cross_origin_requests() {
     ));
     until("the page's own request is audited", || {
         let records = fixture.issuer.audit();
-        passed = records
+        forwarded = records
             .iter()
             .filter_map(|record| Some(record["path"].as_str()?.split_once("/revocations")?.1.to_owned()))
             .collect();
-        passed.contains(&"/own".into()).then_some(())
+        forwarded.contains(&"/own".into()).then_some(())
     });
-    assert_eq!(passed, ["/own"]);
+    assert_eq!(forwarded, ["/own"]);
     for next in ["//localhost:1/", "https://localhost:1/ui/"] {
         assert_eq!(
             tab.open(&format!("{url}/v1/welcome?next={next}")).url(),
@@ -156,18 +156,18 @@ fn prevents_session_fixation() {
         401
     );
 
-    // Mallory logs in, stops before the callback, and sends its URL to the victim.
+    // Mallory logs in at the identity provider, and sends the unused callback URL to the victim.
     let victim = Tab::start(&fixture.dir, &fixture.url("/ui/"));
     let begun = fixture
         .issuer
         .http
         .open(&fixture.url("/ui/"), &[("sec-fetch-dest", "document")]);
-    let last_step = mallory
+    let callback_url = mallory
         .open(begun.headers()["location"].to_str().expect("a URL"))
         .url();
-    assert!(last_step.contains("/v1/callback?code="), "{last_step}");
+    assert!(callback_url.contains("/v1/callback?code="), "{callback_url}");
     victim
-        .new_tab(&last_step)
+        .new_tab(&callback_url)
         .wait_for_text("started in another browser");
     assert_eq!(fixture.idp.stats().requests("/token"), 1);
 

@@ -1,4 +1,4 @@
-//! A gateway with the dashboard enabled, in front of the node's cluster, and the namespace `shop` in it.
+//! A gateway with the dashboard enabled, in front of the shared node's cluster, which has the namespace `shop`.
 
 use std::path::PathBuf;
 use std::sync::Once;
@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 
 pub(super) static DIRS: TestDirs = TestDirs::new("web");
 
-/// The pod writes a log, and serves a malicious page that shows the cookies it receives. It has a `bash` because Headlamp 0.14 sometimes
-/// crashes when it tries several shells in turn.
-const TILL: &str = r#"printf '#!/bin/sh\nexec sh' >/bin/bash && chmod +x /bin/bash
+/// The script of the pod `till`, which writes a log and serves a malicious page that shows the cookies it receives. The script creates
+/// `/bin/bash` because Headlamp 0.14 sometimes crashes when it tries several shells in turn.
+const POD_SCRIPT: &str = r#"printf '#!/bin/sh\nexec sh' >/bin/bash && chmod +x /bin/bash
 mkdir -p /tmp/cgi-bin && cd /tmp && cat >cgi-bin/page <<'END' && chmod +x cgi-bin/page && httpd -p 8080
 #!/bin/sh
 printf 'Content-Type: text/html\r\nSet-Cookie: __Host-gatepass-0=planted.; Path=/; Secure\r\n\r\n'
@@ -30,9 +30,9 @@ while sleep 1; do echo sold; done"#;
 /// The shared node with the pod `shop/till`. The group `shop` may edit that namespace, `security` may revoke, and `auditors` may list
 /// revocations.
 pub(super) fn node_with_shop() -> &'static Node {
-    static MADE: Once = Once::new();
+    static SET_UP: Once = Once::new();
     let node = Node::shared();
-    MADE.call_once(|| {
+    SET_UP.call_once(|| {
         node.issuer_kubeconfig();
         for command in [
             "create namespace shop",
@@ -54,7 +54,7 @@ pub(super) fn node_with_shop() -> &'static Node {
             "--",
             "sh",
             "-c",
-            TILL,
+            POD_SCRIPT,
         ]);
         node.admin_ok(&[
             "wait",
@@ -108,8 +108,8 @@ impl Fixture {
         if let Some(profile) = profile {
             idp.imitate(profile);
         }
-        let shown = Some(&clock).filter(|_| seconds != 0);
-        let prepared = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, shown);
+        let fake_clock = Some(&clock).filter(|_| seconds != 0);
+        let prepared = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, fake_clock);
         idp.set(&json!({"webRedirect": format!("{}/v1/callback", prepared.url())}));
         write_secret(&prepared.dir.join("secret"), "web secret\n");
         prepared.enable_gateway();
@@ -120,7 +120,7 @@ impl Fixture {
             config["sudo"] =
                 json!([{"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}}]);
         });
-        let issuer = prepared.for_cluster(node_with_shop()).serve_at(shown);
+        let issuer = prepared.for_cluster(node_with_shop()).serve_at(fake_clock);
         Self {
             issuer,
             idp,

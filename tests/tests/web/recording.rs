@@ -1,11 +1,11 @@
-//! The dashboard's shells are recorded like kubectl's.
+//! Session recording of shells that are opened in the dashboard.
 
 use e2e::recordings::Auditor;
 use e2e::system::process::until;
 
 use super::fixture::Fixture;
 
-/// Collects the output that the page's shells receive, and lets the test resize the last one.
+/// Collects the output that the page's shells receive, and lets the test resize the most recent shell.
 const WATCH_SOCKETS: &str = r#"window.received = []; window.WebSocket = class extends WebSocket {
   constructor(url, protocols) {
     super(url, protocols);
@@ -20,7 +20,7 @@ const WATCH_SOCKETS: &str = r#"window.received = []; window.WebSocket = class ex
 
 #[test]
 #[ignore = "extended: needs Chromium and a node"]
-fn replay_equals_what_the_dashboard_received() {
+fn replay_matches_dashboard_output() {
     let fixture = Fixture::new("recording");
     let auditor = Auditor::new(&fixture.dir, &fixture.dir.join("store").to_string_lossy());
     fixture

@@ -25,7 +25,7 @@ pub(super) fn cluster_with_crd() -> &'static Cluster {
     })
 }
 
-/// Creates what an issuer needs in the cluster: the Revocation CRD and a service account.
+/// Creates the Revocation CRD and the issuer's service account.
 pub(super) fn install_crd(cluster: &Cluster) {
     cluster.issuer_kubeconfig();
 }
@@ -97,7 +97,7 @@ impl<'a> Fixture<'a> {
         let files = prepared.api_server_files();
         let issuer = prepared.serve();
         let webhook = Webhook::from_files(&files);
-        until("the store was read", || {
+        until("the issuer has loaded the revocations", || {
             (webhook.review("nobody", "", "", "").status == 200).then_some(())
         });
         Self {
@@ -115,9 +115,9 @@ impl<'a> Fixture<'a> {
         let webhook = Webhook::from_files(&replica.api_server_files);
         self.replicas
             .lock()
-            .expect("no thread panics while it holds this")
+            .expect("no thread panics while holding the lock")
             .push(replica);
-        until("the store was read", || {
+        until("the issuer has loaded the revocations", || {
             (webhook.review("nobody", "", "", "").status == 200).then_some(())
         });
         webhook
@@ -136,7 +136,8 @@ impl<'a> Fixture<'a> {
 impl Webhook {
     /// Reads the webhook kubeconfig that `init` writes for API servers.
     pub(crate) fn from_files(files: &Path) -> Self {
-        let text = std::fs::read_to_string(files.join("authorize.kubeconfig")).expect("init wrote it");
+        let text =
+            std::fs::read_to_string(files.join("authorize.kubeconfig")).expect("init wrote the kubeconfig");
         let kubeconfig: Value = serde_saphyr::from_str(&text).expect("YAML");
         let (cluster, user) = (
             &kubeconfig["clusters"][0]["cluster"],
@@ -191,6 +192,8 @@ impl Webhook {
 
     /// Waits until the request is denied, and returns the reason.
     pub(crate) fn until_denied(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> String {
-        until("it is denied", || self.denied(user, uid, group, credential_id))
+        until("the request is denied", || {
+            self.denied(user, uid, group, credential_id)
+        })
     }
 }
