@@ -25,7 +25,7 @@ use x509_cert::der::Encode as _;
 
 use crate::ca::signer::Signer;
 use crate::clock::Clock;
-use crate::config::recording::Recording;
+use crate::config::sections::recording::Recording;
 use crate::config::{Configuration, RuntimeConfig};
 use crate::https::{self, error_chain, root_cause};
 use crate::kubernetes::api_server;
@@ -117,7 +117,7 @@ async fn recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult
     Some(match settings?.storage.probe(now).await {
         Ok(()) => Passed("recording.storage: accepts writes".into()),
         Err(error) => Failed(format!(
-            "recording.storage: {error}; check the location, the credentials and the NetworkPolicy"
+            "recording.storage: {error}. In a pod, also check the NetworkPolicy"
         )),
     })
 }
@@ -319,7 +319,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::config::recording::RecordingSection;
+    use crate::config::sections::recording::RecordingSection;
 
     #[tokio::test]
     async fn probes_the_storage_for_recordings() {

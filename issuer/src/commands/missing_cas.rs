@@ -16,7 +16,7 @@ use crate::ca::keys::unique_name;
 use crate::ca::pki;
 use crate::ca::signer::{create_ca, matches_certificate};
 use crate::config::Configuration;
-use crate::config::signer::key_header;
+use crate::config::sections::signer::key_header;
 
 /// How long running replicas need to copy and reload the Secret, with a safety margin.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(12);

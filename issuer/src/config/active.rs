@@ -7,7 +7,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::detection::DetectionRules;
 
 use crate::ca::signer::Signer;
-use crate::config::recording::Recording;
+use crate::config::sections::recording::Recording;
 use crate::config::{Notifications, Web};
 use crate::oidc::jwks::JwksSources;
 

@@ -11,14 +11,14 @@ use serde_json::{Map, Value};
 use serde_saphyr::UserMessageFormatter;
 
 use super::InvalidSetting;
-use super::break_glass::BreakGlassKit;
-use super::notifications::Notifications;
-use super::proxies::{ProxyProtocol, TerminatingProxy};
-use super::recording::RecordingSection;
-use super::signer::{FileSigner, SignerConfig};
-use super::sudo::SudoRole;
+use super::sections::break_glass::BreakGlassKit;
+use super::sections::notifications::Notifications;
+use super::sections::proxies::{ProxyProtocol, TerminatingProxy};
+use super::sections::recording::RecordingSection;
+use super::sections::signer::{FileSigner, SignerConfig};
+use super::sections::sudo::SudoRole;
 use super::values::{self, BoundedDuration, CLAIMS, CelExpression, File, FileKind, USER};
-use super::web::WebSection;
+use super::sections::web::WebSection;
 use super::{ConfigError, at_key, deserialize};
 use crate::server::TlsVersion;
 
@@ -72,7 +72,7 @@ pub struct Configuration {
     /// Calls a webhook when a sudo role is requested, granted or denied, and when break-glass is used.
     pub notifications: Option<Notifications>,
     /// The CA that signs users' client certificates. Changes to `agent`, `vault` or `aws` require a restart.
-    #[cfg_attr(test, schemars(with = "super::signer::Signer"))]
+    #[cfg_attr(test, schemars(with = "super::sections::signer::Signer"))]
     pub signer: SignerConfig,
     /// A separate CA that signs PodCertificateRequests for the signer name gatepass.dev/service. `serve` creates both files if neither
     /// exists. Changes require a restart.

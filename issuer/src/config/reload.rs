@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::clock::Clock;
 use crate::config::active::{ActiveConfig, SharedConfig};
-use crate::config::signer::SignerConfig;
+use crate::config::sections::signer::SignerConfig;
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig, ServingValidity};
 use crate::oidc::jwks::JwksSources;
 use crate::server::ListenerTls;

@@ -34,7 +34,7 @@ use tokio_util::io::InspectReader;
 use super::open_request::OpenRequest;
 use super::rejection::Rejection;
 use super::{Gateway, stream_response, with_review_timeout};
-use crate::config::recording::{Recording, RecordingMode};
+use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::recordings::cast::{Header, Metadata, Sudo};
 use crate::recordings::storage::RecordingId;
 use crate::server::Connection;

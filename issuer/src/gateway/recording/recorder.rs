@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::budget::Reservation;
 use super::report::{Failure, Outcome, Reporter};
 use super::transcript::Transcript;
-use crate::config::recording::{Recording, RecordingMode};
+use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::gateway::rejection::Rejection;
 use crate::recordings::cast::{Header, write_line};
 use crate::recordings::keys::{encrypt, hash};

@@ -18,7 +18,7 @@ use super::budget::Reservation;
 use super::recorder::SEGMENT_LEN;
 use super::*;
 use crate::app::App;
-use crate::config::recording::RecordingSection;
+use crate::config::sections::recording::RecordingSection;
 use crate::recordings::cast::{End, Event, Kind};
 use crate::recordings::keys::Identities;
 use crate::recordings::storage::Storage;

@@ -16,7 +16,7 @@ use object_store::client::{
 use tokio::time::sleep;
 
 use super::{Fixture, HOUR};
-use crate::config::recording::RecordingMode;
+use crate::config::sections::recording::RecordingMode;
 use crate::recordings::storage::Storage;
 
 /// Replaces the S3 client's transport, so that no socket is opened and the clock can stay paused.

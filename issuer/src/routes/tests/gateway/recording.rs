@@ -4,7 +4,7 @@ use age::secrecy::ExposeSecret as _;
 use fakes::quorum::Quorum;
 
 use super::*;
-use crate::config::recording::RecordingSection;
+use crate::config::sections::recording::RecordingSection;
 use crate::recordings::keys::{Identities, hash};
 
 const EXEC: &str = "/api/v1/namespaces/shop/pods/web/exec?command=sh&stdin=1&stdout=1";

@@ -6,8 +6,8 @@ use gatepass_api::{Flow, Token, asks_for_refresh_token};
 use gatepass_core::cluster::{BrowserAuth, JwtAuthenticator};
 use serde::Deserialize;
 
-use super::InvalidSetting;
-use super::values::File;
+use crate::config::InvalidSetting;
+use crate::config::values::File;
 use crate::config::headlamp::Headlamp;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -22,7 +22,7 @@ pub struct WebSection {
     /// /v1/callback.
     client_id: Option<String>,
     /// Path to a file that contains the client secret, if the client has one.
-    pub(super) client_secret_file: Option<File>,
+    pub(in crate::config) client_secret_file: Option<File>,
 }
 
 /// The dashboard's files and the OAuth client secret for browser access. The login rules are in [`BrowserAuth`].
@@ -34,7 +34,7 @@ pub struct Web {
 
 impl WebSection {
     /// Relative paths are resolved against `directory`, which contains the configuration file.
-    pub(super) fn build(
+    pub(in crate::config) fn build(
         &self,
         authenticators: &[JwtAuthenticator],
         directory: &Path,

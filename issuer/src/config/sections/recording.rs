@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gatepass_core::flows::credential::GatewayCredential;
 use serde::Deserialize;
 
-use super::{InvalidSetting, at_key};
+use crate::config::{InvalidSetting, at_key};
 use crate::recordings::keys::Recipient;
 use crate::recordings::storage::Storage;
 

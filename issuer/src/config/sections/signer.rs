@@ -18,8 +18,8 @@ use serde::Deserialize;
 use x509_cert::Certificate;
 use x509_cert::der::Encode as _;
 
-use super::values::{File, FileKind};
-use super::{InvalidSetting, at_key};
+use crate::config::values::{File, FileKind};
+use crate::config::{InvalidSetting, at_key};
 use crate::ca::pki::{self, KEY_HEADER_PREFIX};
 use crate::ca::signer::{self, Agent, Aws, CaCertificate, KeyService, Vault};
 
@@ -54,7 +54,7 @@ enum Key {
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Signer {
+pub(in crate::config) struct Signer {
     /// Signs with a key in a file.
     file: Option<FileSigner>,
     /// Signs with a key in an SSH agent. Changes require a restart.
@@ -143,7 +143,7 @@ impl SignerConfig {
     }
 
     /// The files to read, each with its configuration key.
-    pub(super) fn files(&mut self) -> Vec<(&'static str, &mut File, FileKind)> {
+    pub(in crate::config) fn files(&mut self) -> Vec<(&'static str, &mut File, FileKind)> {
         let certificates = &mut self.certificates;
         match &mut self.key {
             Key::File(key) => vec![
@@ -182,7 +182,7 @@ impl SignerConfig {
         (path, pems.collect(), own.unwrap_or(0))
     }
 
-    pub(super) fn build(&self, directory: &Path, now: i64) -> Result<signer::Signer, InvalidSetting> {
+    pub(in crate::config) fn build(&self, directory: &Path, now: i64) -> Result<signer::Signer, InvalidSetting> {
         if let Key::File(key) = &self.key {
             let own = self.certificates.text.split(KEY_HEADER_PREFIX).next();
             return signer::Signer::from_pem(own.unwrap_or_default(), &key.text, now)
@@ -196,7 +196,7 @@ impl SignerConfig {
 
     /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
     /// time after a switch. Tokens that only the marker key's MAC protects are accepted for as long as a file-based CA key is trusted.
-    pub(super) fn trust(&self, ttl: Duration, now: i64) -> Result<TrustedKeys, InvalidSetting> {
+    pub(in crate::config) fn trust(&self, ttl: Duration, now: i64) -> Result<TrustedKeys, InvalidSetting> {
         let switched = self.switched_at.as_deref().map(|text| {
             let time = parse_rfc3339(text).filter(|time| *time < now + 24 * 3600);
             time.ok_or_else(|| {

@@ -12,8 +12,8 @@ use serde::Deserialize;
 use url::Url;
 use zeroize::Zeroizing;
 
-use super::values::{self, File, FileKind};
-use super::{InvalidSetting, at_key};
+use crate::config::values::{self, File, FileKind};
+use crate::config::{InvalidSetting, at_key};
 
 const URL_KEY: &str = "notifications.urlFile";
 const SIGNING_KEY: &str = "notifications.signingKeyFile";
@@ -59,7 +59,7 @@ pub(crate) struct WebhookSecrets {
 
 impl Notifications {
     /// Validates the section, and resolves its paths against the configuration's `directory`.
-    pub(super) fn build(&self, directory: &Path) -> Result<Self, InvalidSetting> {
+    pub(in crate::config) fn build(&self, directory: &Path) -> Result<Self, InvalidSetting> {
         match (self.format == NotificationFormat::Json, &self.signing_key_file) {
             (true, None) => Err(InvalidSetting::new(
                 SIGNING_KEY,

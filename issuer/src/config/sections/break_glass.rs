@@ -7,8 +7,8 @@ use gatepass_break_glass::kit::Kit;
 use serde::Deserialize;
 use url::Url;
 
-use super::values::File;
-use super::{InvalidSetting, at_key};
+use crate::config::values::File;
+use crate::config::{InvalidSetting, at_key};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -39,7 +39,7 @@ enum KitError {
 }
 
 /// Verifies the kits. `url` is the issuer's own URL.
-pub(super) fn kits(from: &[BreakGlassKit], url: &str, has_gateway: bool) -> Result<Vec<Kit>, InvalidSetting> {
+pub(in crate::config) fn kits(from: &[BreakGlassKit], url: &str, has_gateway: bool) -> Result<Vec<Kit>, InvalidSetting> {
     if !from.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "breakGlass",

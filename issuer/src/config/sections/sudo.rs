@@ -6,8 +6,8 @@ use gatepass_core::policy::pattern::Pattern;
 use gatepass_core::policy::sudo::{Approval, Role, Roles, StepUpRule};
 use serde::Deserialize;
 
-use super::values::{self, BoundedDuration};
-use super::{InvalidSetting, at_key};
+use crate::config::values::{self, BoundedDuration};
+use crate::config::{InvalidSetting, at_key};
 
 const HOUR: i64 = 3600;
 
@@ -70,7 +70,7 @@ struct SudoApproval {
 }
 
 /// Validates and builds the roles.
-pub(super) fn roles(sections: &[SudoRole], has_gateway: bool) -> Result<Roles, InvalidSetting> {
+pub(in crate::config) fn roles(sections: &[SudoRole], has_gateway: bool) -> Result<Roles, InvalidSetting> {
     if !sections.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "sudo",
@@ -130,7 +130,7 @@ mod tests {
     use crate::config::Configuration;
 
     fn read(section: &str, has_gateway: bool) -> Result<Roles, InvalidSetting> {
-        let text = format!("{}\nsudo: [{section}]", include_str!("tests/first.yaml"));
+        let text = format!("{}\nsudo: [{section}]", include_str!("../tests/first.yaml"));
         roles(&Configuration::parse_without_files(&text)?.sudo, has_gateway)
     }
 

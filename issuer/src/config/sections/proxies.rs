@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use super::values::{self, File};
+use crate::config::values::{self, File};
 use crate::server::TrustedProxies;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
