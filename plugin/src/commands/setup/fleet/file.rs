@@ -21,6 +21,7 @@ use crate::{
     cli::parse_ca_hash,
     config::settings::{IssuerUrl, Settings},
     http::{self, HttpError, Trust},
+    keys::sha256_hex,
     text::{document, selector::Labels},
 };
 
@@ -40,7 +41,11 @@ pub(super) struct Entry {
 
 /// The location of a fleet file. A fleet is identified by this location rather than by the file's content, which an attacker may control.
 pub(super) enum Source {
-    Url(Url),
+    Url {
+        url: Url,
+        /// The URL with its query replaced by a hash. This form is printed and stored, because a query may contain a signature or a token.
+        redacted: String,
+    },
     /// An absolute path. Links are not resolved, because an update may replace a link's target.
     Path(String),
 }
@@ -57,7 +62,11 @@ impl Source {
                 if url.scheme() == "https" && url.username().is_empty() && url.password().is_none() =>
             {
                 url.set_fragment(None);
-                Ok(Self::Url(url))
+                let mut redacted = url.clone();
+                let hash = url.query().map(|query| sha256_hex(query.as_bytes()));
+                redacted.set_query(hash.map(|hash| format!("redacted-{}", &hash[..16])).as_deref());
+                let redacted = redacted.into();
+                Ok(Self::Url { url, redacted })
             }
             _ => Err(FleetError::InvalidSource),
         }
@@ -65,7 +74,7 @@ impl Source {
 
     pub(super) fn as_str(&self) -> &str {
         match self {
-            Self::Url(url) => url.as_str(),
+            Self::Url { redacted, .. } => redacted,
             Self::Path(path) => path,
         }
     }
@@ -74,14 +83,14 @@ impl Source {
     /// run.
     pub(super) fn has_location_of(&self, other: &str) -> bool {
         match self {
-            Self::Url(url) => url.as_str().split('?').next() == other.split('?').next(),
+            Self::Url { url, .. } => url.as_str().split('?').next() == other.split('?').next(),
             Self::Path(path) => path == other,
         }
     }
 
     pub(super) async fn read(&self, settings: &Settings) -> Result<Vec<Entry>, FleetError> {
         let bytes = match self {
-            Self::Url(url) => download(url, settings.trust(None)).await,
+            Self::Url { url, .. } => download(url, settings.trust(None)).await,
             Self::Path(path) => read_file(path),
         };
         let file = self.as_str().to_owned();

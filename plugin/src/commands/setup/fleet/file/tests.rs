@@ -147,6 +147,21 @@ async fn download_requires_trusted_server_and_success() {
     assert!(matches!(read, Err(FleetError::Unreadable { .. })));
 }
 
+#[tokio::test]
+async fn query_is_sent_but_not_shown() {
+    let server = fake_server(vec![(200, CLEAN.into())]);
+    let source = |query| Source::parse(&format!("{}/f?{query}", server.url)).unwrap();
+    let signed = source("signature=secret");
+    assert!(!signed.as_str().contains("secret"), "{}", signed.as_str());
+    assert_ne!(signed.as_str(), source("signature=other").as_str());
+
+    let Source::Url { url, .. } = &signed else { panic!("not a URL") };
+    download(url, Trust::only(Some(&server.ca))).await.unwrap();
+    assert_eq!(server.next().path, "/f?signature=secret");
+    let error = signed.read(&Settings::default()).await.unwrap_err().to_string();
+    assert!(error.contains("/f?redacted-") && !error.contains("secret"), "{error}");
+}
+
 #[test]
 fn source_is_https_url_or_path() {
     for text in [
