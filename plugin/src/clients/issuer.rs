@@ -2,9 +2,10 @@
 
 pub mod proxy;
 
-use std::time::{Duration as StdDuration, Instant};
+use std::time::Duration as StdDuration;
 
 use aws_lc_rs::rand::SystemRandom;
+use tokio::time::Instant;
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{
     CertificateRequest, ClusterInfo, Code, LogoutRequest, PROOF_HEADER, Problem, ProofClaims,
@@ -18,7 +19,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
-    clients::ssh_agent::{AgentError, SshAgent},
+    clients::ssh_agent::{AgentError, SshAgent, Turn},
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     http::{self, HttpError, Route, Trust},
     keys::{KeyError, PrivateKey, random, sha256_base64url},
@@ -102,7 +103,8 @@ impl IssuerError {
             Self::Outage(..) => {
                 "try again in a minute; if that does not help, tell your platform team".into()
             }
-            Self::InvalidResponse(..) | Self::LogoutUnsupported(_) => {
+            Self::LogoutUnsupported(_) => "ask your platform team to upgrade the issuer".into(),
+            Self::InvalidResponse(..) => {
                 "compare this URL with the one that your platform team gave you".into()
             }
             Self::Refused(refusal) => {
@@ -314,7 +316,7 @@ impl<'a> IssuerClient<'a> {
         let htu = format!("{}{path}", self.url);
         let post = async |offset: Duration| {
             // Wait for this request's turn at the SSH agent before setting `iat`, so that the proof does not become stale in the queue.
-            let turn = call.agent.wait_for_turn().await?;
+            let turn = Turn::wait(call.session.key()?.agent_fingerprint()).await?;
             let claims = ProofClaims {
                 htm: "POST".into(),
                 htu: htu.clone(),
@@ -416,11 +418,11 @@ mod tests {
     use std::{net::TcpListener, thread};
 
     use super::*;
-    use crate::os::{clock::SystemClock, runtime::block_on};
+    use crate::os::clock::SystemClock;
 
     /// Counts the connections that one request makes to a listener that never responds. The listener holds each connection open
     /// if `holds_open` is set, and otherwise closes it.
-    fn connections(holds_open: bool) -> usize {
+    async fn connections(holds_open: bool) -> usize {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = IssuerUrl::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
         let watched = listener.try_clone().unwrap();
@@ -442,17 +444,21 @@ mod tests {
             connections
         });
         let client = IssuerClient::new(&url, Trust::only(None), None, &SystemClock).unwrap();
-        let result = block_on(client.cluster()).unwrap();
+        let result = client.cluster().await;
         assert!(matches!(result, Err(IssuerError::Unreachable(..))));
         let mut end = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         std::io::Write::write_all(&mut end, b"!").unwrap();
         counting.join().unwrap()
     }
 
-    #[test]
-    fn retries_closed_connection_but_not_timeout() {
-        assert_eq!(connections(false), 1 + RETRY_DELAYS.len());
-        assert_eq!(connections(true), 1);
+    #[tokio::test]
+    async fn retries_closed_connection() {
+        assert_eq!(connections(false).await, 1 + RETRY_DELAYS.len());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn does_not_retry_timeout() {
+        assert_eq!(connections(true).await, 1);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Client for the user's SSH agent, which can hold a session key that cannot be copied.
 
-use std::{path::Path, pin::pin, sync::Arc, time::Duration};
+use std::{collections::HashSet, path::Path, pin::pin, sync::Arc, time::Duration};
 
 use gatepass_agent::Key;
 use tokio::{
@@ -66,22 +66,37 @@ impl AgentError {
 }
 
 tokio::task_local! {
-    /// Whether a signature has failed within [`with_signing_queue`].
-    static HAS_FAILED: Arc<Mutex<bool>>;
+    /// The fingerprints of the keys that have failed to sign within [`with_signing_queue`].
+    static FAILED_KEYS: Arc<Mutex<HashSet<String>>>;
 }
 
-/// Runs `work` with a queue that serializes its signing requests. Each request gets the full [`SIGN_TIMEOUT`]. After one fails, the rest
-/// are skipped, because repeating a wrong PIN for every cluster would lock the hardware token.
+/// Runs `work` with a queue that serializes its signing requests. Each request gets the full [`SIGN_TIMEOUT`]. After a key fails to sign,
+/// its other requests are skipped, because repeating a wrong PIN for every cluster would lock the hardware token.
 pub fn with_signing_queue<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    HAS_FAILED.scope(Arc::default(), work)
+    FAILED_KEYS.scope(Arc::default(), work)
 }
 
 /// A guard that holds the signing queue for one request. Dropping it without calling [`Self::succeed`] records a failure.
-pub struct Turn(OwnedMutexGuard<bool>);
+pub struct Turn {
+    failed_keys: OwnedMutexGuard<HashSet<String>>,
+    key: String,
+}
 
 impl Turn {
+    /// Waits for earlier requests in the signing queue. `key` is the fingerprint of the key in the agent, or `None` for a key in the
+    /// keyring. Returns immediately for such a key, and outside [`with_signing_queue`].
+    pub async fn wait(key: Option<String>) -> Result<Self, AgentError> {
+        let queue = FAILED_KEYS.try_with(Arc::clone).ok().filter(|_| key.is_some());
+        let mut failed_keys = queue.unwrap_or_default().lock_owned().await;
+        let key = key.unwrap_or_default();
+        match failed_keys.insert(key.clone()) {
+            true => Ok(Self { failed_keys, key }),
+            false => Err(AgentError::Skipped),
+        }
+    }
+
     pub fn succeed(mut self) {
-        *self.0 = false;
+        self.failed_keys.remove(&self.key);
     }
 }
 
@@ -99,19 +114,6 @@ impl SshAgent<'_> {
         found
             .and_then(|key| key.point)
             .ok_or_else(|| AgentError::NoKey(fingerprint.into()))
-    }
-
-    /// Waits for earlier requests in the signing queue. Returns immediately if called outside [`with_signing_queue`], or if the session key
-    /// is not in an agent.
-    pub async fn wait_for_turn(&self) -> Result<Turn, AgentError> {
-        let queue = HAS_FAILED.try_with(Arc::clone).ok();
-        let queue = queue.filter(|_| self.settings.file.session_key.is_some());
-        let mut has_failed = queue.unwrap_or_default().lock_owned().await;
-        if *has_failed {
-            return Err(AgentError::Skipped);
-        }
-        *has_failed = true;
-        Ok(Turn(has_failed))
     }
 
     /// Signs without retrying, in one plugin process at a time, because a hardware token locks after a few wrong PINs.
@@ -175,22 +177,20 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test]
     async fn queue_signs_in_turn_and_stops_after_failure() {
-        let mut home = FakeHome::new(UNREACHABLE_URL, true);
-        home.settings.file.session_key = Some("SHA256:key".into());
-        let context = home.context();
-        let agent = context.agent();
+        let turn = |key: &str| Turn::wait(Some(key.into()));
         with_signing_queue(async {
-            let first = agent.wait_for_turn().await.unwrap();
-            assert!(agent.wait_for_turn().now_or_never().is_none());
+            let first = turn("a").await.unwrap();
+            assert!(turn("b").now_or_never().is_none());
+            assert!(Turn::wait(None).now_or_never().is_some());
             first.succeed();
-            drop(agent.wait_for_turn().await.unwrap());
-            assert!(matches!(agent.wait_for_turn().await, Err(AgentError::Skipped)));
+            drop(turn("a").await.unwrap());
+            assert!(matches!(turn("a").await, Err(AgentError::Skipped)));
+            assert!(turn("b").await.is_ok());
         })
         .await;
-        assert!(agent.wait_for_turn().await.is_ok());
+        assert!(turn("a").await.is_ok());
     }
 }

@@ -47,9 +47,24 @@ impl FakeServer {
     /// Waits for the next recorded request.
     pub(crate) fn next(&self) -> RecordedRequest {
         self.requests
-            .recv_timeout(Duration::from_secs(10))
+            .recv_timeout(Duration::from_secs(180))
             .expect("a request arrives")
     }
+}
+
+/// Waits until each server has received a request, and then advances tokio's clock by `timeout`. The clock cannot stay paused, because it
+/// would then also skip ahead during TLS handshakes.
+pub(crate) async fn time_out_requests(servers: &[FakeServer], timeout: Duration) {
+    let begin = tokio::time::Instant::now();
+    for server in servers {
+        while server.requests.try_recv().is_err() {
+            assert!(begin.elapsed() < timeout, "the requests are not sent at the same time");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+    tokio::time::pause();
+    tokio::time::advance(timeout).await;
+    tokio::time::resume();
 }
 
 fn claims(proof: &str) -> Value {

@@ -226,8 +226,9 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
         .output()
         .map_err(|error| failed(format!("cannot run {program}: {error}")))?;
     match String::from_utf8(output.stdout) {
-        Ok(token) if output.status.success() => Ok(Token::new(token.trim().into())),
-        _ => Err(failed(format!("failed: {program} exited with {}", output.status))),
+        _ if !output.status.success() => Err(failed(format!("failed: {program}: {}", output.status))),
+        Ok(token) => Ok(Token::new(token.trim().into())),
+        Err(_) => Err(failed(format!("failed: the output of {program} is not UTF-8"))),
     }
 }
 
@@ -296,7 +297,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tests::fake_issuer::{NO_RESPONSE, fake_server};
+    use crate::tests::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
 
     /// Requests a token from a fake GitHub with these responses. Returns the result and the number of requests.
     async fn requested(responses: Vec<(u16, Value)>) -> (Result<Token, WorkloadError>, usize) {
@@ -325,13 +326,21 @@ mod tests {
         for responses in [
             vec![(503, Value::Null), (403, pending)],
             vec![(429, Value::Null)],
-            vec![NO_RESPONSE],
         ] {
             let tries = responses.len() + 1;
             let (token, requested) =
                 requested([responses, vec![(200, json!({"value": "t"}))]].concat()).await;
             assert_eq!((token.unwrap().expose(), requested), ("t", tries));
         }
+    }
+
+    #[tokio::test]
+    async fn retries_unanswered_github_request() {
+        let github = [fake_server(vec![NO_RESPONSE, (200, json!({"value": "t"}))])];
+        let (bearer, trust) = (Token::new("r".into()), Trust::only(Some(&github[0].ca)));
+        let token = request(&github[0].url, &bearer, "https://i/n", trust);
+        let (token, ()) = tokio::join!(token, time_out_requests(&github, REQUEST_TIMEOUT));
+        assert_eq!(token.unwrap().expose(), "t");
     }
 
     #[tokio::test]

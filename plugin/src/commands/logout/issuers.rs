@@ -11,7 +11,7 @@ use crate::{
     auth::credential::Credential,
     clients::{
         issuer::{IssuerClient, IssuerError, IssuerRequest},
-        ssh_agent::{SshAgent, extra_timeout},
+        ssh_agent::{SshAgent, extra_timeout, with_signing_queue},
     },
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     error::Error,
@@ -53,7 +53,7 @@ pub(super) async fn revoke_everywhere(
         }
         Ok::<_, Elapsed>(outcome)
     });
-    let results = join_all(calls).await;
+    let results = with_signing_queue(join_all(calls)).await;
     let mut ended = Vec::new();
     for (
         SessionUse {
@@ -76,7 +76,7 @@ pub(super) async fn revoke_everywhere(
                 continue;
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("it did not respond within {} s", REQUEST_TIMEOUT.as_secs()),
+            Err(_) => format!("it did not respond within {} s", deadline.as_secs()),
         };
         let left = credential
             .as_ref()

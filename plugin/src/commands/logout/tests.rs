@@ -1,5 +1,3 @@
-use std::time::Instant;
-
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -15,7 +13,7 @@ use crate::{
     store::Entry,
     tests::{
         fake_home,
-        fake_issuer::{NO_RESPONSE, fake_server, problem},
+        fake_issuer::{NO_RESPONSE, fake_server, problem, time_out_requests},
     },
 };
 
@@ -97,19 +95,23 @@ impl Home {
     }
 
     fn logout(&self) -> (Result<(), Error>, String) {
+        self.logout_during(async {})
+    }
+
+    fn logout_during(&self, other: impl Future<Output = ()>) -> (Result<(), Error>, String) {
         let command = LogoutArgs {
             issuer: None,
             profile: None,
             all: false,
         };
-        let done = block_on(logout(
+        let done = logout(
             &command,
             &self.machine.settings,
             &self.machine.paths,
             &SystemClock,
             &self.machine.ui,
-        ))
-        .unwrap();
+        );
+        let (done, ()) = block_on(async { tokio::join!(done, other) }).unwrap();
         assert!(
             self.machine.store.load(&self.entry()).unwrap().is_none(),
             "nothing remains on this machine"
@@ -292,39 +294,33 @@ fn maps_issuer_response_to_outcome() {
 }
 
 #[test]
-fn reports_unreachable_issuers_within_timeout() {
+fn unresponsive_issuers_time_out_in_parallel() {
     let home = Home::new();
-    let login = home.session.fingerprint();
-    // Two issuers accept the request but never respond. Their timeouts must run in parallel.
     let silent = [(); 2].map(|()| fake_server(vec![NO_RESPONSE]));
     for (number, fake) in silent.iter().enumerate() {
-        home.trust(
-            &format!("silent-{number}"),
-            &fake.url,
-            Some(&fake.ca),
-            Some(login.clone()),
-        );
+        let login = Some(home.session.fingerprint());
+        home.trust(&format!("silent-{number}"), &fake.url, Some(&fake.ca), login);
     }
-    let away = "https://127.0.0.1:1";
-    home.trust("away", away, None, Some(login));
-    home.keep_credential(away, 330);
-    let begin = Instant::now();
-    let (done, output) = home.logout();
-    assert!(begin.elapsed() < MAX_DURATION, "{:?}", begin.elapsed());
+    let (done, output) = home.logout_during(time_out_requests(&silent, Duration::from_secs(10)));
     assert!(output.contains("logged out at"), "{output}");
-    let Err(error) = done else { panic!("{output}") };
-    let (text, hint) = (error.to_string(), error.hint().unwrap());
-    assert_eq!(text.matches("was not revoked at the issuer").count(), 3, "{text}");
-    assert!(
-        text.contains(&format!("{away}: ")) && text.contains("at most 6 min"),
-        "{text}"
-    );
+    let text = done.unwrap_err().to_string();
     assert_eq!(text.matches("did not respond within 10 s; ").count(), 2, "{text}");
-    assert!(text.contains("at most 60 min"), "{text}");
+    assert_eq!(text.matches("at most 60 min").count(), 2, "{text}");
+}
+
+#[test]
+fn reports_remaining_access_at_unreachable_issuer() {
+    let (home, url) = (Home::new(), "https://127.0.0.1:1");
+    home.trust("unreachable", url, None, Some(home.session.fingerprint()));
+    home.keep_credential(url, 330);
+    let (done, output) = home.logout();
+    assert!(output.contains("logged out at"), "{output}");
+    let error = done.unwrap_err();
+    let (text, hint) = (error.to_string(), error.hint().unwrap());
+    assert!(text.contains(&format!("was not revoked at the issuer {url}: ")), "{text}");
+    assert!(text.contains("at most 6 min"), "{text}");
     assert!(
         hint.contains(&format!("revoke --session {0}-{0}", "a".repeat(26))),
         "{hint}"
     );
 }
-
-const MAX_DURATION: Duration = Duration::from_secs(19);
