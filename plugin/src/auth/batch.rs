@@ -120,9 +120,13 @@ impl Batch {
                 });
             }
         }
-        loaded.map_err(|error| SharedFailure {
-            message: error.to_string(),
-            hint: error.hint(),
+        loaded.or_else(|error| match error {
+            // Only this one cluster has rejected a recent login. A new login can still succeed at the others.
+            Error::RejectedAfterLogin(reason) => Ok(Renewal::LoginNeeded(reason)),
+            error => Err(SharedFailure {
+                message: error.to_string(),
+                hint: error.hint(),
+            }),
         })
     }
 
