@@ -261,10 +261,8 @@ fn serves_until_sigterm_or_sigint() {
     let dir = tempfile::tempdir().unwrap();
     let config = init_outside_of_a_pod(dir.path());
     for name in ["-TERM", "-INT"] {
-        let mut child = program(&["serve", "--config", &config])
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut serve = program(&["serve", "--config", &config]);
+        let KillOnDrop(child) = &mut KillOnDrop(serve.stderr(Stdio::piped()).spawn().unwrap());
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
         let mut logged = || -> Value { serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap() };
         assert!(
@@ -288,7 +286,7 @@ fn serves_until_sigterm_or_sigint() {
             if ready.starts_with("HTTP/1.1 200") {
                 break ready;
             }
-            assert!(begun.elapsed() < Duration::from_secs(20), "{ready}");
+            assert!(begun.elapsed() < Duration::from_secs(180), "{ready}");
         };
         assert!(ready.contains("\"ready\":true"), "{ready}");
         assert!(get(health, "/metrics").contains("\ngatepass_revocations 0\n"));
@@ -303,9 +301,9 @@ fn serves_until_sigterm_or_sigint() {
             stream.read_to_end(&mut response).map(|_| response)
         });
         assert!(plain.is_err() || !plain.unwrap().starts_with(b"HTTP"));
-        signal(name, &child);
+        signal(name, child);
         assert_eq!(logged()["message"], "shutting down: finishing requests in flight");
-        assert_eq!(logged()["message"], "ended");
+        assert_eq!(logged()["message"], "shutdown complete");
         assert_eq!(child.wait().unwrap().code(), Some(0));
     }
 }

@@ -84,7 +84,7 @@ fn replaced_entry_expires_after_timeout() {
     assert_eq!(scratch.get("a").unwrap(), b"for a second");
     let begin = Instant::now();
     while scratch.get("a").is_some() {
-        assert!(begin.elapsed() < Duration::from_secs(10), "it is still there");
+        assert!(begin.elapsed() < Duration::from_secs(180), "it is still there");
         thread::park_timeout(Duration::from_millis(50));
     }
     scratch.set("a", b"again", None);

@@ -90,7 +90,7 @@ async fn rejects_different_provider() {
     response.assert_refused(401, "login_token_invalid");
     assert_eq!(
         response.body["detail"],
-        "the login token and the ID token have different `iss` claims"
+        "the session's first ID token and its current ID token have different `iss` claims"
     );
 }
 
