@@ -131,10 +131,14 @@ async fn require_success(response: Response, error_title: &str) -> Result<(), Ea
     }
     let detail: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     let detail = detail["message"].as_str().unwrap_or(status.as_str());
+    let cause = match status {
+        StatusCode::FORBIDDEN => "this page requires permission to revoke access",
+        _ => "the request to the API server failed",
+    };
     Err(EarlyResponse::new(
         status,
         error_title,
-        format!("this page requires permission to revoke access. The API server responded: {detail}"),
+        format!("{cause}. The API server responded: {detail}"),
     ))
 }
 

@@ -101,8 +101,8 @@ pub(super) fn open(
     }
     terminal.say(&format!(
         "\nEmergency session started: you are {USER_PREFIX}{by} until {} UTC. kubectl uses the session automatically and prints a \
-         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close\nThe issuer reports the use of \
-         this certificate.",
+         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close\nIf the cluster has a Gatepass \
+         issuer, it reports the use of this certificate.",
         format_time(session.not_after),
         certificate.credential_id
     ));

@@ -344,7 +344,7 @@ impl Forwarder<'_> {
         if let Renewal::LoginNeeded(reason) = &renewed
             && !request.without_login
         {
-            wait("your session has expired; log in with the browser on your local machine, if it opens")
+            wait("you need to log in; use the browser on your local machine, if it opens")
                 .await
                 .map_err(SshError::Socket)?;
             login::log_in_once(&ctx, &trusted, reason, before).await?;
