@@ -386,7 +386,7 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-// As in ../node, which client-go's packages are then compiled for only once.
+// Use the same versions as ../node, so that both builds share the compiled client-go packages.
 replace (
 	github.com/go-openapi/jsonpointer => github.com/go-openapi/jsonpointer v0.21.1
 	github.com/go-openapi/jsonreference => github.com/go-openapi/jsonreference v0.21.0

@@ -25,10 +25,10 @@ func init() {
 	programs["client"] = func() int { client(os.Args[1], os.Args[2], os.Args[3:]); return 0 }
 }
 
-// client uses client-go as k9s, IDEs and controllers do, until its standard input ends. It simulates that many users, each with connections of
-// their own, send small requests all the time. If a pod is named, one of them also has an informer of pods and follows that pod's log;
-// if the name is empty, it has the informer alone. It prints a line for each watch that begins, for each request that fails, and when
-// the log ends or says nothing for long. At its end it waits for the requests that are under way: they may still fail.
+// client uses client-go as k9s, IDEs and controllers do, until its standard input is closed. It simulates the given number of users. Each
+// user has separate connections and sends small requests continuously. If pods has an element, the first user also runs a pod informer
+// and, unless that element is empty, follows the log of the pod that it names. client prints a line when a watch starts, when a request
+// fails, and when the log ends or stalls. Before it returns, it waits for in-flight requests, because they may still fail.
 func client(kubeconfig, users string, pods []string) {
 	count, err := strconv.Atoi(users)
 	check(err)
@@ -37,7 +37,7 @@ func client(kubeconfig, users string, pods []string) {
 	for user := range count {
 		config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 		check(err)
-		config.Proxy = func(*http.Request) (*url.URL, error) { return nil, nil } // or they would share connections
+		config.Proxy = func(*http.Request) (*url.URL, error) { return nil, nil } // stops client-go from sharing connections
 		config.Wrap(func(next http.RoundTripper) http.RoundTripper { return watches{next} })
 		clients := kubernetes.NewForConfigOrDie(config)
 		if user == 0 && len(pods) > 0 {
@@ -70,7 +70,7 @@ func (w watches) RoundTrip(request *http.Request) (*http.Response, error) {
 // and repeats the GET, which would hide the failure.
 const silence = 30 * time.Second
 
-// heard puts the alarm off whenever something is written.
+// heard is a writer that discards its input and resets the timer on each write.
 type heard struct{ alarm *time.Timer }
 
 func (h heard) Write(piece []byte) (int, error) {
@@ -87,7 +87,7 @@ func follow(clients kubernetes.Interface, pod string) {
 	fmt.Println("the log ended:", err)
 }
 
-// work reads and writes in turn: after a broken connection, client-go sends only some requests again.
+// work alternates between GET and POST requests, because client-go retries only some methods after a broken connection.
 func work(input context.Context, clients kubernetes.Interface) {
 	for began := time.Now(); input.Err() == nil; {
 		ctx, stop := context.WithTimeout(context.Background(), silence)

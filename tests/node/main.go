@@ -1,6 +1,6 @@
-// node is all programs of a Kubernetes node, and helm, in one binary. The name it is called under chooses one. One link step and one
-// shared set of packages make it a fraction of the size and build time of the programs by themselves. kubectl is not among them:
-// tests start it thousands of times, and this binary needs twice as long to start.
+// node is a multi-call binary with all components of a Kubernetes cluster, and helm. The name under which it is invoked selects the
+// program. One binary is much smaller and faster to build than separate ones. kubectl is built separately, because tests start it
+// thousands of times, and this binary takes twice as long to start.
 package main
 
 import (
@@ -17,7 +17,8 @@ import (
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 )
 
-// programs give their exit code. These are enough for `make demo`; rest.go adds the others, except with `-tags demo`.
+// programs maps each name to a function that runs the program and returns its exit code. These two are enough for `make demo`. The other
+// files add more, except with `-tags demo`.
 var programs = map[string]func() int{
 	"etcd":           func() int { etcdmain.Main(os.Args); return 0 },
 	"kube-apiserver": func() int { return cli.Run(apiserver.NewAPIServerCommand()) },

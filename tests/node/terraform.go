@@ -19,8 +19,8 @@ func init() {
 	programs["terraform"] = func() int { terraform(os.Args[1]); return 0 }
 }
 
-// terraform sets client-go up as Terraform's Kubernetes provider does, and prints who the API server says it is. The file has the
-// provider's settings as JSON. (The provider itself is no module that Go can fetch: its versions from 2 on have no path of their own.)
+// terraform configures client-go as Terraform's Kubernetes provider does, and prints the authenticated username. The file contains the
+// provider's settings as JSON. Go cannot fetch the provider itself, because its module path lacks the /v2 suffix that version 2 requires.
 func terraform(file string) {
 	var provider struct {
 		Host string `json:"host"`
