@@ -1,4 +1,4 @@
-# A tag such as v0.1.0 publishes the programs, the issuer's image and the chart. Each program is built on the system that it is for.
+# A tag such as v0.1.0 publishes the binaries, the issuer's image and the chart. Each binary is built on its target operating system.
 name: release
 on:
   push: {tags: ['v*']}
@@ -9,7 +9,7 @@ jobs:
   build:
     strategy:
       matrix:
-        include: # all platforms; deploy/release/pack packs what it finds
+        include: # the only list of platforms: deploy/release/pack packages every platform that was built
         - {platform: linux-amd64, system: ubuntu-24.04}
         - {platform: linux-arm64, system: ubuntu-24.04-arm}
         - {platform: darwin-amd64, system: macos-latest, target: x86_64-apple-darwin}
@@ -22,19 +22,19 @@ jobs:
     - name: Build plugin and issuer
       if: ${{ !matrix.target }}
       run: |
-        grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml # else the tag is wrong
+        grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml # fail if the tag does not match the version
         make release
     - name: Build the plugin
       if: matrix.target
       env:
         AWS_LC_SYS_PREBUILT_NASM: 1 # the runner has no NASM
-        RUSTFLAGS: -C target-feature=+crt-static # needs no Visual C++ Redistributable; macOS ignores this
+        RUSTFLAGS: -C target-feature=+crt-static # so that Windows users need no Visual C++ Redistributable; ignored on macOS
       run: |
         rustup target add ${{ matrix.target }}
         cargo build --locked --profile plugin --target ${{ matrix.target }} -p kubectl-gatepass
         mkdir target/dist
         mv target/${{ matrix.target }}/plugin/kubectl-gatepass${{ matrix.suffix }} target/dist/
-    - name: List what the programs are made of
+    - name: Generate SBOMs
       if: matrix.platform == 'linux-amd64'
       run: |
         cargo install --locked cargo-cyclonedx@0.5.9

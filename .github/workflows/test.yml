@@ -15,20 +15,20 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        include: # the extended tier builds earlier releases from the history
+        include: # test-extended needs the full git history (depth 0) to build earlier releases
         - {step: lint, minutes: 30, depth: 1}
         - {step: test, minutes: 40, depth: 1}
         - {step: test-extended, minutes: 90, depth: 0}
     timeout-minutes: ${{ matrix.minutes }}
     runs-on: ubuntu-24.04
-    container: # Debian and root; the extended tier starts a Kubernetes node
+    container: # the tests need Debian and root; it is privileged because test-extended starts a Kubernetes node
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host
     steps:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       with: {persist-credentials: false, fetch-depth: '${{ matrix.depth }}'}
     - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-      with: {go-version: '1.26', cache: false} # the finished programs are cached with target/
+      with: {go-version: '1.26', cache: false} # the Go binaries are cached as part of target/
     - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
       with: {node-version: 22}
     - uses: actions/cache@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0

@@ -1,5 +1,5 @@
-# Grants break-glass certificates their permissions. Apply it where neither the chart's `breakGlass` value nor
-# `gatepass-issuer init --gateway` has bound the group, as in direct mode.
+# Grants break-glass certificates their permissions. The chart's `breakGlass` value and `gatepass-issuer init --gateway` create an
+# equivalent binding. Apply this one if you use neither, for example in direct mode.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 labels:

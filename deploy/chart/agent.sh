@@ -1,14 +1,14 @@
 #!/bin/sh
-# Keeps ssh-agent running with the PKCS#11 module in $MODULE. HSM sessions can drop, so this signs every five seconds and restarts the
-# agent on failure. It never exits, because a container restart would take the whole pod, including the gateway, out of service.
+# Keeps ssh-agent running with the PKCS#11 module in $MODULE. HSM sessions can drop, so the script makes a test signature every five
+# seconds and restarts the agent on failure. It never exits, because a container restart would also take the gateway out of service.
 # With the argument `probe`, it signs once, with the key whose fingerprint is $SIGNING_KEY or else the first P-256 key.
 # With any other argument, it acts as ssh-add's askpass program and prints the PIN.
 case ${1-} in
   '') ;;
   probe)
-    # Both listings have the same order, so the image needs no ssh-keygen.
+    # `ssh-add -l` (fingerprints) and `ssh-add -L` (public keys) list keys in the same order, so selecting a key needs no ssh-keygen.
     line=$(ssh-add -l | grep -n -m 1 "^256 ${SIGNING_KEY:-[^ ]*} .*(ECDSA)$") ||
-      { echo "The agent has no P-256 key ${SIGNING_KEY-}" >&2; exit 1; }
+      { echo "ssh-agent has no P-256 key${SIGNING_KEY:+ $SIGNING_KEY}. Check the PKCS#11 token and signer.agent.key." >&2; exit 1; }
     exec ssh-add -T /dev/stdin <<END
 $(ssh-add -L | sed -n "${line%%:*}p")
 END
@@ -18,7 +18,7 @@ esac
 
 trap exit TERM
 while :; do
-  # Wrong PINs lock the token. So a PIN that has never worked in this pod gets one try.
+  # Repeated wrong PINs lock the PKCS#11 token, so a PIN that has never worked in this pod is tried only once.
   pin=$(sha256sum </run/pin/pin)
   if [ "$pin" != "$(cat /tmp/tried 2>/dev/null)" ] || [ "$pin" = "$(cat /tmp/worked 2>/dev/null)" ]; then
     echo "$pin" >/tmp/tried

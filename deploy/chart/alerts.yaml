@@ -40,7 +40,9 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "Shells were {{ $labels.outcome }} because they could not be recorded"
-      description: The storage is down, slow or full, or a limit was reached. See the `recording.failed` audit record and the issuer's log.
+      description: >-
+        The recording storage is down, slow or full, or a recording limit was reached. See the `recording.failed` audit record and the
+        issuer's log.
   - alert: GatepassGatewayFailing
     expr: increase(gatepass_gateway_requests_total{outcome="failed"}[10m]) > 10
     labels: {severity: critical}
@@ -51,7 +53,7 @@ groups:
     expr: increase(gatepass_notifications_total{outcome="failed"}[30m]) > 0
     labels: {severity: warning}
     annotations:
-      summary: Notifications were lost, so approvers may not know about role requests or break-glass use
+      summary: Notifications were lost, so approvers may be unaware of sudo requests or break-glass use
       description: The issuer's log shows why the webhook failed. `kubectl gatepass requests` lists pending requests.
   - alert: GatepassNotIssuing
     expr: >-

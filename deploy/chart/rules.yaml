@@ -16,14 +16,14 @@ notifications:
   resources: [events]
   verbs: [create]
 
-# The gateway impersonates users. Since Kubernetes 1.36, these permissions exclude service accounts, nodes and
-# system:masters. Never add the verb `impersonate` there: the API server would fall back to it.
+# The gateway impersonates users. The `gateway` rules, for Kubernetes 1.36 and later, cannot impersonate service accounts, nodes or
+# system:masters. Never add the verb `impersonate` to them: the API server would fall back to that verb, which has no such limits.
 gateway:
 - &requests # for `kubectl gatepass sudo`
   apiGroups: [gatepass.dev]
   resources: [sudorequests]
   verbs: [get, list, watch, create, update, delete]
-- &questions # for `kubectl auth can-i --as=system:serviceaccount:…`, because the gateway does not impersonate service accounts
+- &reviews # for `kubectl auth can-i --as=system:serviceaccount:…`, because the gateway does not impersonate service accounts
   apiGroups: [authorization.k8s.io]
   resources: [subjectaccessreviews]
   verbs: [create]
@@ -60,7 +60,7 @@ gateway:
   - impersonate-on:user-info:options
 gatewayBefore136:
 - *requests
-- *questions
+- *reviews
 - apiGroups: ["", authentication.k8s.io]
   resources: *names
   verbs: [impersonate]
@@ -83,7 +83,7 @@ podCertificates:
   verbs: [sign, attest]
 
 # For operators who revoke and restore access: `kubectl gatepass revoke`, `unrevoke`, `revocations`. Bind this role yourself.
-# They can lock out all users except `system:` users and break-glass certificates.
+# With this role, an operator can lock out all users except `system:` users and break-glass certificates.
 revoker:
 - apiGroups: [gatepass.dev]
   resources: [revocations]

@@ -8,7 +8,7 @@ name: ""
 idp:
   # The OIDC issuer URL, exactly as in the `iss` claim (required).
   # issuer: https://idp.example.com
-  # The OAuth client ID, which only Gatepass may use (required).
+  # The OAuth client ID (required). Do not share the client with another application.
   # clientId: gatepass
   # The ID token claim to use as the username.
   usernameClaim: preferred_username
@@ -28,7 +28,7 @@ idp:
   # ca: |
   # The client secret, if the provider requires one even from public clients. Anyone who can reach the issuer can read it.
   # publicClientSecret: SECRET
-  # The scopes to request. Defaults to those that the mapped claims need.
+  # The OAuth scopes to request. Defaults to the scopes that the username and groups claims require.
   # scopes: [openid]
   # The port in the redirect URI `http://127.0.0.1:PORT/callback`, if the provider requires an exact match. Defaults to any free port.
   # redirectPort: 8000
@@ -49,17 +49,18 @@ idp:
 # Emergency access while the identity provider is down: see docs/break-glass.md. Add a kit with --set-file 'breakGlass[0].kit=FILE'.
 breakGlass: []
 # - kit: CONTENTS                         # the public file that `kubectl gatepass break-glass init` wrote
-#   issuer: https://gatepass.example.com  # only for a kit that names neither an issuer nor this gateway
-# The ClusterRole that the chart binds break-glass certificates to, if there is a kit.
+#   issuer: https://gatepass.example.com  # set it to `url` if the kit has no issuer URL and was created for another server
+# The ClusterRole to grant to break-glass certificates. The chart creates the binding only if `breakGlass` is not empty.
 breakGlassClusterRole: cluster-admin
 
-# A webhook that is told about sudo requests and break-glass use. See docs/notifications.md.
+# A webhook that receives notifications of sudo requests and break-glass use. See docs/notifications.md.
 notifications:
-  # The Secret whose key `url` has the webhook's URL. The format `json` also needs the key `signingKey`. If empty, nothing is sent.
+  # The name of a Secret that contains the webhook's URL under the key `url`. The format `json` also needs the key `signingKey`. If the
+  # name is empty, no notifications are sent.
   secret: ""
   # The message format: slack, teams or json.
   format: slack
-  # The port in the webhook's URL, which the NetworkPolicy allows.
+  # The port in the webhook's URL. The NetworkPolicy allows egress to this port.
   port: 443
   # PEM CA certificates to trust for the webhook. Defaults to the public CAs.
   ca: ""
@@ -73,14 +74,14 @@ image:
   tag: ""
   # The image's digest, such as sha256:0123…. It takes precedence over the tag.
   digest: ""
-  # Always, IfNotPresent or Never. By default, Kubernetes chooses by the tag.
+  # Always, IfNotPresent or Never. By default, Kubernetes derives the policy from the tag.
   pullPolicy: ""
 # Secrets for pulling images from a private registry.
 imagePullSecrets: []
 # The number of issuer pods.
 replicas: 2
-# The issuer container's resources. There is no CPU limit, because it would slow the issuer down even on an idle node. The memory limit
-# is enough for 1024 connections that all send the largest request at once, beside 10000 watches.
+# The issuer container's resources. There is no CPU limit, because it would throttle the issuer even on an idle node. The memory limit
+# is enough for 10000 watches plus 1024 connections that each send a request of the maximum size at the same time.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 1Gi}
@@ -104,10 +105,10 @@ podAnnotations: {}
 extraEnv: []
 # Volumes for the pods, such as a ConfigMap with a file that `config` refers to.
 extraVolumes: []
-# Where the issuer container mounts extraVolumes.
+# The issuer container's volume mounts for extraVolumes.
 extraVolumeMounts: []
-# How many seconds a terminating pod still accepts connections, while load balancers remove it. 0 means 5, or 180 if annotations select
-# AWS `ip` targets.
+# The number of seconds for which a terminating pod keeps accepting connections, so that load balancers can deregister it. 0 selects the
+# default: 5, or 180 behind an AWS load balancer with the target type `ip`.
 preStopSeconds: 0
 
 # The issuer's ServiceAccount.
@@ -116,12 +117,13 @@ serviceAccount:
   annotations: {}
 
 # The pods' NetworkPolicy. By default, anyone can connect to the gateway, and the pods can connect only to the ports of DNS, API servers
-# and the services in these values. Replicas can always reach each other.
+# and the services that you configure in this chart. Replicas can always reach each other.
 networkPolicy:
   # Whether to create the NetworkPolicy.
   enabled: true
-  # Ingress rules that replace the default rule for the port `https`, such as [{from: [{ipBlock: {cidr: 10.0.0.0/8}}], ports: [{port: https}]}].
-  # The default rules for the ports `webhooks` (direct mode) and `health` (metrics) remain, unless one of your rules names that port.
+  # Ingress rules that replace the default rule for the port `https`, such as
+  # [{from: [{ipBlock: {cidr: 10.0.0.0/8}}], ports: [{port: https}]}]. The default rules for the ports `webhooks` (direct mode) and
+  # `health` (metrics) remain, unless one of your rules names that port.
   ingress: []
   # Egress rules that replace all default ones. Allow DNS, the API server, the identity provider and any other service that you configure.
   egress: []
@@ -134,7 +136,8 @@ service:
   # nodePort: 30443
   # Set it to Local if audit records show a node's address instead of the client's.
   # externalTrafficPolicy: Local
-  # ClientIP closes watches sooner when a user loses a group. AWS and Oracle load balancers do not support it.
+  # ClientIP keeps each client on one replica, which then closes the user's watches sooner after the user is removed from a group. AWS and
+  # Oracle load balancers do not support it.
   # sessionAffinity: ClientIP
   # Annotations for the Service, which configure a cloud's load balancer.
   annotations: {}
@@ -149,14 +152,14 @@ ingress:
   enabled: false
   # The IngressClass. Defaults to the cluster's default class.
   className: ""
-  # Selects the annotations for backend TLS, timeouts and buffers: nginx (ingress-nginx), traefik, haproxy (HAProxy Technologies), alb, or
-  # other for none. Defaults to className.
+  # The Ingress controller: nginx (ingress-nginx), traefik, haproxy (HAProxy Technologies), alb or other. The chart adds that controller's
+  # annotations for backend TLS, timeouts and buffers. With `other`, you must add them yourself. Defaults to className.
   controller: ""
   # Whether the controller passes TLS through to the issuer. For Traefik, the chart creates an IngressRouteTCP instead of an Ingress.
   passthrough: false
   # A Secret with the certificate that the controller presents. Defaults to the controller's default certificate.
   tlsSecret: ""
-  # Annotations that add to or override the chart's. null removes one.
+  # Annotations that add to or override the chart's. Set an annotation to null to remove it.
   annotations: {}
 
 # A Gateway API TLSRoute for the host of `url`, which passes TLS through.
@@ -191,24 +194,24 @@ proxyProtocol:
 
 # A proxy that terminates TLS in front of the issuer. It sees every bearer token and cookie, and break-glass does not work through it.
 terminatingProxy:
-  # The addresses or CIDRs of every proxy on the way. The issuer accepts X-Forwarded-For only from them. If you list the pod network, use
-  # `networkPolicy.ingress` to keep other pods out.
+  # The addresses or CIDRs of every proxy between clients and the issuer. The issuer accepts X-Forwarded-For only from them. If you list
+  # the pod network, use `networkPolicy.ingress` to block connections from other pods.
   trustedProxies: []
   # The PEM CA of the proxy's certificate, which clients then pin. Leave it empty for a public CA.
   publicCA: ""
   # The DNS name that the proxy verifies in the certificate from `tls`. Defaults to the host of `url`.
   backendName: ""
 
-# The issuer's serving certificate. By default, the issuer uses its own private CA, which users verify by its hash. Behind a terminating
-# proxy, only the proxy sees this certificate, and finds its CA in the Secret and the ConfigMap RELEASE-backend-ca.
+# The issuer's serving certificate. By default, the issuer uses its own private CA, which users verify by its hash. Behind a proxy that
+# terminates TLS, only the proxy sees this certificate. The proxy can read the CA from the Secret or the ConfigMap RELEASE-backend-ca.
 tls:
   # The name of a Secret with tls.crt and tls.key.
   secret: ""
   # A cert-manager issuer to use instead, such as {kind: ClusterIssuer, name: letsencrypt}. An ACME issuer needs a DNS-01 solver, because
   # the Service has no port 80. The pods do not start until the certificate exists.
   issuerRef: {}
-  # The PEM CA of that certificate, if it is a private one. To use the Secret's own ca.crt instead, set config.listen.tls.authority to
-  # /run/tls/ca.crt.
+  # The PEM CA of the serving certificate, if that CA is private. To use the Secret's own ca.crt instead, set
+  # config.listen.tls.authority to /run/tls/ca.crt.
   ca: ""
 
 # The web dashboard. See docs/dashboard.md. It requires `tls` or `terminatingProxy`, and an additional redirect URI at the identity provider.
@@ -217,14 +220,14 @@ web:
   enabled: false
   # Headlamp's image. Only its static files are used.
   image: ghcr.io/headlamp-k8s/headlamp:v0.45.0
-  # Replaces the resources of the init container that copies those files.
+  # Replaces the resources of the init container that copies Headlamp's static files.
   resources: {}
   # A separate OAuth client for browsers. Defaults to idp.clientId.
   # clientId: gatepass-web
-  # The name of a Secret whose key `secret` has that client's secret.
+  # The name of a Secret that contains the OAuth client secret under the key `secret`.
   # clientSecret: gatepass-web
 
-# Keeps the CA key in an HSM or key service instead of the Secret. See docs/keys.md. Set at most one of agent, vault and aws.
+# Keeps the CA key in an HSM or key service instead of a Secret. See docs/keys.md. Set at most one of agent, vault and aws.
 signer: {}
   # A key in an HSM, reached through a sidecar that runs ssh-agent with a PKCS#11 module.
   # agent: {image: registry.example.com/hsm-agent:1, module: /usr/lib/libhsm.so, pinSecret: hsm-pin, resources: {}}
@@ -232,7 +235,8 @@ signer: {}
   # vault: {url: https://vault.example.com:8200, key: gatepass, version: 1, role: gatepass}
   # A key in AWS KMS.
   # aws: {key: "arn:aws:kms:REGION:ACCOUNT:key/ID"}
-  # The time of the switch, when you change the key of an installation that is in use.
+  # When you change the CA key of a running installation, set this to the current time so that existing gateway tokens stay valid until
+  # they expire. Omit it if the previous key was stolen.
   # switchedAt: "2027-01-31T09:00:00Z"
 
 # Records `kubectl exec` and `attach`. To turn it on, set `recipients` and either `storage` or `existingClaim`. See docs/session-recording.md.
@@ -257,8 +261,8 @@ recording: {}
 podCertificates: false
 
 gateway:
-  # Bearer tokens, which are not bound to a key, so that long-running programs not written in Go can renew: "off", whenNeeded or always.
-  # See docs/client-libraries.md.
+  # When to issue bearer tokens: "off", whenNeeded or always. Bearer tokens are not bound to a key. They let long-running programs that
+  # are not written in Go renew their credentials. See docs/client-libraries.md.
   bearerTokens: "off"
 
 # Direct mode: kubectl connects to the API server at this URL instead of the gateway. Requires API server flags. See docs/direct-mode.md.
@@ -276,5 +280,6 @@ monitoringLabels: {}
 # Values that a parent chart shares. This chart reads global.commonLabels and global.priorityClassName.
 # global: {}
 
-# Any other issuer configuration, such as {certificate: {ttl: 5m}}. It overrides the chart's. See docs/reference/configuration.md.
+# Any other issuer configuration, such as {certificate: {ttl: 5m}}. It overrides the configuration that the chart generates. See
+# docs/reference/configuration.md.
 config: {}

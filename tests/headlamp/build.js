@@ -1,11 +1,11 @@
-// Writes dist/, which stands for /headlamp/frontend of Headlamp's image.
+// Writes dist/, which the tests use in place of /headlamp/frontend from Headlamp's image.
 import assert from 'node:assert';
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { build } from 'esbuild';
 
-// Fetched alone: as a dependency it would bring Storybook, ESLint and much more.
+// Download this package directly. As a dependency in package.json, it would pull in Storybook, ESLint and much more.
 const PACKAGE = '@kinvolk/headlamp-plugin@0.14.0';
 const SHA512 = 'oVIqpSzf2zZfZG44gwrGI8xTLImCIKupUJ26k7ZhVrFSUBY9Ga+R66tfCdN4Q/ShYha/8J+qlpy5ac9PjRq2KA==';
 const cwd = 'node_modules/headlamp';

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A "browser" without a browser: opens URL, fills in login and consent forms, follows redirects, and delivers the
+"""A minimal stand-in for a browser: opens URL, fills in login and consent forms, follows redirects, and delivers the
 loopback redirect to its listener. Standard library only; talks to URL's host, loopback and example.com only.
 
   browser-http.py [--user alice] [--password alice-pw] [--ca ca.crt] [--deny] URL
@@ -99,7 +99,7 @@ for _ in range(a.max):
         if a.no_deliver:
             finish(0, final=url, status=None)
         status, _h, text = fetch(url, data, page)
-        # without the query: the code in it is a secret, and what this prints ends up in logs
+        # Omit the query, because it contains the authorization code and this output is logged.
         finish(0 if status < 400 and "error=" not in (parts.query or "") else 1, final=url.split("?")[0], status=status, body=text[:200])
     status, headers, text = fetch(url, data, page)
     steps.append([("POST " if data is not None else "GET ") + parts.path, status])
@@ -107,7 +107,7 @@ for _ in range(a.max):
     if status in (301, 302, 303, 307, 308):
         url = urllib.parse.urljoin(url, headers["location"])
         continue
-    page = url                                            # the Referer of what follows, as some IdPs check it
+    page = url                                            # the Referer of the next requests, which some IdPs check
     p = Forms(); p.feed(text)
     forms = [f for f in p.done() if f["fields"] or f["buttons"]]
     if a.deny:

@@ -35,7 +35,7 @@ const actions = {
     await page.locator('body', { hasText: text }).waitFor();
     return page.innerText('body');
   },
-  // Tab until the element has the focus, then Enter.
+  // Presses Tab until the element has the focus, then presses Enter.
   async press(page, name) {
     for (let presses = 0; !await named(page, name).evaluate((element) => element === document.activeElement); presses++) {
       if (presses > 30) throw new Error(`the keyboard does not reach ${name}`);
@@ -43,7 +43,7 @@ const actions = {
     }
     await Promise.all([page.waitForEvent('load'), page.keyboard.press('Enter')]);
   },
-  // Fills in the pages of idp.mjs.
+  // Completes the login and consent pages of idp.mjs.
   async logIn(page, user) {
     await page.locator('#submit').waitFor();
     while (page.url().includes('/interaction/')) {
@@ -54,7 +54,7 @@ const actions = {
       await Promise.all([page.waitForEvent('load'), page.click('#submit')]);
     }
   },
-  // Takes screenshots, and returns what axe-core finds.
+  // Takes screenshots, and returns the accessibility violations that axe-core reports and any horizontal overflow.
   async inspect(page, prefix) {
     const findings = [];
     await page.evaluate(require('axe-core').source);

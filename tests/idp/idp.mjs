@@ -2,8 +2,8 @@
 //
 //   node idp.mjs     IDP_MODULES  directory whose node_modules holds oidc-provider
 //                    IDP_PKI      directory with tls.crt, tls.key and signing.key (RSA)
-//                    IDP_CONFIG   JSON of `ctl` below (optional)
-//                    IDP_URL      its https URL, of a name or address of this machine; else it listens on loopback
+//                    IDP_CONFIG   initial values for `ctl` below, as JSON (optional)
+//                    IDP_URL      the provider's https URL, whose host must be this machine; by default it listens on loopback
 //
 // Prints one JSON line when ready: {"issuer":…,"control":…,"pid":…}. `control` is a plain HTTP API on a port of its own:
 // POST /<op>, JSON in and out (see `ops`).
@@ -18,12 +18,12 @@ import { pathToFileURL } from 'node:url';
 const modules = createRequire(path.join(process.env.IDP_MODULES ?? process.cwd(), 'x.js'));
 const { Provider, errors } = await import(pathToFileURL(modules.resolve('oidc-provider')));
 const pki = process.env.IDP_PKI ?? './pki';
-console.info = console.error; // the package's notices: nothing reads standard output after the ready line
+console.info = console.error; // send oidc-provider's notices to standard error, because nothing reads standard output after the ready line
 
-// ---- what a test may change while the IdP runs -------------------------------------------------
+// ---- settings that a test can change while the IdP runs ----------------------------------------
 const ctl = {
   ttl: { IdToken: 600, AccessToken: 300, RefreshToken: 86400, Session: 86400, Grant: 86400, Interaction: 600, DeviceCode: 600 },
-  disabled: [],            // accounts that the IdP no longer knows
+  disabled: [],            // disabled accounts, which can neither log in nor refresh
   latencyMs: {},           // {"/token": 3000, "*": 100}
   fail: {},                // {"/token": 503 | "reset" | "hang" | {"status": 200, "headers": {…}, "body": "<html>"}}
   failTimes: {},           // {"/token": 2}: fail that many times, then recover
@@ -35,29 +35,31 @@ const ctl = {
   backchannelCa: null,     // PEM: the CA of the back-channel logout receiver, trusted instead of the system's CAs
   deviceNonce: true,       // the device flow's ID token has the nonce (Keycloak); false: it is dropped, as by most providers
   oneGrant: false,         // a login with `offline_access` revokes all earlier refresh tokens of that account
-  scopes: null,            // "openid profile": those that Gatepass's client may ask for; `invalid_scope` refuses others (Keycloak); null: all
-  secret: null,            // a client secret that is required although it is public (Google)
-  redirectPort: null,      // the one port of that client's redirect, compared exactly; null: any port
-  webRedirect: null,       // the redirect of browsers: of the client `gatepass-web`, whose secret is "web secret", and of Gatepass's usual
-                           // one, too, unless it is on loopback
+  scopes: null,            // the scopes that the client may request, such as "openid profile"; others fail with `invalid_scope`
+                           // (Keycloak); null: all scopes
+  secret: null,            // a client secret that is required even from a public client (Google)
+  redirectPort: null,      // the only port allowed in the loopback redirect URI; null: any port
+  webRedirect: null,       // the dashboard's redirect URI. It is registered for the client `gatepass-web`, whose secret is "web secret",
+                           // and also for the client `gatepass` unless its host is localhost
   tamper: {},              // by grant type, claims of the ID token to set (null removes): {"refresh_token": {"nonce": null}}
 
   // Quirks of real providers. `profiles.json` lists them by provider.
-  issuer: null,            // another URL, at this one's port: "/", "/a/path", "https://example.com/"
-  claimNames: {},          // other names for claims of the ID token: {"groups": "groups_direct"}; Keycloak's "realm_access.roles" is nested
+  issuer: null,            // overrides the path or host of the OIDC issuer URL, but not the port: "/", "/a/path", "https://example.com/"
+  claimNames: {},          // renames ID token claims: {"groups": "groups_direct"}; Keycloak's "realm_access.roles" is nested
   iatLag: 0,               // seconds by which `iat` and `nbf` of ID tokens are backdated
-  leanIdToken: false,      // names and groups are at userinfo only
-  groupLimit: Infinity,    // with more groups, `_claim_names` replaces `groups`
+  leanIdToken: false,      // only the userinfo endpoint returns names and groups
+  groupLimit: Infinity,    // above this number of groups, `_claim_names` replaces `groups`
   frozenClaims: false,     // refreshed ID tokens repeat the login's names and groups
   dropScopes: false,       // the metadata lists `scopes` only, and a login drops others instead of failing with `invalid_scope`
-  refreshScope: null,      // "openid": a refresh gives an ID token only if it asks for this scope; "offline_access": if it asks for any, it
-                           // must ask for this one. Always: no other scopes than the login's, and only the claims of those asked for
+  refreshScope: null,      // "openid": a refresh returns an ID token only if it requests this scope. "offline_access": a refresh that
+                           // requests any scopes must include this one. With any setting, a refresh can request only the login's scopes,
+                           // and gets only the claims of the requested scopes
   deadRefresh: 'invalid_grant', // the error for a refresh token that no longer works
   reuseGrace: 0,           // seconds for which a refresh token remains valid after its first use
   askedOffline: false,     // refresh tokens only for logins with `access_type=offline` and `prompt=consent` (Google)
   appKey: false,           // the signing key is published at `?appid=…` only
 };
-const usual = structuredClone(ctl);
+const defaults = structuredClone(ctl);
 const assign = (changes) => {
   for (const [k, v] of Object.entries(changes)) {
     if (!(k in ctl) && k !== 'backchannelUri') throw new Error(`unknown setting ${k}`);
@@ -66,7 +68,7 @@ const assign = (changes) => {
 };
 if (process.env.IDP_CONFIG) assign(JSON.parse(process.env.IDP_CONFIG));
 
-// `username` is what preferred_username says; it is the account's name unless a test sets another.
+// A user's `preferred_username` claim is the account's name, unless a test sets `username`.
 const users = {
   alice: { password: 'alice-pw', email: 'alice@example.test', groups: ['dev', 'ops'], name: 'Alice A' },
   bob: { password: 'bob-pw', email: 'bob@example.test', groups: ['dev'], name: 'Bob B' },
@@ -100,9 +102,9 @@ class Store {
   async destroy(id) { store.delete(this.key(id)); }
   async revokeByGrantId(grantId) { for (const [k, e] of store) if (e.payload.grantId === grantId) store.delete(k); }
 }
-// Revokes the account's grants that `ends` selects, and their refresh tokens.
-async function endGrants(sub, ends = () => true) {
-  const ids = [...store.values()].filter((e) => e.model === 'Grant' && e.payload.accountId === sub && ends(e.id)).map((e) => e.id);
+// Revokes the account's grants that match the predicate, and their refresh tokens.
+async function revokeGrants(sub, matches = () => true) {
+  const ids = [...store.values()].filter((e) => e.model === 'Grant' && e.payload.accountId === sub && matches(e.id)).map((e) => e.id);
   for (const id of ids) { await new Store('Grant').revokeByGrantId(id); await new Store('Grant').destroy(id); }
   return ids.length;
 }
@@ -115,13 +117,13 @@ const jwk = { ...signingKey.export({ format: 'jwk' }), use: 'sig', kid: crypto.r
 
 const merge = (to, from) => { for (const [k, v] of Object.entries(from)) { if (v === null) delete to[k]; else to[k] = v; } };
 
-// An ID token with this provider's quirks, signed again.
-function habitual(jwt, grantType) {
+// Applies the configured quirks to an ID token, and signs it again.
+function withQuirks(jwt, grantType) {
   const [h, c] = jwt.split('.').slice(0, 2).map((s) => JSON.parse(Buffer.from(s, 'base64url')));
   if (ctl.iatLag) c.nbf = c.iat -= ctl.iatLag;
-  for (const [usually, here] of Object.entries(ctl.claimNames)) {
-    const [outer, inner] = here.startsWith('realm_access.') ? here.split('.') : [here];
-    merge(c, { [outer]: inner ? { [inner]: c[usually] } : c[usually], [usually]: null });
+  for (const [original, renamed] of Object.entries(ctl.claimNames)) {
+    const [outer, inner] = renamed.startsWith('realm_access.') ? renamed.split('.') : [renamed];
+    merge(c, { [outer]: inner ? { [inner]: c[original] } : c[original], [original]: null });
   }
   merge(c, ctl.tamper[grantType] ?? {});
   const input = [h, c].map((o) => Buffer.from(JSON.stringify(o)).toString('base64url')).join('.');
@@ -153,10 +155,10 @@ const esc = (s) => String(s ?? '').replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(
 const page = (title, body) => `<!doctype html><meta charset=utf-8><title>${esc(title)}</title><link rel=icon href="data:,"><h1>${esc(title)}</h1>${body}`;
 const cookieKey = crypto.randomBytes(32).toString('hex'); // outlives rebuild(), so browsers stay signed in
 const log = [];
-let issuer; let own; // the URL in use, and the one without `ctl.issuer`
+let issuer; let own; // the current OIDC issuer URL, and the server's own URL before `ctl.issuer` is applied
 
-const offline = new Set(); // nonces of logins that asked for a refresh token in Google's way
-const atLogin = new Map(); // by grant, the account as it was
+const offline = new Set(); // the nonces of logins that sent `access_type=offline` and `prompt=consent`
+const atLogin = new Map(); // a copy of the account at login time, by grant ID
 function accountOf(sub, token) {
   if (token?.kind === 'AuthorizationCode') atLogin.set(token.grantId, structuredClone(users[sub]));
   const user = (ctl.frozenClaims && atLogin.get(token?.grantId)) || users[sub];
@@ -168,9 +170,9 @@ function accountOf(sub, token) {
 
 const send = (url, { method, headers, body }) => new Promise((resolve, reject) => {
   const rq = https.request(url, { method, headers: Object.fromEntries(new Headers(headers)), ca: ctl.backchannelCa }, (rs) => {
-    let said = '';
-    rs.setEncoding('utf8').on('data', (s) => { said += s; }).on('end', () => {
-      log.push({ backchannel: { status: rs.statusCode, body: said, form: String(body) } });
+    let received = '';
+    rs.setEncoding('utf8').on('data', (s) => { received += s; }).on('end', () => {
+      log.push({ backchannel: { status: rs.statusCode, body: received, form: String(body) } });
       resolve({ status: rs.statusCode });
     });
   });
@@ -207,15 +209,15 @@ function build() {
     },
     ttl: Object.fromEntries(Object.keys(ctl.ttl).map((k) => [k, () => ctl.ttl[k]])),
     enabledJWA: { idTokenSigningAlgValues: ['RS256'] },
-    // the package refuses connections to loopback for its own outgoing requests (back-channel logout), and the receiver's CA
-    // is made after this process was started
+    // Back-channel logout needs a custom fetch: oidc-provider's own refuses to connect to loopback, and cannot trust the receiver's CA,
+    // which is created after this process starts.
     fetch: (url, { dispatcher, ...o }) => (ctl.backchannelCa ? send(url, o) : fetch(url, o)),
     interactions: { url: (ctx, i) => `/interaction/${i.uid}` },
     renderError: async (ctx, out) => { ctx.type = 'html'; ctx.body = page('error', `<pre>${esc(JSON.stringify(out))}</pre>`); },
     loadExistingGrant: async (ctx) => {
       const id = ctx.oidc.result?.consent?.grantId ?? ctx.oidc.session.grantIdFor(ctx.oidc.client.clientId);
       const grant = id && await ctx.oidc.provider.Grant.find(id);
-      return grant && grant.accountId === ctx.oidc.session.accountId ? grant : undefined; // another user logged in
+      return grant && grant.accountId === ctx.oidc.session.accountId ? grant : undefined; // ignore a previous user's grant
     },
     features: {
       devInteractions: { enabled: false },
@@ -248,9 +250,9 @@ function build() {
     if (grantType === 'refresh_token' && ctx.body.error === 'invalid_grant') ctx.body.error = ctl.deadRefresh;
     if (ctx.status !== 200) return;
     const isEarlier = (id) => id !== ctx.oidc.grant.jti && [...store.values()].some((e) => e.model === 'RefreshToken' && e.payload.grantId === id);
-    if (ctl.oneGrant && grantType === 'authorization_code' && ctx.body.refresh_token) await endGrants(ctx.oidc.account.accountId, isEarlier);
+    if (ctl.oneGrant && grantType === 'authorization_code' && ctx.body.refresh_token) await revokeGrants(ctx.oidc.account.accountId, isEarlier);
     if (grantType === 'refresh_token' && ctl.refreshScope === 'openid' && !scope?.split(' ').includes('openid')) delete ctx.body.id_token;
-    if (ctx.body.id_token) ctx.body.id_token = habitual(ctx.body.id_token, grantType);
+    if (ctx.body.id_token) ctx.body.id_token = withQuirks(ctx.body.id_token, grantType);
     for (const name of ['id_token', 'access_token', 'refresh_token']) if (ctx.body[name]) secrets.add(ctx.body[name]);
   });
   provider.on('server_error', (ctx, err) => console.error('server_error', err));
@@ -297,14 +299,14 @@ const count = (what) => { counts[what] = (counts[what] ?? 0) + 1; };
 const sleep = (ms) => new Promise((r) => { setTimeout(r, ms); });
 const server = https.createServer({ key: fs.readFileSync(`${pki}/tls.key`), cert: fs.readFileSync(`${pki}/tls.crt`) }, async (rq, rs) => {
   try {
-    // The OIDC issuer URL may have a path. The package derives that prefix for its own URLs from `originalUrl`.
+    // The OIDC issuer URL may have a path. oidc-provider derives that prefix for its own URLs from `originalUrl`.
     const below = new URL(issuer).pathname.replace(/\/$/, '');
     rq.originalUrl = rq.url;
     if (rq.url.startsWith(`${below}/`)) rq.url = rq.url.slice(below.length);
     const url = new URL(rq.url, issuer);
     count(url.pathname.replace(/^(\/interaction|\/auth)\/.*/, '$1'));
-    const asked = Object.fromEntries(url.searchParams);
-    if (asked.access_type === 'offline' && asked.prompt === 'consent') offline.add(asked.nonce);
+    const query = Object.fromEntries(url.searchParams);
+    if (query.access_type === 'offline' && query.prompt === 'consent') offline.add(query.nonce);
     const wait = ctl.latencyMs[url.pathname] ?? ctl.latencyMs['*'];
     if (wait) await sleep(wait);
     let bad = ctl.fail[url.pathname] ?? ctl.fail['*'];
@@ -337,11 +339,11 @@ const rebuild = () => {
 const ops = {
   stats: () => ({ connections, counts, log }),
   set: (o) => { assign(o); if (['backchannelUri', 'revocation', 'scopes', 'secret', 'redirectPort', 'webRedirect'].some((k) => k in o)) rebuild(); return ctl; },
-  // resets all settings, then applies these
-  imitate: (o) => { assign({ ...usual, ...o }); rebuild(); return { issuer }; },
+  // resets all settings, then applies the given ones
+  imitate: (o) => { assign({ ...defaults, ...o }); rebuild(); return { issuer }; },
   user: ({ sub, ...o }) => { users[sub] = { password: `${sub}-pw`, email: `${sub}@example.test`, groups: [], name: sub, ...users[sub], ...o }; return users[sub]; },
   // drop every grant of a user, and with it the refresh tokens
-  revoke: async ({ sub }) => ({ revoked: await endGrants(sub) }),
+  revoke: async ({ sub }) => ({ revoked: await revokeGrants(sub) }),
   // a back-channel logout without the user's browser
   logout: async ({ sub, client_id }) => {
     const c = await provider.Client.find(client_id);

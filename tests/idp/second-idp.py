@@ -34,7 +34,7 @@ write("settings.yaml", {
     "logging": {"verbose_logging": False, "level": "WARNING"},
     "oauth": {
         "issuer": issuer,
-        "audience": "another-app",  # of access tokens; an ID token's is the client's id
+        "audience": "another-app",  # for access tokens only; an ID token's audience is the client ID
         "token_expiry_minutes": 10,
         "refresh_token_rotation": True,
         "require_pkce": True,
@@ -49,7 +49,7 @@ write("users.yaml", {"config_version": 1, "users": {
 
 
 class Quiet(WSGIRequestHandler):
-    """Writes no line for each request: a query holds `state` and `nonce`."""
+    """Disables the access log, because query strings contain `state` and `nonce`."""
 
     def log_request(self, *_):
         pass

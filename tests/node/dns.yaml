@@ -1,4 +1,4 @@
-# The cluster's DNS, under the name, labels and address that it has elsewhere.
+# The cluster's DNS, with the same name, labels and address as in a kubeadm cluster.
 apiVersion: v1
 kind: Service
 metadata: {name: kube-dns, namespace: kube-system}

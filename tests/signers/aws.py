@@ -25,20 +25,20 @@ ACCOUNT, REGION = "123456789012", "eu-west-1"
 
 
 def sign(response: KmsResponse) -> str:
-    """Signs as KMS does. moto would hash a digest again, and sign with a disabled key."""
+    """Signs as KMS does. moto's own implementation hashes the digest a second time, and signs even with a disabled key."""
     if Path("down").exists():
         raise ServiceUnavailable
     if Path("refusing").exists():
         raise JsonRESTError("DisabledException", "the key is disabled")
-    asked = json.loads(response.body)
-    assert (asked["MessageType"], asked["SigningAlgorithm"]) == ("DIGEST", "ECDSA_SHA_256")
-    private = response.kms_backend.describe_key(asked["KeyId"]).private_key.private_key
-    signature = private.sign(base64.b64decode(asked["Message"]), ec.ECDSA(utils.Prehashed(SHA256())))
+    request = json.loads(response.body)
+    assert (request["MessageType"], request["SigningAlgorithm"]) == ("DIGEST", "ECDSA_SHA_256")
+    private = response.kms_backend.describe_key(request["KeyId"]).private_key.private_key
+    signature = private.sign(base64.b64decode(request["Message"]), ec.ECDSA(utils.Prehashed(SHA256())))
     return json.dumps({"Signature": base64.b64encode(signature).decode()})
 
 
 def check_web_identity(response: TokenResponse, _resource: str) -> None:
-    """STS takes a token that is meant for it in place of a signature. moto would ask for the signature, and ignore the token."""
+    """Checks the web identity token's audience, as STS does. moto would ignore the token and require a signed request instead."""
     claims = response.querystring["WebIdentityToken"][0].split(".")[1]
     assert json.loads(base64.urlsafe_b64decode(claims + "=="))["aud"] == ["sts.amazonaws.com"]
 

@@ -1,10 +1,10 @@
 # The audit events that gatepass-issuer needs: for each request, the user and the credential, without bodies. Flags:
 # --audit-policy-file and --audit-webhook-config-file.
 #
-# An API server has only one policy. If yours has one already, remove rules that drop events by `users` or `userGroups`, also
-# those for service accounts and nodes. Such a rule sees only names, and an attacker with a CA key can put any name or group
-# into a certificate: with the group system:serviceaccounts, they would go unnoticed. Rules that drop events by resource and verb
-# are safer: they hide only those requests. In a quiet cluster, most requests are for leases, which you may drop:
+# An API server has only one policy. If yours already has one, remove any rule that drops events by `users` or `userGroups`, even
+# for service accounts and nodes. An attacker with a CA key can put any name or group into a certificate, and could evade auditing
+# by claiming an excluded group such as system:serviceaccounts. Rules that drop events by resource and verb are safer, because they
+# hide only the matching requests. In an idle cluster, most requests are for leases, which you can drop with this rule:
 #
 # - level: None
 #   verbs: [get, update, patch]

@@ -1,8 +1,8 @@
 # The API server checks revocations with gatepass-issuer, then applies Node and RBAC as before. Flag: --authorization-config, in
 # place of --authorization-mode and --authorization-webhook-*. The API server loads a changed file within a minute, without a restart.
 #
-# Before 1.34, an API server does not start with the two `cache…` keys below. The chart and `init --kubeconfig` leave them out for it.
-# Without --kubeconfig, `init` also writes authorization-1.32.yaml, which has none: use that file for 1.32 and 1.33.
+# API servers older than 1.34 fail to start with the two `cache…` keys below, so the chart and `gatepass-issuer init --kubeconfig` omit
+# the keys for those versions. Without --kubeconfig, `init` also writes authorization-1.32.yaml, which omits them: use it for 1.32 and 1.33.
 #
 # The issuer responds with "denied" or "no opinion", never "allowed". The API server does not consult it for:
 # - the group system:masters. Its members bypass all authorizers, so they cannot be revoked. Never grant this group: such a
@@ -22,10 +22,10 @@ authorizers:
     subjectAccessReviewVersion: v1
     matchConditionSubjectAccessReviewVersion: v1
     timeout: 3s
-    # Or `Deny`: see docs/direct-mode.md.
+    # Change this to `Deny` to reject these users while the issuer is unreachable. See docs/direct-mode.md.
     failurePolicy: NoOpinion
-    # Caching is off, because the API server would miss a revocation while it uses a cached response. Before 1.34
-    # it always caches, here for one second; zero would mean 30 s.
+    # Caching is off, because the API server would miss a revocation while it uses a cached response. API servers older than
+    # 1.34 always cache, so the TTLs are one second. A TTL of zero would select the default, which is at least 30 s.
     authorizedTTL: 1s
     unauthorizedTTL: 1s
     cacheAuthorizedRequests: false
@@ -33,8 +33,8 @@ authorizers:
     matchConditions:
     - expression: "!request.user.startsWith('system:')"
     - expression: "request.groups.exists(group, group.startsWith('gatepass:session:'))"
-# All other users: tokens, break-glass certificates, and certificates that Gatepass did not issue. Never use `Deny` here: there must
-# be a way in while the issuer is unreachable.
+# All other users: tokens, break-glass certificates, and certificates that Gatepass did not issue. Never use `Deny` here, because
+# administrators need access to the cluster while the issuer is unreachable.
 - type: Webhook
   name: gatepass-others
   webhook:

@@ -41,16 +41,17 @@ spec:
       priority: 1
       jsonPath: .status.conditions[?(@.type=="Accepted")].reason
       description: >-
-        Checked: in effect. UnknownName: in effect, but the name was not seen recently. NotAsked: no API server calls the issuer. Refused:
-        ignored.
+        The status that the issuer reports. Checked: the revocation is in effect. UnknownName: it is in effect, but its target matches no
+        recently issued certificate. NotAsked: it might not be enforced, because no API server calls the issuer's authorization webhook.
+        Refused: it is invalid, and the issuer ignores it.
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema:
       openAPIV3Schema:
         type: object
         description: >-
-          A Revocation denies its target's credentials from logins up to loggedInBefore, and prevents their renewal. It takes effect within
-          two seconds, at the gateway and at every API server that uses the issuer's authorization webhook. A new login restores access,
-          unless blockIssuance is set. Delete the object to undo the revocation.
+          A Revocation denies access to a user, group, session or certificate. It applies to credentials from logins up to loggedInBefore,
+          and prevents their renewal. It takes effect within two seconds, at the gateway and at every API server that uses the issuer's
+          authorization webhook. A new login restores access, unless blockIssuance is set. Delete the object to undo the revocation.
         required: [spec]
         properties:
           apiVersion:
@@ -61,7 +62,7 @@ spec:
             type: object
           spec:
             type: object
-            description: What is revoked, for whom and until when.
+            description: The target, the reason and the duration of the revocation.
             required: [target]
             x-kubernetes-validations:
             - rule: "!self.blockIssuance || !has(self.target.credentialId)"
@@ -71,8 +72,8 @@ spec:
               target:
                 type: object
                 description: >-
-                  Whose access is revoked. Set exactly one of user, subject, uid, group, session and credentialId. Values are compared
-                  exactly. The target is immutable.
+                  The identity or credential to revoke. Set exactly one of user, subject, uid, group, session and credentialId. Values
+                  are compared exactly. The target is immutable.
                 x-kubernetes-validations:
                 - rule: >-
                     [has(self.user), has(self.subject), has(self.uid), has(self.group), has(self.session),
@@ -117,7 +118,7 @@ spec:
                           message: *long
                   uid:
                     type: string
-                    description: A UID as the API server knows it.
+                    description: A user's UID, as shown by `kubectl auth whoami`.
                     minLength: 1
                     maxLength: 1024
                     x-kubernetes-validations:
@@ -158,8 +159,8 @@ spec:
                 type: string
                 format: date-time
                 description: >-
-                  An RFC 3339 time. Credentials from logins up to 60 seconds after it are denied. Defaults to the creation time. A
-                  credential without a login time is always denied.
+                  An RFC 3339 time. Credentials are denied if the user logged in before this time or, to allow for clock skew, up to 60
+                  seconds after it. Defaults to the creation time. A credential without a login time is always denied.
                 maxLength: 64
                 pattern: &time ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]+)?(Z|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
               blockIssuance:
@@ -189,7 +190,7 @@ spec:
                 type: array
                 description: >-
                   The only condition is `Accepted`. It is `False` if the issuer ignores this revocation, and its message says why. The
-                  reason `UnknownName` means that no recent certificate had the target's name; the message lists similar names.
+                  reason `UnknownName` means that the target matches no recently issued certificate; the message lists similar names.
                 maxItems: 8
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]

@@ -1,4 +1,5 @@
-# A SudoRequest records a `kubectl gatepass sudo` request and its outcome. Only the issuer writes them. It deletes them after 30 days.
+# A SudoRequest records a `kubectl gatepass sudo` request and its outcome. Only the issuer writes these objects, and it deletes them after
+# 30 days.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -40,7 +41,7 @@ spec:
             properties:
               cluster:
                 type: string
-                description: The `cluster.id` of the issuer that wrote it.
+                description: The `cluster.id` of the issuer that wrote this request.
           seal:
             type: string
             description: A MAC that proves that the issuer wrote `spec`. The issuer ignores an object that anyone else has modified.

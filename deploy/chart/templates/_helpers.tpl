@@ -1,6 +1,6 @@
 {{/*
-`helm upgrade --reuse-values` replaces values.yaml with the previous release's, so the templates must work without any value that was
-added since: write (.Values.a).b, and repeat a default that is not empty.
+`helm upgrade --reuse-values` uses the previous release's values.yaml, which lacks newer values. The templates must therefore work when a
+newer value is missing: access it as (.Values.a).b, and repeat its default in the template unless the default is empty.
 */}}
 
 {{/* A Deployment's selector is immutable, so these labels must never change. */}}
@@ -41,8 +41,8 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{/*
-A published chart names its image in Chart.yaml. In values.yaml, `--reuse-values` would keep the previous release's digest. The digest
-applies only to that image: a mirror or another tag may have a different one.
+A published chart stores its default image and digest in Chart.yaml. If they were in values.yaml, `--reuse-values` would keep the previous
+release's digest. The default digest is not used if the repository or tag is overridden, because that image may have a different digest.
 */}}
 {{- define "gatepass.image" -}}
 {{- $image := .Values.image | default dict }}
@@ -80,22 +80,22 @@ applies only to that image: a mirror or another tag may have a different one.
 {{/* Validation that gives clearer errors than a pattern in the schema would. */}}
 {{- define "gatepass.check" -}}
 {{- if not (regexMatch "^(?i)https://[^/?#@]+/?$" .Values.url) }}
-{{- fail (printf "url is %q: it must be https:// and a host, with a port if it is not 443" .Values.url) }}
+{{- fail (printf "url is %q: it must be https://HOST or https://HOST:PORT, without a path" .Values.url) }}
 {{- end }}
 {{- if not (regexMatch "^(?i)https://[^?#@]+$" .Values.idp.issuer) }}
-{{- fail (printf "idp.issuer is %q: it must begin with https://, exactly as in the provider's tokens" .Values.idp.issuer) }}
+{{- fail (printf "idp.issuer is %q: it must begin with https://, exactly as in the `iss` claim of the identity provider's tokens" .Values.idp.issuer) }}
 {{- end }}
 {{- range $name, $pem := dict "idp.ca" .Values.idp.ca "tls.ca" .Values.tls.ca "terminatingProxy.publicCA" (.Values.terminatingProxy).publicCA }}
 {{- if and $pem (not (contains "-----BEGIN CERTIFICATE-----" $pem)) }}
 {{- fail (printf "%s contains no PEM certificate: pass the CA's file with --set-file %s=ca.crt" $name $name) }}
 {{- end }}
 {{- if and $pem (contains "PRIVATE KEY-----" $pem) }}
-{{- fail (printf "%s contains a private key, which must stay out of the ConfigMap: pass only the certificate" $name) }}
+{{- fail (printf "%s contains a private key, which the chart would expose in a ConfigMap: pass only the certificate" $name) }}
 {{- end }}
 {{- end }}
 {{- with .Values.notifications }}
 {{- if not (regexMatch "^[a-z0-9.-]*$" (.secret | default "")) }}
-{{- fail "notifications.secret must be the name of a Secret whose key `url` has the webhook's URL. See docs/notifications.md" }}
+{{- fail "notifications.secret must be the name of a Secret that contains the webhook's URL under the key `url`. See docs/notifications.md" }}
 {{- end }}
 {{- if and .ca (not (contains "-----BEGIN CERTIFICATE-----" .ca)) }}
 {{- fail "notifications.ca contains no PEM certificate: pass the CA's file with --set-file notifications.ca=ca.crt" }}
@@ -110,14 +110,14 @@ applies only to that image: a mirror or another tag may have a different one.
 {{- end }}
 {{- include "gatepass.checkHour" (list "config.certificate.ttl" (get (.Values.config.certificate | default dict) "ttl")) }}
 {{- if and .Values.sudo .Values.apiServer }}
-{{- fail "sudo needs the gateway, because open shells cannot be closed in direct mode" }}
+{{- fail "sudo needs the gateway, which closes open shells when a role expires, but apiServer selects direct mode: remove either sudo or apiServer" }}
 {{- end }}
 {{- with .Values.recording }}
 {{- if $.Values.apiServer }}
-{{- fail "recording needs the gateway, because in direct mode shells do not pass through the issuer" }}
+{{- fail "recording needs the gateway, but apiServer selects direct mode, in which shells bypass the gateway: remove either recording or apiServer" }}
 {{- end }}
 {{- if or (not .recipients) (eq (empty .storage) (empty .existingClaim)) }}
-{{- fail "recording: set recipients, and either storage or existingClaim" }}
+{{- fail "recording requires recipients, and either storage or existingClaim (not both). See docs/session-recording.md" }}
 {{- end }}
 {{- range .recipients }}
 {{- if not (regexMatch "^(age1|ssh-ed25519 |ssh-rsa )" .) }}
@@ -126,21 +126,21 @@ applies only to that image: a mirror or another tag may have a different one.
 {{- end }}
 {{- end }}
 {{- if and .Values.breakGlass .Values.apiServer }}
-{{- fail "breakGlass needs the gateway. In direct mode, add the kit's CA to the API server: see docs/break-glass.md" }}
+{{- fail "breakGlass needs the gateway, but apiServer selects direct mode: remove breakGlass, and add the break-glass CA certificate to the API server's --client-ca-file instead. See docs/break-glass.md#cover-an-outage-of-the-issuer" }}
 {{- end }}
 {{- range $position, $entry := .Values.breakGlass }}
 {{- if not (contains "BEGIN GATEPASS KIT" $entry.kit) }}
-{{- fail (printf "breakGlass[%d].kit is not a kit: pass the file with --set-file 'breakGlass[%d].kit=FILE'" $position $position) }}
+{{- fail (printf "breakGlass[%d].kit must be the contents of the .kit file that `kubectl gatepass break-glass init` wrote: pass the file with --set-file 'breakGlass[%d].kit=FILE'" $position $position) }}
 {{- end }}
 {{- if contains "BEGIN AGE ENCRYPTED FILE" $entry.kit }}
-{{- fail (printf "breakGlass[%d].kit is a holder's share file, which must stay out of the cluster: pass the .kit file" $position) }}
+{{- fail (printf "breakGlass[%d].kit is a share file, which contains part of the break-glass private key and must not be stored in the cluster: pass the public .kit file instead" $position) }}
 {{- end }}
 {{- end }}
 {{- if and (.Values.web).enabled (or .Values.apiServer (not (or (include "gatepass.tls" .) (.Values.terminatingProxy).trustedProxies (.Values.config.listen).terminatingProxy))) }}
-{{- fail "web.enabled needs the gateway, and a certificate that browsers trust: set tls.secret or tls.issuerRef, or use a proxy that terminates TLS" }}
+{{- fail "web.enabled needs the gateway and a certificate that browsers trust: leave apiServer empty, and set tls.secret, tls.issuerRef or terminatingProxy" }}
 {{- end }}
 {{- if gt (len (omit (.Values.signer | default dict) "switchedAt")) 1 }}
-{{- fail "signer: set only one of agent, vault and aws. To remove one: --set signer.vault=null" }}
+{{- fail "signer: set only one of agent, vault and aws. To remove the previous signer, set it to null, as in --set signer.vault=null" }}
 {{- end }}
 {{- range list "PodCertificateRequest" "ClusterTrustBundle" }}
 {{- $served := $.Capabilities.APIVersions }}
@@ -153,7 +153,7 @@ applies only to that image: a mirror or another tag may have a different one.
 {{- end }}
 {{- end }}
 
-{{/* Takes a name and a duration. */}}
+{{/* Takes the name of a value and its duration, and fails if the duration is longer than an hour. */}}
 {{- define "gatepass.checkHour" -}}
 {{- if regexMatch "[0-9] *(d|w)|([2-9]|[0-9]{2}) *h|1h *[1-9]|(6[1-9]|[7-9][0-9]|[0-9]{3}) *m$" (toString (last .)) }}
 {{- fail (printf "%s is %q: it must be from 1m to 1h, such as 10m" (first .) (last .)) }}
@@ -196,7 +196,7 @@ listen:
     authority: /run/gatepass/serving-ca.crt
     key: /run/gatepass/serving-ca.key
     {{- end }}
-    {{- /* An ALB uses TLS 1.3 toward its targets only if its listener's security policy has it. */}}
+    {{- /* An ALB uses TLS 1.3 toward its targets only if its listener's security policy includes TLS 1.3. */}}
     {{- if eq (toString (include "gatepass.routes" . | fromYaml).controller) "alb" }}
     minVersion: "1.2"
     {{- end }}

@@ -1,6 +1,6 @@
 {{/*
-The annotations that each Ingress controller needs, as YAML. Idle timeouts are a day, because `kubectl logs -f` sends nothing while a
-container is quiet.
+The annotations that each Ingress controller needs, as YAML. Idle timeouts are a day, because the connection of `kubectl logs -f` is idle
+while the container logs nothing.
 */}}
 {{- define "gatepass.ingressAnnotations" -}}
 {{- $routes := include "gatepass.routes" . | fromYaml }}
@@ -16,7 +16,7 @@ nginx.ingress.kubernetes.io/proxy-send-timeout: "86400"
 nginx.ingress.kubernetes.io/proxy-body-size: "0"
 nginx.ingress.kubernetes.io/proxy-buffering: "off"
 nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
-# For response headers with the dashboard's cookies.
+# The buffers must hold the response headers that set the dashboard's cookies.
 nginx.ingress.kubernetes.io/proxy-buffer-size: 80k
 nginx.ingress.kubernetes.io/proxy-busy-buffers-size: 160k
 {{- with $ca }}
@@ -24,7 +24,7 @@ nginx.ingress.kubernetes.io/proxy-ssl-secret: {{ $.Release.Namespace }}/{{ . }}
 nginx.ingress.kubernetes.io/proxy-ssl-verify: "on"
 nginx.ingress.kubernetes.io/proxy-ssl-verify-depth: "3"
 nginx.ingress.kubernetes.io/proxy-ssl-name: {{ $routes.backendName | quote }}
-# With proxy-ssl-secret, the default ends at TLS 1.2.
+# With proxy-ssl-secret, ingress-nginx offers at most TLS 1.2 to the backend by default.
 nginx.ingress.kubernetes.io/proxy-ssl-protocols: TLSv1.3
 {{- end }}
 {{- end }}
@@ -45,17 +45,17 @@ haproxy.org/server-ca: {{ $.Release.Namespace }}/{{ . }}
 {{- end }}
 
 {{- else if eq $routes.controller "traefik" }}
-# The backend's settings are annotations of the Service.
+# Traefik reads the backend's settings from annotations on the Service, not on the Ingress.
 traefik.ingress.kubernetes.io/router.tls: "true"
 
 {{- else if eq $routes.controller "alb" }}
 alb.ingress.kubernetes.io/listen-ports: '[{"HTTPS": {{ $routes.port }}}]'
 alb.ingress.kubernetes.io/backend-protocol: HTTPS
 alb.ingress.kubernetes.io/target-type: {{ eq $routes.serviceType "ClusterIP" | ternary "ip" "instance" }}
-# The NetworkPolicy closes the health port, so the ALB requests a public document from the main one.
+# The NetworkPolicy blocks the health port, so the ALB checks an unauthenticated endpoint on the HTTPS port.
 alb.ingress.kubernetes.io/healthcheck-protocol: HTTPS
 alb.ingress.kubernetes.io/healthcheck-path: /v1/cluster
-# The maximum.
+# 4000 seconds is the longest idle timeout that an ALB allows.
 alb.ingress.kubernetes.io/load-balancer-attributes: idle_timeout.timeout_seconds=4000
 {{- end }}
 {{- end }}

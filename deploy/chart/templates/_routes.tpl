@@ -1,8 +1,8 @@
 {{/*
-How traffic reaches the issuer, as YAML:
-  passthrough, terminating   the value that enables such a route, or nothing
+Describes how traffic reaches the issuer, as YAML with these keys:
+  passthrough, terminating   the name of the enabled chart value, such as `tlsRoute`, that passes TLS through or terminates it; else unset
   controller                 the Ingress controller, if there is an Ingress
-  host, port                 where users connect; the Service has the same port
+  host, port                 the address that users connect to; the Service has the same port
   serviceType                the type of that Service
   backendName                the name in the issuer's own serving certificate
 */}}
@@ -22,13 +22,13 @@ How traffic reaches the issuer, as YAML:
 {{- set $routes "serviceType" (.Values.service.type | default $default) | toYaml }}
 {{- end }}
 
-{{/* The name of the Secret and the ConfigMap with the CA that a terminating proxy verifies the issuer with. Empty for a public CA. */}}
+{{/* The name of the Secret and the ConfigMap from which a terminating proxy reads the issuer's serving CA. Empty for a public CA. */}}
 {{- define "gatepass.backendCA" -}}
 {{- $listen := (include "gatepass.config" . | fromYaml).listen }}
 {{- if and $listen.terminatingProxy $listen.tls.authority }}{{ .Release.Name }}-backend-ca{{ end }}
 {{- end }}
 
-{{/* Takes the root context, a Gateway API kind, and the version to use if the cluster serves only that one. */}}
+{{/* Takes the root context, a Gateway API kind and an alpha version. Returns the apiVersion: v1, unless only the alpha is served. */}}
 {{- define "gatepass.gatewayApi" -}}
 {{- $served := (first .).Capabilities.APIVersions }}
 {{- $stable := "gateway.networking.k8s.io/v1" }}
@@ -65,16 +65,16 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- range $name := list "tlsRoute" "httpRoute" }}
 {{- $values := get $.Values $name | default dict }}
 {{- if and $values.enabled (not $values.parentRefs) }}
-{{- fail (printf "%s.parentRefs is empty: name the Gateway, as in [{name: public, namespace: gateways}]" $name) }}
+{{- fail (printf "%s.parentRefs is empty: set it to the Gateway that the route attaches to, such as [{name: public, namespace: gateways}]" $name) }}
 {{- end }}
 {{- end }}
 
 {{- if $ingress.enabled }}
 {{- if not (has $routes.controller (list "nginx" "traefik" "haproxy" "alb" "other")) }}
-{{- fail "ingress.className does not identify the controller: set ingress.controller to nginx, traefik, haproxy, alb or other" }}
+{{- fail "the chart cannot determine the Ingress controller from ingress.className: set ingress.controller to nginx, traefik, haproxy, alb or other" }}
 {{- end }}
 {{- if and (eq $routes.controller "other") (not (or $ingress.annotations $.Values.service.annotations)) }}
-{{- fail "ingress.controller is other: add that controller's annotations for TLS passthrough, or for an HTTPS backend and long timeouts" }}
+{{- fail "ingress.controller is `other`, so the chart adds no annotations: set ingress.annotations or service.annotations to configure your controller for TLS passthrough, or for an HTTPS backend and long timeouts" }}
 {{- end }}
 {{- if and $ingress.passthrough (eq $routes.controller "alb") }}
 {{- fail "an ALB cannot pass TLS through: remove ingress.passthrough, or use an NLB with service.type=LoadBalancer" }}
@@ -89,11 +89,11 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 
 {{- $proxy := $.Values.terminatingProxy | default dict }}
 {{- if and (not $listen.terminatingProxy) (or $routes.terminating $proxy.publicCA $proxy.backendName) }}
-{{- fail "a proxy terminates TLS: list its addresses in terminatingProxy.trustedProxies. See docs/exposing-the-gateway.md" }}
+{{- fail "these values put a proxy that terminates TLS in front of the issuer, but terminatingProxy.trustedProxies is empty: list the proxy's addresses there. See docs/exposing-the-gateway.md" }}
 {{- end }}
 {{- if $listen.terminatingProxy }}
 {{- if and (not $.Values.apiServer) (ne (toString ($config.gateway).bearerTokens) "always") }}
-{{- fail "client certificates cannot cross a proxy that terminates TLS: set gateway.bearerTokens=always, or use TLS passthrough. See docs/exposing-the-gateway.md" }}
+{{- fail "terminatingProxy is set, and a proxy that terminates TLS cannot forward client certificates: set gateway.bearerTokens=always, or use TLS passthrough. See docs/exposing-the-gateway.md" }}
 {{- end }}
 {{- /* Without a PROXY header, every client of a passthrough route appears to connect from the proxy's trusted address. */}}
 {{- $sendsProxyHeader := and $listen.proxyProtocol (eq (toString $routes.passthrough) "ingress") (has $routes.controller (list "traefik" "haproxy")) }}
@@ -104,27 +104,27 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- fail "breakGlass needs client certificates, but the Service is reachable only through a proxy that terminates TLS: use passthrough, or also expose the Service with service.type. See docs/exposing-the-gateway.md#break-glass" }}
 {{- end }}
 {{- if and $proxy.backendName (not $listen.tls.certificate) }}
-{{- fail "terminatingProxy.backendName needs tls.secret or tls.issuerRef: the generated certificate is for the host of url" }}
+{{- fail "terminatingProxy.backendName needs tls.secret or tls.issuerRef, because the issuer's default certificate is valid only for the host of `url`: set one of them, or remove backendName" }}
 {{- end }}
 {{- end }}
 {{- if and $.Values.tls.ca (not (include "gatepass.tls" $)) }}
-{{- fail "tls.ca is the CA of tls.secret or tls.issuerRef: set one of them. For a proxy's CA, use terminatingProxy.publicCA" }}
+{{- fail "tls.ca is set, but there is no serving certificate that it applies to: also set tls.secret or tls.issuerRef. For the CA of a proxy's certificate, use terminatingProxy.publicCA instead" }}
 {{- end }}
 
 {{- range $name := list "terminatingProxy" "proxyProtocol" }}
 {{- range (get $listen $name | default dict).trustedProxies }}
 {{- if hasSuffix "/0" . }}
-{{- fail (printf "%s.trustedProxies has %s, which would let anyone forge a client address: list only the proxies' networks" $name .) }}
+{{- fail (printf "%s.trustedProxies contains %s, which would let anyone forge a client address: list only the proxies' networks" $name .) }}
 {{- end }}
 {{- end }}
 {{- end }}
 {{- $sendsHeader := "service.beta.kubernetes.io/aws-load-balancer-proxy-protocol" }}
 {{- if and (eq (toString (get ($.Values.service.annotations | default dict) $sendsHeader)) "*") (not $listen.proxyProtocol) }}
-{{- fail "the load balancer sends the PROXY protocol: list its subnets in proxyProtocol.trustedProxies" }}
+{{- fail "service.annotations enables the PROXY protocol on the load balancer, but the issuer is not configured to accept it: list the load balancer's subnets in proxyProtocol.trustedProxies" }}
 {{- end }}
 {{- range list "loadBalancerClass" "loadBalancerSourceRanges" }}
 {{- if and (get $.Values.service .) (ne $routes.serviceType "LoadBalancer") }}
-{{- fail (printf "service.%s needs service.type=LoadBalancer. To restrict other traffic, use networkPolicy.ingress" .) }}
+{{- fail (printf "service.%s needs service.type=LoadBalancer. Set that type, or remove the value. To restrict access to another type of Service, use networkPolicy.ingress" .) }}
 {{- end }}
 {{- end }}
 {{- range list "nodePort" "externalTrafficPolicy" }}
@@ -134,7 +134,7 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{/* Spells out the API server's defaults, which Argo CD would otherwise report as a difference. */}}
+{{/* Sets each parentRef's default group and kind explicitly. If the API server added them, Argo CD would report the route as changed. */}}
 {{- define "gatepass.parentRefs" -}}
 {{- $refs := list }}
 {{- range . }}{{ $refs = mergeOverwrite (dict "group" "gateway.networking.k8s.io" "kind" "Gateway") . | append $refs }}{{ end }}

@@ -24,17 +24,17 @@ spec:
       maxSurge: 1
   template:
     metadata:
-      {{- /* The NetworkPolicy would cut a service mesh's proxy off from its control plane, and the issuer terminates TLS itself. */}}
+      {{- /* Opt out of service meshes: the NetworkPolicy would block a mesh's control plane, and the issuer terminates TLS itself. */}}
       {{- $noIstio := dict "sidecar.istio.io/inject" "false" "istio.io/dataplane-mode" "none" }}
       {{- $noLinkerd := dict "linkerd.io/inject" "disabled" }}
-      {{- /* Some keys take effect only after a restart. */}}
+      {{- /* Restart the pods when the configuration changes, because the issuer cannot reload every setting. */}}
       {{- $required := dict "checksum/config" (include (print $.Template.BasePath "/config.yaml") . | sha256sum) }}
       {{- if $web.enabled }}
-      {{- /* EKS also mounts AWS credentials into init containers. With them, Headlamp's image could sign with KMS. */}}
+      {{- /* Stop EKS from mounting AWS credentials into the Headlamp init container, which could use them to sign with the CA key. */}}
       {{- $skip := "eks.amazonaws.com/skip-containers" }}
       {{- $_ := list "headlamp" (get (.Values.podAnnotations | default dict) $skip) | compact | join "," | set $required $skip }}
       {{- if hasPrefix "az:" $storage }}
-      {{- /* So does Azure Workload Identity, with the credentials for recordings. */}}
+      {{- /* Likewise, stop Azure Workload Identity from giving that container the credentials for the recording storage. */}}
       {{- $skip = "azure.workload.identity/skip-containers" }}
       {{- $_ := list "headlamp" (get (.Values.podAnnotations | default dict) $skip) | compact | join ";" | set $required $skip }}
       {{- end }}
@@ -47,15 +47,15 @@ spec:
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
-        {{- /* OpenShift chooses these ids itself, and refuses others. */}}
+        {{- /* OpenShift assigns the user and group IDs itself, and rejects pods that request other IDs. */}}
         {{- if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
         runAsUser: 65532
         runAsGroup: 65532
-        # This group may write the keys' volume.
+        # Gives the issuer write access to the `keys` volume.
         fsGroup: 65532
         {{- end }}
         {{- if (.Values.recording).existingClaim }}
-        # Otherwise the kubelet changes the group of every recording before each start.
+        # With the default policy, the kubelet would change the group of every recording each time a pod starts.
         fsGroupChangePolicy: OnRootMismatch
         {{- end }}
         seccompProfile:
@@ -92,7 +92,7 @@ spec:
           matchLabels: {{- include "gatepass.selector" . | nindent 12 }}
         matchLabelKeys: [pod-template-hash]
       {{- end }}
-      # After preStop: `limits.shutdownTimeout` (30 s) for requests, as long again for their audit records, and 10 s to spare.
+      # The preStop delay, plus `limits.shutdownTimeout` (30 s) to finish requests, 30 s to write their audit records, and a 10 s margin.
       terminationGracePeriodSeconds: {{ add $preStop 70 }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 6 }}
@@ -171,10 +171,10 @@ spec:
         {{- with .Values.idp.proxy }}
         - name: HTTPS_PROXY
           value: {{ . | quote }}
-        {{- /* A proxy cannot reach a storage that is a Service of this cluster. */}}
+        {{- /* If the recording storage is a Service in this cluster, add it to NO_PROXY, because the HTTP proxy cannot reach it. */}}
         {{- $host := $storage | replace "%3A" ":" | replace "%2F" "/" | regexFind "[?&]endpoint=https://[^&:/]+" | splitList "/" | last }}
         {{- $service := regexFind "^[a-z0-9-]+$|^.+[.]svc([.].+)?$" $host }}
-        # `check --online` connects to these as users do, without the proxy.
+        # `check --online` must reach these hosts directly, without the proxy.
         - name: NO_PROXY
           value: "{{ (urlParse $.Values.url).hostname }}{{ with $.Values.apiServer }},{{ (urlParse .).hostname }}{{ end }}{{ with $signer.vault }},{{ (urlParse .url).hostname }}{{ end }}{{ with $service }},{{ . }}{{ end }}"
         {{- end }}
@@ -202,14 +202,14 @@ spec:
         startupProbe:
           httpGet: {path: /readyz, port: health}
           periodSeconds: 1
-          # After the very first start, the issuer waits for its identity provider.
+          # Allow ten minutes, because a newly installed issuer is not ready until it has reached the identity provider.
           failureThreshold: 600
         readinessProbe:
           httpGet: {path: /readyz, port: health}
           periodSeconds: 5
           timeoutSeconds: 2
           failureThreshold: 2
-        # Checks only that the process responds: a restart would not repair an identity provider or a full disk.
+        # Checks only that the process responds: a restart would not fix an identity provider outage or a full disk.
         livenessProbe:
           httpGet: {path: /livez, port: health}
           periodSeconds: 10
@@ -217,7 +217,7 @@ spec:
           failureThreshold: 3
         lifecycle:
           preStop:
-            # Gives the Services time to stop sending requests here. The image has no shell, so Kubernetes itself sleeps.
+            # Gives the Services time to stop sending requests here. Uses the `sleep` action, because the image has no shell.
             sleep:
               seconds: {{ $preStop }}
         volumeMounts:
@@ -266,7 +266,7 @@ spec:
       - {{ toJson . }}
       {{- end }}
       {{- else if $signer }}
-      # A token for the key service only. The pod's default token would let that service impersonate any user.
+      # A token that only Vault or AWS STS accepts. The pod's default token would let that service impersonate any user.
       - name: signer
         projected:
           sources:
@@ -288,18 +288,18 @@ spec:
         configMap:
           name: {{ .Release.Name }}
           defaultMode: 0555
-      # The issuer copies the Secret with the keys here. The keys are never written to disk.
+      # The issuer copies its keys from the Secret into this in-memory volume, so that they are never written to disk.
       - name: keys
         emptyDir: {medium: Memory, sizeLimit: 1Mi}
       {{- with include "gatepass.tls" . }}
       - name: tls
         secret:
           secretName: {{ . }}
-          # The owner is root, and the issuer reads the key through its group. It rejects world-readable keys.
+          # Root owns the files, so the issuer needs group read access. The issuer rejects a key that is world-readable.
           defaultMode: 0440
       {{- end }}
       {{- with (.Values.notifications).secret }}
-      # Optional, because a missing webhook must not keep the pods from starting.
+      # Optional, because a missing webhook Secret must not keep the pods from starting.
       - name: notifications
         secret: {secretName: {{ . | quote }}, defaultMode: 0440, optional: true}
       {{- end }}

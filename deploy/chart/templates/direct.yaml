@@ -14,7 +14,7 @@ spec:
     port: 443
     targetPort: webhooks
 ---
-# The files that the API server's flags refer to. Those that contain keys are in the issuer's Secret.
+# The files that the API server's flags refer to. The files that contain keys are in the issuer's Secret instead.
 apiVersion: v1
 kind: ConfigMap
 metadata:

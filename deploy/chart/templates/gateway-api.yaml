@@ -23,7 +23,7 @@ spec:
     - path: {type: PathPrefix, value: /}
     backendRefs:
     - {group: "", kind: Service, name: {{ .Release.Name }}, port: {{ $routes.port }}, weight: 1}
-    # No limit. By default, Envoy Gateway ends every request, including a watch, after 15 seconds.
+    # Disable the timeout. By default, Envoy Gateway aborts every request, including a watch, after 15 seconds.
     timeouts: {request: 0s}
 ---
 apiVersion: {{ include "gatepass.gatewayApi" (list . "BackendTLSPolicy" "v1alpha3") }}

@@ -4,8 +4,8 @@
 {{- $isTraefik := eq $routes.controller "traefik" }}
 {{- if and $isTraefik $ingress.passthrough }}
 {{- $class := empty $ingress.className | ternary dict (dict "kubernetes.io/ingress.class" $ingress.className) }}
-# Traefik cannot pass TLS through for an Ingress, so this is its equivalent. Only recent versions have `spec.ingressClassName`, so an
-# annotation selects the Traefik instance.
+# Traefik cannot pass TLS through for an Ingress, so the chart creates an IngressRouteTCP instead. An annotation selects the Traefik
+# instance, because only recent versions support `spec.ingressClassName`.
 apiVersion: traefik.io/v1alpha1
 kind: IngressRouteTCP
 metadata: {{- include "gatepass.routeMetadata" (list . $class $ingress.annotations) | nindent 2 }}
@@ -30,7 +30,7 @@ spec:
   {{- with $ingress.className }}
   ingressClassName: {{ . | quote }}
   {{- end }}
-  {{- /* Traefik logs an error for an entry without a Secret, and its annotation already enables TLS. */}}
+  {{- /* Traefik logs an error for a `tls` entry without a Secret. It needs no entry, because the `router.tls` annotation enables TLS. */}}
   {{- if or $ingress.tlsSecret (not $isTraefik) }}
   tls:
   - hosts: [{{ $routes.host | quote }}]
@@ -50,7 +50,7 @@ spec:
             port: {name: https}
 {{- if $isTraefik }}
 ---
-# How Traefik verifies the issuer's certificate. The Service refers to it.
+# Configures how Traefik verifies the issuer's certificate. An annotation on the Service refers to this object.
 apiVersion: traefik.io/v1alpha1
 kind: ServersTransport
 metadata: {{- include "gatepass.routeMetadata" (list .) | nindent 2 }}

@@ -1,5 +1,5 @@
-# The issuer fills this Secret when it first starts. It must outlive the pods and the release: configured clients trust
-# these keys.
+# The issuer generates its keys and stores them in this Secret when it first starts. The Secret must outlive the pods and the release,
+# because clients have pinned the issuer's CA.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -3,7 +3,7 @@
 {{- $config := include "gatepass.config" . | fromYaml }}
 {{- $storage := ($config.recording).storage | default "" }}
 {{- $endpoint := regexFind "[?&]endpoint=[^&]+" $storage | replace "%3A" ":" | replace "%2F" "/" | splitList "endpoint=" | last }}
-{{- /* The scheme of a bucket that the issuer reaches with its cloud's workload identity. */}}
+{{- /* $cloud is the URL scheme of the recording bucket, such as `s3:`, if the issuer accesses it with workload identity. */}}
 {{- $cloud := or $endpoint (.Values.recording).credentialsSecret | empty | ternary (regexFind "^[a-z0-9]+:" $storage) "" }}
 {{- $podIdentity := or (and $config.signer.aws (not ($config.signer.aws).role)) (eq $cloud "s3:") }}
 # To allow more traffic, add your own NetworkPolicy: policies are additive.
@@ -34,13 +34,13 @@ spec:
     {{- end }}
   {{- $webhooks := print "https://" (($config.webhooks).address | default "") | include "gatepass.port" }}
   {{- if and .Values.apiServer (not (or (has "webhooks" $named) (has $webhooks $named))) }}
-  # Also open to all sources: API servers use the network of their hosts, which policies cannot select by labels. Clients without a
-  # certificate of the CA in `webhooks.clients.ca` are refused during the TLS handshake.
+  # Also open to all sources: API servers use the host network, which policies cannot select by labels. Clients without a
+  # certificate from the CA in `webhooks.clients.ca` are refused during the TLS handshake.
   - ports:
     - port: webhooks
       protocol: TCP
   {{- end }}
-  # The health port is closed. Kubelets still reach it, because a pod's own node always does.
+  # The health port is open only to Prometheus, and only with `monitoring`. Kubelet probes need no rule: a node can always reach its pods.
   {{- $health := print "https://" $config.listen.healthAddress | include "gatepass.port" }}
   {{- if and .Values.monitoring (not (or (has "health" $named) (has $health $named))) }}
   - ports:
@@ -60,8 +60,8 @@ spec:
     - port: {{ print "https://" $config.listen.address | include "gatepass.port" }}
       protocol: TCP
   {{- else }}
-  # DNS at any address: on GKE, and with a cache on each node, pods query a link-local one that no selector matches. OpenShift's name
-  # servers listen at port 5353.
+  # Allow DNS to any address: on GKE, and with NodeLocal DNSCache, pods query a link-local address that no selector matches. OpenShift's
+  # DNS servers listen on port 5353.
   - ports:
     {{- range list 53 5353 }}
     - port: {{ . }}
@@ -69,9 +69,9 @@ spec:
     - port: {{ . }}
       protocol: TCP
     {{- end }}
-  # API servers, most identity providers, and the issuer's own pods, which `check --online` probes. MicroK8s uses 16443. Policies apply to
-  # the port behind a Service: `kubectl get endpointslice -n default kubernetes` shows the API server's. This rule has no `to`, because
-  # Cilium matches neither addresses nor selectors to nodes, where API servers and ingress controllers often run.
+  # The ports of API servers (16443 on MicroK8s), most identity providers, and the issuer's own pods, which `check --online` probes.
+  # Policies apply to a Service's target port; `kubectl get endpointslice -n default kubernetes` shows the API server's target port.
+  # This rule has no `to`: API servers and ingress controllers often use a node's address, which Cilium matches to no ipBlock or selector.
   - ports:
     {{- $open := list "443" "6443" "8443" "16443" }}
     {{- range $open }}
@@ -94,8 +94,8 @@ spec:
   {{- end }}
   {{- range $open }}{{ $ports = without $ports . }}{{ end }}
   {{- with uniq $ports }}
-  # Other configured ports. Policies cannot name hosts, so every address is allowed except those where clouds serve their machines'
-  # credentials over HTTP (link-local ones, and fd00:ec2::254). Some networks match pods only by selector.
+  # Other configured ports. Policies cannot select by host name, so every address is allowed except cloud metadata services (link-local
+  # addresses and fd00:ec2::254). The namespaceSelector is for network plugins that do not match pods to an ipBlock.
   - to:
     - ipBlock:
         cidr: 0.0.0.0/0
@@ -118,7 +118,7 @@ spec:
     ports: [{port: 988, protocol: TCP}]
   {{- end }}
   {{- if $podIdentity }}
-  # The agent of EKS Pod Identity.
+  # The EKS Pod Identity agent.
   - to:
     - ipBlock: {cidr: 169.254.170.23/32}
     - ipBlock: {cidr: "fd00:ec2::23/128"}
@@ -129,7 +129,7 @@ spec:
   {{- end }}
 {{- if and $podIdentity (not $policy.egress) (.Capabilities.APIVersions.Has "cilium.io/v2/CiliumNetworkPolicy") }}
 ---
-# For Cilium, the agent of EKS Pod Identity is the pod's node, which no `ipBlock` matches.
+# Cilium treats traffic to the EKS Pod Identity agent as traffic to the pod's node, which no `ipBlock` matches.
 apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy
 metadata:

@@ -1,6 +1,6 @@
 {{- $rules := .Files.Get "rules.yaml" | fromYaml }}
 {{- $global := include "gatepass.global" . }}
-# Only pods that ask for this account's token get one.
+# A pod gets this account's token only if it sets automountServiceAccountToken itself.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -60,8 +60,8 @@ rules:
 {{- end }}
 {{- if not .Values.apiServer }}
 {{- /*
-A 1.36 API server that emulates 1.35 has no constrained impersonation, and Helm sees only the binary's version. Such a server does not
-serve MutatingAdmissionPolicy v1, which is new in 1.36. `helm template` knows no kinds at all, so there the version decides.
+A 1.36 API server that emulates 1.35 has no constrained impersonation, and Helm sees only the binary's version. Detect such a server
+by the absence of MutatingAdmissionPolicy v1, which is new in 1.36. `helm template` has no list of kinds, so it uses only the version.
 */}}
 {{- $apis := .Capabilities.APIVersions }}
 {{- $knowsKinds := $apis.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy" }}

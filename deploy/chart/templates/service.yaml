@@ -6,7 +6,7 @@
   "traefik.ingress.kubernetes.io/service.serverstransport" (printf "%s-%s@kubernetescrd" .Release.Namespace .Release.Name)
 }}
 {{- end }}
-# For users' clients, or a proxy in front of them. The port always speaks TLS.
+# The Service that clients connect to, directly or through a proxy. Its port accepts only TLS.
 apiVersion: v1
 kind: Service
 metadata:

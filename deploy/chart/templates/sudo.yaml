@@ -22,7 +22,7 @@ subjects:
 {{- if $config.sudo }}
 {{- $name := printf "%s-sudo" ($global | replace ":" ".") }}
 ---
-# The issuer ignores requests that others have written. This also keeps others from deleting them.
+# Allows only the issuer to write its SudoRequests. The issuer ignores forged requests anyway, but this policy also prevents deletion.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
