@@ -295,7 +295,7 @@ fn ended_session_opens_local_browser_once() {
     let run = alice.run(&mut bastion.ssh(&[], &[WHOAMI])).expect_ok();
     assert!(
         run.stderr
-            .contains("log in with the browser on your local machine"),
+            .contains("use the browser on your local machine"),
         "{}",
         run.stderr
     );

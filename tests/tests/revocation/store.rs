@@ -186,7 +186,7 @@ fn kubectl_describes_revocations() {
     let out = cluster.admin(&["explain", "revocation.spec", "--recursive=false"]);
     let text = String::from_utf8_lossy(&out.stdout).into_owned();
     for phrase in [
-        "Whose access is revoked",
+        "The identity or credential to revoke",
         "-required-",
         "The reason that denied users see",
     ] {

@@ -121,6 +121,26 @@ fn reports_missing_card_or_wrong_pin_without_login() {
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
+fn logout_stops_signing_after_a_failure() {
+    let world = World::new(&DIRS, "failed-logout");
+    let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
+    card.use_as_session_key(&alice);
+    let other = world.another_issuer("other", &world.cluster);
+    alice.trust_issuer(&other);
+    for issuer in [&world.issuer, &other] {
+        alice.get_credential(issuer).expect_ok();
+    }
+    assert_eq!(card.sign_requests(), 2);
+
+    card.shell("mv tokens away");
+    alice
+        .gatepass(&["logout"])
+        .expect_refused(&["did not sign", "was not asked to sign"]);
+    assert_eq!(card.sign_requests(), 3);
+}
+
+#[test]
+#[ignore = "extended: needs a PKCS#11 token"]
 fn hanging_agent_times_out_after_a_minute() {
     let world = World::new(&DIRS, "hung");
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));

@@ -94,6 +94,14 @@ impl RunningCommand {
     }
 }
 
+impl Drop for RunningCommand {
+    fn drop(&mut self) {
+        // Killing `script` closes the terminal, which sends SIGHUP to the program.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
 fn read(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
