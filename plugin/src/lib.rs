@@ -23,7 +23,10 @@
 )]
 #![cfg_attr(
     not(target_os = "linux"),
-    expect(dead_code, reason = "some code is used only by `ssh` and the Linux keyring backends")
+    expect(
+        dead_code,
+        reason = "some code is used only by `ssh` and the Linux keyring backends"
+    )
 )]
 
 mod auth;

@@ -23,13 +23,13 @@ use x509_cert::der::pem::LineEnding;
 use zeroize::Zeroizing;
 
 use super::authenticators::build_authenticators;
-use super::sections::break_glass::kits;
 use super::file::{self, Configuration, Expected};
+use super::sections::break_glass::kits;
 use super::sections::notifications::Notifications;
 use super::sections::recording::Recording;
 use super::sections::sudo::roles;
-use super::values::File;
 use super::sections::web::Web;
+use super::values::File;
 use super::{ConfigError, InvalidSetting, at_key};
 use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;

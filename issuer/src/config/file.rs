@@ -17,8 +17,8 @@ use super::sections::proxies::{ProxyProtocol, TerminatingProxy};
 use super::sections::recording::RecordingSection;
 use super::sections::signer::{FileSigner, SignerConfig};
 use super::sections::sudo::SudoRole;
-use super::values::{self, BoundedDuration, CLAIMS, CelExpression, File, FileKind, USER};
 use super::sections::web::WebSection;
+use super::values::{self, BoundedDuration, CLAIMS, CelExpression, File, FileKind, USER};
 use super::{ConfigError, at_key, deserialize};
 use crate::server::TlsVersion;
 

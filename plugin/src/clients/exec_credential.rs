@@ -173,8 +173,8 @@ impl ExecInfo {
         // The URL differs, but it may be a tunnel to the gateway, so compare the TLS server name and the CA. The name alone is not enough:
         // an API server may have the same host name as the issuer, but has its own CA.
         let without_proxy_ca = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
-        let is_issuers_ca =
-            self.server_ca().as_deref().and_then(without_proxy_ca) == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
+        let is_issuers_ca = self.server_ca().as_deref().and_then(without_proxy_ca)
+            == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
         let has_issuers_name = self.tls_server_name.as_deref().is_some_and(|name| {
             let issuer = server_url(issuer.as_str());
             issuer.is_some_and(|url| url.host_str().is_some_and(|host| host.eq_ignore_ascii_case(name)))

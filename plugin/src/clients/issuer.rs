@@ -5,7 +5,6 @@ pub mod proxy;
 use std::time::Duration as StdDuration;
 
 use aws_lc_rs::rand::SystemRandom;
-use tokio::time::Instant;
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{
     CertificateRequest, ClusterInfo, Code, LogoutRequest, PROOF_HEADER, Problem, ProofClaims,
@@ -17,6 +16,7 @@ use jsonwebtoken::{Algorithm, crypto};
 use reqwest::{Client, RequestBuilder, header};
 use serde::{Serialize, de::DeserializeOwned};
 use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use tokio::time::Instant;
 
 use crate::{
     clients::ssh_agent::{AgentError, SshAgent, Turn},
@@ -243,7 +243,12 @@ impl<'a> IssuerClient<'a> {
             None => http::client(trust).map(|http| (http, url.as_str().into())),
         };
         let (http, base_url) = client.map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
-        Ok(Self { url, base_url, http, clock })
+        Ok(Self {
+            url,
+            base_url,
+            http,
+            clock,
+        })
     }
 
     /// Fetches the cluster information. Also returns the issuer's clock minus the local clock.
@@ -391,7 +396,9 @@ impl<'a> IssuerClient<'a> {
                 IssuerError::Refused(Box::new(IssuerRefusal { problem, offset }))
             }
             Err(_) if status.is_server_error() => IssuerError::Outage(self.url.clone(), status.as_u16()),
-            Err(_) => self.invalid_response(format!("it returned HTTP status {status} without a Gatepass error body")),
+            Err(_) => self.invalid_response(format!(
+                "it returned HTTP status {status} without a Gatepass error body"
+            )),
         })
     }
 

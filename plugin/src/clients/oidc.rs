@@ -226,7 +226,9 @@ impl Provider {
         let token_endpoint = token_endpoint.ok_or_else(|| unusable("it has no token endpoint"))?;
         for endpoint in [&metadata.authorization_endpoint, &token_endpoint] {
             if endpoint.scheme() != "https" {
-                return Err(unusable("its discovery document has an endpoint that is not https"));
+                return Err(unusable(
+                    "its discovery document has an endpoint that is not https",
+                ));
             }
         }
         Ok(Self {

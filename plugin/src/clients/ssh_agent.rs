@@ -38,7 +38,9 @@ pub enum AgentError {
     Refused(String),
     #[error("your SSH agent did not respond within {} s", SIGN_TIMEOUT.as_secs())]
     Timeout,
-    #[error("this cluster was skipped, because your SSH agent just failed to sign the request for another cluster")]
+    #[error(
+        "this cluster was skipped, because your SSH agent just failed to sign the request for another cluster"
+    )]
     Skipped,
     #[error(transparent)]
     Lock(#[from] LockError),

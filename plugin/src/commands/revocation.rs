@@ -338,7 +338,11 @@ mod tests {
             );
             assert!(!spec.block_issuance && spec.logged_in_before.is_none());
         }
-        assert!(spec_from_args(&["--user=alice", "--block"]).unwrap().block_issuance);
+        assert!(
+            spec_from_args(&["--user=alice", "--block"])
+                .unwrap()
+                .block_issuance
+        );
     }
 
     #[test]

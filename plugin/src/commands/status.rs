@@ -92,8 +92,8 @@ pub fn status(
     let now = clock.now();
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all()?;
     let attempts = Attempts::new(&store.metadata_dir(), now);
-    let kubeconfig = block_on(Config::read())?
-        .inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
+    let kubeconfig =
+        block_on(Config::read())?.inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
     let contexts = |issuer: &str, profile: &str| {
         let config = kubeconfig.as_ref().ok();
         config.map(|config| config.contexts_of(issuer, profile, settings))

@@ -426,7 +426,9 @@ pub fn read_text(path: &Path) -> Result<String, SettingsError> {
     const MAX_FILE_BYTES: u64 = 1024 * 1024;
     let read = || {
         if is_remote(path) {
-            return Err(io::Error::other("it is on another machine; copy it to a local disk"));
+            return Err(io::Error::other(
+                "it is on another machine; copy it to a local disk",
+            ));
         }
         let path = &expand_tilde(path);
         let metadata = fs::metadata(path)?;

@@ -40,7 +40,8 @@ impl Backend for UserKeyring {
             let user = user_keyring()?;
             let thread = KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?;
             let key = thread.add_key(&description(key), secret)?;
-            let linked = set_timeout_and_permissions(key, attributes.expires_in).and_then(|()| user.link_key(key));
+            let linked =
+                set_timeout_and_permissions(key, attributes.expires_in).and_then(|()| user.link_key(key));
             let unlinked = thread.unlink_key(key);
             linked.and(unlinked)
         };

@@ -235,7 +235,9 @@ fn kernel_session_requires_key_from_its_home() {
 #[test]
 fn concurrent_first_saves_lose_no_secret() {
     let (kernel, home) = (Memory::default(), tempfile::tempdir().unwrap());
-    assert_concurrent_saves_succeed(|| Encrypted::new(&home.path().join("not yet there"), kernel.clone(), is_session));
+    assert_concurrent_saves_succeed(|| {
+        Encrypted::new(&home.path().join("not yet there"), kernel.clone(), is_session)
+    });
 }
 
 #[test]

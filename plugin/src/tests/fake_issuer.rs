@@ -58,7 +58,10 @@ pub(crate) async fn time_out_requests(servers: &[FakeServer], timeout: Duration)
     let begin = tokio::time::Instant::now();
     for server in servers {
         while server.requests.try_recv().is_err() {
-            assert!(begin.elapsed() < timeout, "the requests are not sent at the same time");
+            assert!(
+                begin.elapsed() < timeout,
+                "the requests are not sent at the same time"
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

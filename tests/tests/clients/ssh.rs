@@ -294,8 +294,7 @@ fn ended_session_opens_local_browser_once() {
     );
     let run = alice.run(&mut bastion.ssh(&[], &[WHOAMI])).expect_ok();
     assert!(
-        run.stderr
-            .contains("use the browser on your local machine"),
+        run.stderr.contains("use the browser on your local machine"),
         "{}",
         run.stderr
     );

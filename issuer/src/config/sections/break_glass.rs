@@ -39,7 +39,11 @@ enum KitError {
 }
 
 /// Verifies the kits. `url` is the issuer's own URL.
-pub(in crate::config) fn kits(from: &[BreakGlassKit], url: &str, has_gateway: bool) -> Result<Vec<Kit>, InvalidSetting> {
+pub(in crate::config) fn kits(
+    from: &[BreakGlassKit],
+    url: &str,
+    has_gateway: bool,
+) -> Result<Vec<Kit>, InvalidSetting> {
     if !from.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "breakGlass",

@@ -18,10 +18,10 @@ use serde::Deserialize;
 use x509_cert::Certificate;
 use x509_cert::der::Encode as _;
 
-use crate::config::values::{File, FileKind};
-use crate::config::{InvalidSetting, at_key};
 use crate::ca::pki::{self, KEY_HEADER_PREFIX};
 use crate::ca::signer::{self, Agent, Aws, CaCertificate, KeyService, Vault};
+use crate::config::values::{File, FileKind};
+use crate::config::{InvalidSetting, at_key};
 
 /// The time allowed for all replicas to restart, in seconds.
 const ROLLOUT_TIMEOUT: i64 = 300;
@@ -182,7 +182,11 @@ impl SignerConfig {
         (path, pems.collect(), own.unwrap_or(0))
     }
 
-    pub(in crate::config) fn build(&self, directory: &Path, now: i64) -> Result<signer::Signer, InvalidSetting> {
+    pub(in crate::config) fn build(
+        &self,
+        directory: &Path,
+        now: i64,
+    ) -> Result<signer::Signer, InvalidSetting> {
         if let Key::File(key) = &self.key {
             let own = self.certificates.text.split(KEY_HEADER_PREFIX).next();
             return signer::Signer::from_pem(own.unwrap_or_default(), &key.text, now)

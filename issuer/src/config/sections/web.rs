@@ -7,8 +7,8 @@ use gatepass_core::cluster::{BrowserAuth, JwtAuthenticator};
 use serde::Deserialize;
 
 use crate::config::InvalidSetting;
-use crate::config::values::File;
 use crate::config::headlamp::Headlamp;
+use crate::config::values::File;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

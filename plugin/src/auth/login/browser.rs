@@ -114,7 +114,9 @@ pub(super) fn open(context: &AuthContext<'_>, args: &LoginArgs, url: &Url) -> bo
 /// Responds to the browser with the logged-in user and cluster, or with the error.
 pub(super) async fn show_result(browser: PendingResponse, outcome: Result<(&str, &TrustedIssuer), &Error>) {
     let page = match outcome {
-        Ok((user, trusted)) => page::logged_in(user, &trusted.cluster_name, &trusted.identity_provider.issuer),
+        Ok((user, trusted)) => {
+            page::logged_in(user, &trusted.cluster_name, &trusted.identity_provider.issuer)
+        }
         // Omit the provider's message: it came from the browser's request, and the page must not reflect any part of that request.
         Err(Error::Oidc(error)) if matches!(error.kind, ErrorKind::Refused | ErrorKind::Scopes) => {
             page::not_logged_in("The identity provider refused the login. See your terminal for the reason.")

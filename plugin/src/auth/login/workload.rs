@@ -109,7 +109,9 @@ impl TokenSource {
                 && named.is_none_or(|named| *named == offered.issuer)
                 && match self {
                     Self::GitHubActions { url, .. } => belongs_to_provider(url, &offered.issuer),
-                    _ => static_token.as_ref().is_none_or(|token| token.iss == offered.issuer),
+                    _ => static_token
+                        .as_ref()
+                        .is_none_or(|token| token.iss == offered.issuer),
                 }
         };
         let found = info.identity_providers.iter().find(is_ours);
@@ -323,10 +325,7 @@ mod tests {
     #[tokio::test]
     async fn retries_transient_github_failures() {
         let pending = json!({"message": "Can't issue ID_TOKEN for job in 'Pending' state."});
-        for responses in [
-            vec![(503, Value::Null), (403, pending)],
-            vec![(429, Value::Null)],
-        ] {
+        for responses in [vec![(503, Value::Null), (403, pending)], vec![(429, Value::Null)]] {
             let tries = responses.len() + 1;
             let (token, requested) =
                 requested([responses, vec![(200, json!({"value": "t"}))]].concat()).await;

@@ -116,7 +116,9 @@ impl Target<'_> {
         };
         let then = match problem {
             // A new login is needed, because the cached credential has no bearer token.
-            Problem::NoBearerTokens { .. } => ". After they have changed that setting, run: kubectl gatepass login",
+            Problem::NoBearerTokens { .. } => {
+                ". After they have changed that setting, run: kubectl gatepass login"
+            }
             _ => "",
         };
         (

@@ -55,11 +55,13 @@ impl Provider {
         // Accept only verification URLs on the provider's own host. A malicious provider could otherwise relay another provider's device
         // code, and be logged in there as the user once the user approves it.
         let provider_url = Url::parse(&self.idp.issuer).ok();
-        let is_on_provider_host = |page: &Url| page.scheme() == "https" && page.host() == provider_url.as_ref().and_then(Url::host);
+        let is_on_provider_host =
+            |page: &Url| page.scheme() == "https" && page.host() == provider_url.as_ref().and_then(Url::host);
         // Reject a `verification_uri_complete` that does not parse as a URL. It is shown as a QR code, and a phone could still open an
         // address embedded in the text.
         let complete = code.verification_uri_complete();
-        let complete = complete.is_none_or(|page| Url::parse(page.secret()).is_ok_and(|page| is_on_provider_host(&page)));
+        let complete = complete
+            .is_none_or(|page| Url::parse(page.secret()).is_ok_and(|page| is_on_provider_host(&page)));
         match complete && is_on_provider_host(code.verification_uri().url()) {
             true => Ok(code),
             false => Err(OidcError::new(

@@ -183,7 +183,8 @@ fn interpret_whoami(context: &str, at_gateway: bool, output: Result<Vec<u8>, Kub
             let name = Escaped(user["username"].as_str().unwrap_or_default());
             let message = format!("context {context}: the API server authenticates you as {name}");
             if groups.is_empty() {
-                let next = "if kubectl reports Forbidden, ask your platform team which groups you should have";
+                let next =
+                    "if kubectl reports Forbidden, ask your platform team which groups you should have";
                 return CheckResult::warning(CHECK, format!("{message}, without groups"), next);
             }
             return CheckResult::ok(

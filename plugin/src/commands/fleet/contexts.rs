@@ -187,7 +187,8 @@ fn server(cluster: &mut Value, user: &Value, connection: &ConnectionArgs) -> Res
         ca,
         tls_server_name: text(cluster, "tls-server-name"),
         proxy: text(cluster, "proxy-url"),
-        headers: impersonation(user, connection).ok_or_else(|| invalid("the user or group to impersonate"))?,
+        headers: impersonation(user, connection)
+            .ok_or_else(|| invalid("the user or group to impersonate"))?,
     })
 }
 

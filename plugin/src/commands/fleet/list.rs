@@ -82,7 +82,8 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
 pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
     let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         if api.is_direct {
-            let message = "only a gateway can list active users, but this context connects directly to the API server";
+            let message =
+                "only a gateway can list active users, but this context connects directly to the API server";
             return Ok(Reply::failure(Outcome::Failed, message.into(), None));
         }
         let people: People = api.get(path::PEOPLE).await?;

@@ -276,7 +276,10 @@ impl CommandLine {
             .option("role", is_choice.then_some("ROLE"));
         let mut before = String::new();
         if is_choice {
-            before += &format!("replace ROLE with one of {}, and run: ", Escaped(roles.join(", ")));
+            before += &format!(
+                "replace ROLE with one of {}, and run: ",
+                Escaped(roles.join(", "))
+            );
         }
         // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name may refer to a different cluster in the
         // default kubeconfig.

@@ -317,7 +317,10 @@ fn reports_remaining_access_at_unreachable_issuer() {
     assert!(output.contains("logged out at"), "{output}");
     let error = done.unwrap_err();
     let (text, hint) = (error.to_string(), error.hint().unwrap());
-    assert!(text.contains(&format!("was not revoked at the issuer {url}: ")), "{text}");
+    assert!(
+        text.contains(&format!("was not revoked at the issuer {url}: ")),
+        "{text}"
+    );
     assert!(text.contains("at most 6 min"), "{text}");
     assert!(
         hint.contains(&format!("revoke --session {0}-{0}", "a".repeat(26))),

@@ -60,7 +60,9 @@ impl CommandError for ContextError {
     fn hint(&self) -> Option<String> {
         let next = match self {
             Self::Kubeconfig(_) => return None,
-            Self::NotOurs => "select another context with --context; if this shell was started by `lend` or `sudo`, use another terminal",
+            Self::NotOurs => {
+                "select another context with --context; if this shell was started by `lend` or `sudo`, use another terminal"
+            }
             Self::Direct => "select another context with --context",
         };
         Some(next.into())

@@ -93,7 +93,9 @@ impl YamlFile {
         // Check for concurrent changes last, because the confirmation prompt may have been open for minutes.
         match document::read_if_exists(&path)? == self.text {
             true => Ok(Prepared { path, text, file }),
-            false => Err(io::Error::other("another program changed the file while setup was running; try again")),
+            false => Err(io::Error::other(
+                "another program changed the file while setup was running; try again",
+            )),
         }
     }
 }

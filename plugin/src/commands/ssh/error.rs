@@ -21,7 +21,9 @@ pub(super) enum SshError {
     Declined,
     #[error("cannot get a credential from your local machine: {0}")]
     Refused(String),
-    #[error("several SSH clients are connected to this account, and the plugin cannot determine which one is yours")]
+    #[error(
+        "several SSH clients are connected to this account, and the plugin cannot determine which one is yours"
+    )]
     AmbiguousClient,
     #[error("the local and remote versions of kubectl-gatepass are incompatible")]
     VersionMismatch,

@@ -30,7 +30,9 @@ pub enum SudoError {
     Expired,
     #[error("the request was withdrawn or revoked")]
     Withdrawn,
-    #[error("the issuer reported a request state that this version of kubectl-gatepass does not support; update kubectl-gatepass")]
+    #[error(
+        "the issuer reported a request state that this version of kubectl-gatepass does not support; update kubectl-gatepass"
+    )]
     PluginTooOld,
     #[error("you typed neither yes nor no, so the request is still pending")]
     NoAnswer,

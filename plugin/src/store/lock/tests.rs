@@ -40,7 +40,10 @@ fn locks_are_separate_per_kind_per_session() {
 #[tokio::test]
 async fn acquires_lock_once_released() {
     let (_dir, locks) = scratch();
-    let guard = locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT).await.unwrap();
+    let guard = locks
+        .acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT)
+        .await
+        .unwrap();
     let holder = async {
         tokio::task::yield_now().await;
         drop(guard);
@@ -60,7 +63,10 @@ async fn timed_out_wait_does_not_keep_lock() {
     assert!(matches!(waited, Err(LockError::Busy { .. })));
     drop(guard);
     // The abandoned thread now acquires the lock and releases it.
-    let _guard = locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT).await.unwrap();
+    let _guard = locks
+        .acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT)
+        .await
+        .unwrap();
 }
 
 /// Starts a process that tries to take the lock of `SESSION` in its working directory, prints the result and keeps running.

@@ -117,9 +117,9 @@ async fn download(url: &Url, trust: Trust<'_>) -> Result<Vec<u8>, String> {
         status if status.is_success() => http::read_at_most(response, MAX_FILE_BYTES)
             .await
             .map_err(describe),
-        status if status.is_redirection() => {
-            Err(format!("the server responded with HTTP status {status}, but redirects are not followed"))
-        }
+        status if status.is_redirection() => Err(format!(
+            "the server responded with HTTP status {status}, but redirects are not followed"
+        )),
         status => Err(format!("HTTP status {status}")),
     }
 }

@@ -155,11 +155,16 @@ async fn query_is_sent_but_not_shown() {
     assert!(!signed.as_str().contains("secret"), "{}", signed.as_str());
     assert_ne!(signed.as_str(), source("signature=other").as_str());
 
-    let Source::Url { url, .. } = &signed else { panic!("not a URL") };
+    let Source::Url { url, .. } = &signed else {
+        panic!("not a URL")
+    };
     download(url, Trust::only(Some(&server.ca))).await.unwrap();
     assert_eq!(server.next().path, "/f?signature=secret");
     let error = signed.read(&Settings::default()).await.unwrap_err().to_string();
-    assert!(error.contains("/f?redacted-") && !error.contains("secret"), "{error}");
+    assert!(
+        error.contains("/f?redacted-") && !error.contains("secret"),
+        "{error}"
+    );
 }
 
 #[test]
