@@ -135,7 +135,7 @@ fn logout_stops_signing_after_a_failure() {
     card.shell("mv tokens away");
     alice
         .gatepass(&["logout"])
-        .expect_refused(&["did not sign", "was not asked to sign"]);
+        .expect_refused(&["did not sign", "this cluster was skipped"]);
     assert_eq!(card.sign_requests(), 3);
 }
 

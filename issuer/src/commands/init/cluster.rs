@@ -175,7 +175,8 @@ fn objects(gateway: Option<&str>) -> Vec<Value> {
     let yaml = |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
     let (rules, rbac) = (yaml(RULES), "rbac.authorization.k8s.io");
     let rules_of = |name: &str| rules[name].as_array().cloned().unwrap_or_default();
-    let issuer = [rules_of("issuer"), gateway.map(rules_of).unwrap_or_default()].concat();
+    let rule_sets = ["issuer", "notifications"].into_iter().chain(gateway);
+    let issuer = rule_sets.flat_map(rules_of).collect();
     let role = |name: &str, rules: Vec<Value>| {
         json!({
             "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRole", "metadata": {"name": name}, "rules": rules,

@@ -131,7 +131,7 @@ fn rejects_mismatched_example() {
         (
             "claims",
             json!({"email": "a@b", "email_verified": false}),
-            "map to no user (the login is rejected: verify your address)",
+            "map to no user (the login is rejected: verify your address (from claimValidationRules[0]",
         ),
     ] {
         let mut example = good.clone();
