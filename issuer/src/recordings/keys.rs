@@ -23,15 +23,21 @@ impl Recipient {
     }
 }
 
-/// Encrypts a segment so that each of the recipients can decrypt it.
-pub(crate) fn encrypt(recipients: &[Recipient], plaintext: &[u8]) -> io::Result<Vec<u8>> {
+/// Encrypts a segment so that each of the recipients can decrypt it. The result reuses the memory of `buffer`.
+pub(crate) fn encrypt(
+    recipients: &[Recipient],
+    plaintext: &[u8],
+    mut buffer: Vec<u8>,
+) -> io::Result<Vec<u8>> {
     let recipients = recipients.iter().map(|recipient| match recipient {
         Recipient::Age(key) => key as &dyn age::Recipient,
         Recipient::Ssh(key) => key,
     });
     let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
     // Leave room for age's header and authentication tags, so that the buffer is not reallocated at twice the size.
-    let mut writer = encryptor.wrap_output(Vec::with_capacity(plaintext.len() + 4096))?;
+    buffer.clear();
+    buffer.reserve(plaintext.len() + 4096);
+    let mut writer = encryptor.wrap_output(buffer)?;
     writer.write_all(plaintext)?;
     writer.finish()
 }

@@ -80,7 +80,7 @@ impl Fixture {
     fn write(&self, id: &RecordingId, number: usize, line: &Value) -> String {
         let recipients = [Recipient::parse(&self.recipient).unwrap()];
         let (segment, path) = (
-            encrypt(&recipients, format!("{line}\n").as_bytes()).unwrap(),
+            encrypt(&recipients, format!("{line}\n").as_bytes(), Vec::new()).unwrap(),
             self.path(id, number),
         );
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();

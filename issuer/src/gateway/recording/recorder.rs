@@ -1,15 +1,17 @@
 //! Stores a recording in segments, and decides whether the shell is closed when the storage fails.
 //!
 //! The relay appends events to a buffer, without waiting for each write. A background task takes the buffer when it is full or
-//! [`FLUSH_INTERVAL`] old, encrypts it and stores it. A session therefore keeps at most two segments in memory, regardless of its traffic.
+//! [`FLUSH_INTERVAL`] old, encrypts it and stores it. A session therefore needs at most three buffers, regardless of its traffic: one for
+//! new events, and two for the plaintext and the ciphertext of the previous segment.
 
-use std::mem::take;
+use std::io;
+use std::mem::{swap, take};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::http::StatusCode;
 use gatepass_core::shell::frames::{Channel, Decoder};
-use object_store::PutPayload;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -87,6 +89,14 @@ impl State {
     }
 }
 
+/// The buffers of the segment that is being stored. A shell with continuous output reuses them. Otherwise, the allocator would keep freed
+/// buffers for each thread that has handled a segment, and the issuer's memory use would rise with the amount of output.
+#[derive(Default)]
+struct Buffers {
+    plaintext: Vec<u8>,
+    ciphertext: Bytes,
+}
+
 impl Recorder {
     /// Starts a recording. In `required` mode, returns only after the header is stored.
     pub(super) async fn start(
@@ -108,11 +118,11 @@ impl Recorder {
                 ..State::default()
             }),
         });
-        let mut line = Vec::new();
-        write_line(&mut line, header);
-        let header_len = line.len();
+        let mut buffers = Buffers::default();
+        write_line(&mut buffers.plaintext, header);
+        let header_len = buffers.plaintext.len();
         let refuse = |failure| shared.reporter.refuse(failure);
-        let mut unstored = Some(shared.encrypt(0, line).await.map_err(refuse)?);
+        let mut unstored = Some(shared.encrypt(0, &mut buffers).await.map_err(refuse)?);
         if let Some(segment) = unstored.take_if(|_| mode == RecordingMode::Required) {
             shared.write(0, segment).await.map_err(refuse)?;
         }
@@ -276,21 +286,25 @@ impl Shared {
         }
     }
 
-    async fn store_segments(self: Arc<Self>, header: Option<PutPayload>) {
+    async fn store_segments(self: Arc<Self>, header: Option<Bytes>) {
         let store_all = async {
             if let Some(header) = header {
                 self.state
                     .send_modify(|state| state.writing_since = Some(Instant::now()));
                 self.write_with_retries(0, header).await;
             }
+            let mut buffers = Buffers::default();
             for number in 1.. {
-                let (lines, is_last) = self.next_segment().await;
-                match self.encrypt(number, lines).await {
+                let is_last = self.next_segment(&mut buffers.plaintext).await;
+                match self.encrypt(number, &mut buffers).await {
                     Ok(segment) => self.write_with_retries(number, segment).await,
                     Err(failure) => self.state.send_modify(|state| self.fail(state, failure)),
                 }
                 if is_last {
                     return;
+                }
+                if buffers.plaintext.len() < SEGMENT_LEN {
+                    buffers = Buffers::default();
                 }
             }
         };
@@ -308,8 +322,8 @@ impl Shared {
         }
     }
 
-    /// Waits for the next segment. Also returns whether it is the last one.
-    async fn next_segment(&self) -> (Vec<u8>, bool) {
+    /// Waits for the next segment and swaps it with `buffer`. Returns whether it is the last one.
+    async fn next_segment(&self, buffer: &mut Vec<u8>) -> bool {
         let mut waited = Duration::ZERO;
         self.state.send_modify(|state| {
             // Shorten the flush interval if events were already buffered during the last write.
@@ -321,33 +335,53 @@ impl Shared {
         self.until(|state| !state.transcript.lines.is_empty()).await;
         let is_due = self.until(|state| state.is_full() || state.is_ended);
         let _is_due_either_way = timeout(FLUSH_INTERVAL.saturating_sub(waited), is_due).await;
-        let mut segment = (Vec::new(), false);
+        let mut is_last = false;
+        buffer.clear();
         self.state.send_modify(|state| {
-            segment = (take(&mut state.transcript.lines), state.is_ended);
+            swap(&mut state.transcript.lines, buffer);
+            is_last = state.is_ended;
             state.writing_since = Some(Instant::now());
         });
-        segment
+        is_last
     }
 
     /// Encrypts a segment, and writes its hash to the audit log.
-    async fn encrypt(&self, number: u32, lines: Vec<u8>) -> Result<PutPayload, Failure> {
+    async fn encrypt(&self, number: u32, buffers: &mut Buffers) -> Result<Bytes, Failure> {
         let settings = Arc::clone(&self.settings);
-        let task = move || encrypt(&settings.recipients, &lines).map(|segment| (hash(&segment), segment));
+        let Buffers {
+            plaintext,
+            ciphertext,
+        } = take(buffers);
+        let task = move || {
+            let ciphertext: Bytes = encrypt(&settings.recipients, &plaintext, ciphertext.into())?.into();
+            io::Result::Ok((
+                hash(&ciphertext),
+                Buffers {
+                    plaintext,
+                    ciphertext,
+                },
+            ))
+        };
         let result = tokio::task::spawn_blocking(task)
             .await
             .unwrap_or_else(|error| Err(error.into()));
-        let (sha256, segment) = result.map_err(|error| Failure::storage(&error))?;
+        let (sha256, encrypted) = result.map_err(|error| Failure::storage(&error))?;
+        *buffers = encrypted;
         self.reporter.segment(&self.id, number, &sha256);
-        Ok(segment.into())
+        Ok(buffers.ciphertext.clone())
     }
 
-    async fn write(&self, number: u32, segment: PutPayload) -> Result<(), Failure> {
-        let result = self.settings.storage.write(&self.id, number, segment).await;
+    async fn write(&self, number: u32, segment: Bytes) -> Result<(), Failure> {
+        let result = self
+            .settings
+            .storage
+            .write(&self.id, number, segment.into())
+            .await;
         result.map_err(|error| Failure::storage(&error))
     }
 
     /// Retries in both modes. Even if the failure closes the shell, the segment's data has already been forwarded and must be recorded.
-    async fn write_with_retries(&self, number: u32, segment: PutPayload) {
+    async fn write_with_retries(&self, number: u32, segment: Bytes) {
         let Err(failure) = self.write(number, segment.clone()).await else {
             return;
         };
@@ -355,7 +389,7 @@ impl Shared {
         let storage = &self.settings.storage;
         loop {
             sleep(RETRY_INTERVAL).await;
-            match storage.write(&self.id, number, segment.clone()).await {
+            match storage.write(&self.id, number, segment.clone().into()).await {
                 Ok(()) => return,
                 // The storage forbids this write but accepts new objects. An earlier attempt that seemed to fail must therefore have stored
                 // the segment, and the issuer is not allowed to overwrite it.
