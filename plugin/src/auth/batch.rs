@@ -148,3 +148,32 @@ impl Batch {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        os::clock::{Clock as _, SystemClock},
+        session::{test_id_token, test_session},
+        tests::fake_home::{FakeHome, UNREACHABLE_URL},
+    };
+
+    #[tokio::test]
+    async fn rejection_by_one_cluster_does_not_prevent_login() {
+        let home = FakeHome::new(UNREACHABLE_URL, true);
+        let (trusted, context) = (home.trust(|_| {}), home.context());
+        // The ID token has expired, and there is no refresh token.
+        let login_time = SystemClock.now().unix_timestamp() - 7200;
+        let mut session = test_session("alice", login_time, "t");
+        let mut expired = test_id_token("alice", login_time, "t");
+        expired.exp = Some(login_time + 60);
+        session.apply_refresh(Some(expired), None);
+        home.save_session(&trusted, &session);
+        let attempts = context.attempts();
+        attempts.record_rejected_login(&context.credential_entry(), &session, None);
+
+        let batch = Batch::new(context.trusted_issuers(), &[context.issuer]).unwrap();
+        let error = batch.credential(&context).await.err().unwrap();
+        assert!(matches!(error, Error::LoginRequired { .. }), "{error}");
+    }
+}
