@@ -23,7 +23,7 @@ use serde_json::json;
 const NOW: i64 = 1_790_000_000;
 const ROUNDS: usize = 11;
 /// The kernel accounts CPU time in ticks of a few milliseconds. A batch is long enough to make that error negligible.
-const BATCH: u32 = 1000;
+const BATCH_SIZE: u32 = 1000;
 
 struct Request {
     body: String,
@@ -37,7 +37,7 @@ const EXPRESSIONS: &str = "    claimValidationRules: [{expression: claims.exp - 
       groups: {expression: \"claims.?groups.orValue([])\"}
 ";
 
-fn issuer(has_expressions: bool) -> RuntimeConfig {
+fn issuer_config(has_expressions: bool) -> RuntimeConfig {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().to_str().expect("a path in UTF-8");
     let arguments = [
@@ -61,22 +61,22 @@ fn issuer(has_expressions: bool) -> RuntimeConfig {
         unreachable!()
     };
     gatepass_issuer::commands::init::init(&options, NOW, &SystemRandom::new()).expect("init");
-    let file = dir.path().join("issuer.yaml");
+    let config_path = dir.path().join("issuer.yaml");
     if has_expressions {
-        let text = std::fs::read_to_string(&file).expect("init wrote it");
-        let (before, after) = text.split_once("    claimMappings:\n").expect("the names");
-        let (_, after) = after.split_once("    clients:").expect("what follows them");
-        std::fs::write(&file, format!("{before}{EXPRESSIONS}    clients:{after}")).expect("our own file");
+        let text = std::fs::read_to_string(&config_path).expect("`init` writes the configuration");
+        let (before, after) = text.split_once("    claimMappings:\n").expect("a `claimMappings` key");
+        let (_, after) = after.split_once("    clients:").expect("a `clients` key");
+        std::fs::write(&config_path, format!("{before}{EXPRESSIONS}    clients:{after}")).expect("the file is writable");
     }
-    RuntimeConfig::load(&file, NOW).expect("a configuration")
+    RuntimeConfig::load(&config_path, NOW).expect("a configuration")
 }
 
-fn request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Request {
-    let login = ClientSession::new(NOW.unsigned_abs());
+fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Request {
+    let session = ClientSession::new(NOW.unsigned_abs());
     let groups: Vec<String> = (0..20).map(|n| format!("engineering-team-{n:0>10}")).collect();
     let mut claims = json!({
         "iss": "https://idp.test", "aud": "gatepass", "sub": "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0", "iat": NOW,
-        "exp": NOW + 3600, "nonce": login.nonce(), "preferred_username": "alice@example.com", "groups": groups,
+        "exp": NOW + 3600, "nonce": session.nonce(), "preferred_username": "alice@example.com", "groups": groups,
         "auth_time": NOW, "jti": "6e0f2b7c-1c2d-4f7e-9d53-5a4b3c2d1e0f", "name": "Alice Example", "azp": "gatepass",
     });
     let mut body = json!({"csr": fakes::csr(CsrKey::P256)});
@@ -87,23 +87,23 @@ fn request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Request {
     body["idToken"] = json!(idp.sign("RS256", &claims));
     let body = body.to_string();
     let url = format!("{}/v1/certificates", cluster.url);
-    let proof = login.proof(&url, &cluster.id, body.as_bytes(), NOW);
+    let proof = session.proof(&url, &cluster.id, body.as_bytes(), NOW);
     Request { body, proof }
 }
 
 /// Returns the mean CPU time of `work` on this thread, or the wall-clock time if the kernel does not report CPU time.
-fn spent(work: impl Fn()) -> Duration {
-    let cpu = || {
+fn mean_cpu_time(work: impl Fn()) -> Duration {
+    let cpu_time = || {
         let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
         text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
     };
-    let (begun, before) = (Instant::now(), cpu());
-    (0..BATCH).for_each(|_| work());
-    let (elapsed, after) = (begun.elapsed(), cpu());
-    let total = before
-        .zip(after)
-        .map_or(elapsed, |(before, after)| after.saturating_sub(before));
-    total / BATCH
+    let (start, cpu_before) = (Instant::now(), cpu_time());
+    (0..BATCH_SIZE).for_each(|_| work());
+    let (elapsed, cpu_after) = (start.elapsed(), cpu_time());
+    let total = cpu_before
+        .zip(cpu_after)
+        .map_or(elapsed, |(cpu_before, cpu_after)| cpu_after.saturating_sub(cpu_before));
+    total / BATCH_SIZE
 }
 
 struct Candidate<'a> {
@@ -128,11 +128,11 @@ impl<'a> Candidate<'a> {
 
 #[expect(clippy::print_stdout, reason = "a benchmark's output is its purpose")]
 fn main() {
-    let RuntimeConfig { cluster, signer, .. } = issuer(false);
+    let RuntimeConfig { cluster, signer, .. } = issuer_config(false);
     let RuntimeConfig {
-        cluster: with_expressions,
+        cluster: cel_cluster,
         ..
-    } = issuer(true);
+    } = issuer_config(true);
     let idp = Idp::new("https://idp.test");
     let keys: KeySets = vec![Some(
         KeySet::parse(idp.jwks().to_string().as_bytes())
@@ -143,25 +143,25 @@ fn main() {
     let revocations = RevocationCache::new(Mode::BestEffort);
     revocations.mark_synced(NOW);
     let exchange = |cluster: &Cluster, request: &Request| {
-        let received = RawRequest {
+        let raw_request = RawRequest {
             proofs: &[&request.proof],
             body: request.body.as_bytes(),
         };
         let mut audit_context = AuditContext::default();
         let verified = cluster
-            .verify(received, &keys, NOW, &mut audit_context)
+            .verify(raw_request, &keys, NOW, &mut audit_context)
             .expect("a valid request");
-        let ca = signer.ca().validity();
+        let ca_validity = signer.ca().validity();
         let approved = cluster
-            .decide(verified, None, None, &revocations, ca, NOW)
+            .decide(verified, None, None, &revocations, ca_validity, NOW)
             .expect("nobody is revoked");
         let signed = signer.sign(&approved).now_or_never();
         assert!(std::hint::black_box(signed).is_some_and(|signed| signed.is_ok()));
     };
-    let (plain, with_login) = (request(&cluster, &idp, false), request(&cluster, &idp, true));
-    let by_expression = request(&with_expressions, &idp, false);
+    let (basic_request, login_token_request) = (build_request(&cluster, &idp, false), build_request(&cluster, &idp, true));
+    let cel_request = build_request(&cel_cluster, &idp, false);
 
-    let message = plain.body.as_bytes();
+    let message = basic_request.body.as_bytes();
     let SigningKey::Rsa(rsa) = SigningKey::rsa() else {
         unreachable!()
     };
@@ -183,31 +183,31 @@ fn main() {
         key.verify_sig(message, p256_signature.as_ref())
             .expect("a signature");
     };
-    let primitives = |rsa_verifies: u32| {
-        (0..rsa_verifies).for_each(|_| rsa_verify());
+    let run_primitives = |rsa_verify_count: u32| {
+        (0..rsa_verify_count).for_each(|_| rsa_verify());
         p256_verify();
         p256_verify();
         std::hint::black_box(p256.sign(&random, message).expect("signing"));
     };
 
     let mut candidates = [
-        Candidate::new("exchange", || exchange(&cluster, &plain)),
+        Candidate::new("exchange", || exchange(&cluster, &basic_request)),
         Candidate::new(
             "its primitives: 1 RSA verify, 2 P-256 verify, 1 P-256 sign",
-            || primitives(1),
+            || run_primitives(1),
         ),
-        Candidate::new("exchange with login token", || exchange(&cluster, &with_login)),
+        Candidate::new("exchange with login token", || exchange(&cluster, &login_token_request)),
         Candidate::new(
             "its primitives: 2 RSA verify, 2 P-256 verify, 1 P-256 sign",
-            || primitives(2),
+            || run_primitives(2),
         ),
         Candidate::new("exchange with three expressions", || {
-            exchange(&with_expressions, &by_expression)
+            exchange(&cel_cluster, &cel_request)
         }),
     ];
     for round in 0..=ROUNDS {
         for candidate in &mut candidates {
-            let time = spent(&candidate.work);
+            let time = mean_cpu_time(&candidate.work);
             // The first round warms up.
             if round > 0 {
                 candidate.times.push(time);

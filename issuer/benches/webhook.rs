@@ -37,33 +37,33 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 const NOW: i64 = 1_790_000_000;
 const ROUNDS: usize = 5;
-const ROUND: Duration = Duration::from_secs(2);
+const ROUND_DURATION: Duration = Duration::from_secs(2);
 const MILLION: u32 = 1_000_000;
 
 #[expect(clippy::print_stdout, reason = "a benchmark's output is its purpose")]
 fn main() {
-    let before = resident();
+    let baseline_bytes = resident_bytes();
     let mut view = RevocationView::default();
-    fill(&mut view, 0..MILLION);
+    insert_revocations(&mut view, 0..MILLION);
     println!(
         "{:<62} {:>7.1} MB",
         "memory for a million revoked certificates",
-        (resident() - before) / 1e6
+        (resident_bytes() - baseline_bytes) / 1e6
     );
     for size in [1_000, 100_000, MILLION] {
         let mut view = RevocationView::default();
-        fill(&mut view, 0..size);
+        insert_revocations(&mut view, 0..size);
         let started = Instant::now();
         for n in 0..MILLION {
             // Half of the IDs are revoked. The pseudorandom order defeats CPU caches.
-            let id = credential(n.wrapping_mul(2_654_435_761) % (2 * size));
+            let id = credential_id(n.wrapping_mul(2_654_435_761) % (2 * size));
             std::hint::black_box(view.denies_credential(&id, NOW));
         }
-        let each = started.elapsed() / MILLION;
+        let lookup_time = started.elapsed() / MILLION;
         println!(
             "{:<62} {:>7.0} ns",
             format!("one lookup among {size}, including ID formatting"),
-            each.as_nanos()
+            lookup_time.as_nanos()
         );
     }
 
@@ -73,37 +73,37 @@ fn main() {
         .enable_all()
         .build()
         .expect("a runtime");
-    let (app, webhooks, client) = runtime.block_on(issuer(dir.path()));
-    app.revocations.update(|known| *known = view);
+    let (app, webhooks, client) = runtime.block_on(build_issuer(dir.path()));
+    app.revocations.update(|current_view| *current_view = view);
     app.revocations.mark_synced(NOW);
-    let hello = Router::new().route("/v1/authorize", post(async |_body: axum::body::Bytes| "hello"));
+    let constant_router = Router::new().route("/v1/authorize", post(async |_body: axum::body::Bytes| "hello"));
     let servers = [
         ("webhook, a million revocations", webhooks_router(app)),
-        ("the same server returning a constant", hello),
+        ("the same server returning a constant", constant_router),
     ];
-    let addresses = servers.map(|(name, router)| (name, serve(router, &webhooks)));
+    let addresses = servers.map(|(name, router)| (name, spawn_server(router, &webhooks)));
     for connections in [1, 8, 64] {
-        let mut seen = addresses.map(|(name, _)| (name, Vec::new(), Vec::new()));
+        let mut samples = addresses.map(|(name, _)| (name, Vec::new(), Vec::new()));
         for round in 0..=ROUNDS {
-            for ((_, address), (_, rates, latencies)) in addresses.iter().zip(&mut seen) {
-                let (count, times) = load(*address, &client, connections);
+            for ((_, address), (_, rates, latencies)) in addresses.iter().zip(&mut samples) {
+                let (rate, round_latencies) = run_load(*address, &client, connections);
                 // The first round warms up.
                 if round > 0 {
-                    rates.push(count);
-                    latencies.extend(times);
+                    rates.push(rate);
+                    latencies.extend(round_latencies);
                 }
             }
         }
-        let medians = seen.map(|(name, mut rates, mut latencies)| {
+        let medians = samples.map(|(name, mut rates, mut latencies)| {
             rates.sort_by(f64::total_cmp);
             latencies.sort_unstable();
-            let at = |part: usize| latencies[latencies.len() * part / 100].as_secs_f64() * 1e3;
+            let percentile_ms = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
             println!(
                 "{:<62} {:>7.0} per second   (p50 {:.2}, p99 {:.2} ms)",
                 format!("{name}, {connections} connections"),
                 rates[rates.len() / 2],
-                at(50),
-                at(99)
+                percentile_ms(50),
+                percentile_ms(99)
             );
             rates[rates.len() / 2]
         });
@@ -114,28 +114,28 @@ fn main() {
     }
 }
 
-fn credential(n: u32) -> String {
+fn credential_id(n: u32) -> String {
     let mut digest = [0; 32];
     digest[..4].copy_from_slice(&n.to_be_bytes());
     format!("X509SHA256={}", HEXLOWER.encode(&digest))
 }
 
-fn fill(view: &mut RevocationView, range: std::ops::Range<u32>) {
+fn insert_revocations(view: &mut RevocationView, range: std::ops::Range<u32>) {
     for n in range {
         let spec = RevocationSpec {
-            target: Target::CredentialId(credential(n)),
+            target: Target::CredentialId(credential_id(n)),
             logged_in_before: None,
             block_issuance: false,
             reason: Some("laptop stolen, ticket 4711".into()),
             expires_at: Some("2036-11-22T00:00:00Z".into()),
         };
-        let checked = ValidRevocation::new(&spec, Some(NOW)).expect("a document");
-        view.insert(&format!("stolen-{n}"), &checked);
+        let revocation = ValidRevocation::new(&spec, Some(NOW)).expect("a valid revocation");
+        view.insert(&format!("stolen-{n}"), &revocation);
     }
 }
 
 /// Returns this process's resident memory in bytes.
-fn resident() -> f64 {
+fn resident_bytes() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
@@ -147,7 +147,7 @@ struct Client {
     request: Vec<u8>,
 }
 
-async fn issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
+async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
     let path = dir.to_str().expect("a path in UTF-8");
     let arguments = ["gatepass-issuer", "init", "--dir", path];
     let Command::Init(options) = <Cli as clap::Parser>::parse_from(arguments).command else {
@@ -158,13 +158,13 @@ async fn issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         .install_default()
         .expect("no other provider is installed");
     let config = RuntimeConfig::load(&dir.join("issuer.yaml"), NOW).expect("a configuration");
-    let webhooks = config.webhooks.clone().expect("init configures them");
+    let webhooks = config.webhooks.clone().expect("`init` configures the webhooks");
     let client = Client {
-        tls: connector(dir),
-        request: request(),
+        tls: tls_connector(dir),
+        request: review_request(),
     };
     let keys = JwksSources::new(config.cluster.idps()).expect("no provider is configured");
-    let current = Arc::new(ArcSwap::from_pointee(ActiveConfig {
+    let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig {
         cluster: Arc::new(config.cluster),
         signer: config.signer,
         web: Arc::new(config.web),
@@ -175,37 +175,37 @@ async fn issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         rules: Arc::new(config.rules),
     }));
     let metrics = Arc::new(Metrics::default());
-    let record = std::fs::File::create(dir.join("audit.jsonl")).expect("it is writable");
+    let audit_file = std::fs::File::create(dir.join("audit.jsonl")).expect("the directory is writable");
     let kubeconfig = dir.join("nobody.kubeconfig");
-    let anonymous = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
+    let anonymous_kubeconfig = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
         "users": [{"name": "u", "user": {}}], "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]}"#;
-    std::fs::write(&kubeconfig, anonymous).expect("it is writable");
+    std::fs::write(&kubeconfig, anonymous_kubeconfig).expect("the directory is writable");
     let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
     let api_server = store::client_config(Some(&kubeconfig))
         .await
         .expect("a kubeconfig");
     let store = Store::new(api_server, Arc::clone(&revocations), Arc::new(|| NOW));
-    let (notifier, _) = Notifier::new(Arc::clone(&current), Arc::clone(&metrics));
+    let (notifier, _) = Notifier::new(Arc::clone(&active_config), Arc::clone(&metrics));
     let app = App {
         notifier,
-        config: current,
+        config: active_config,
         findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),
         activity: Arc::default(),
         metrics,
         revocations,
         store: Arc::new(store.expect("a kubeconfig")),
-        audit: AuditLog::start(record).expect("a thread").0,
+        audit: AuditLog::start(audit_file).expect("a thread").0,
         clock: Arc::new(|| NOW),
         body_timeout: Duration::from_secs(10),
     };
     (app, webhooks, Arc::new(client))
 }
 
-fn connector(dir: &std::path::Path) -> TlsConnector {
-    let text = |name: &str| std::fs::read_to_string(dir.join(name)).expect("init wrote it");
+fn tls_connector(dir: &std::path::Path) -> TlsConnector {
+    let read_file = |name: &str| std::fs::read_to_string(dir.join(name)).expect("`init` writes the file");
     let kubeconfig: serde_json::Value =
-        serde_saphyr::from_str(&text("apiserver/authorize.kubeconfig")).expect("a kubeconfig");
-    let decoded = |entry: &serde_json::Value, key: &str| {
+        serde_saphyr::from_str(&read_file("apiserver/authorize.kubeconfig")).expect("a kubeconfig");
+    let decode_field = |entry: &serde_json::Value, key: &str| {
         let value = entry[key].as_str().expect("base64");
         BASE64.decode(value.as_bytes()).expect("base64")
     };
@@ -214,11 +214,11 @@ fn connector(dir: &std::path::Path) -> TlsConnector {
         &kubeconfig["users"][0]["user"],
     );
     let mut roots = RootCertStore::empty();
-    let ca = CertificateDer::from_pem_slice(&decoded(cluster, "certificate-authority-data"));
+    let ca = CertificateDer::from_pem_slice(&decode_field(cluster, "certificate-authority-data"));
     roots.add(ca.expect("a certificate")).expect("a certificate");
     let certificate =
-        CertificateDer::from_pem_slice(&decoded(user, "client-certificate-data")).expect("a certificate");
-    let key = PrivateKeyDer::from_pem_slice(&decoded(user, "client-key-data")).expect("a key");
+        CertificateDer::from_pem_slice(&decode_field(user, "client-certificate-data")).expect("a certificate");
+    let key = PrivateKeyDer::from_pem_slice(&decode_field(user, "client-key-data")).expect("a key");
     let config = ClientConfig::builder()
         .with_root_certificates(roots)
         .with_client_auth_cert(vec![certificate], key)
@@ -226,14 +226,14 @@ fn connector(dir: &std::path::Path) -> TlsConnector {
     TlsConnector::from(Arc::new(config))
 }
 
-fn request() -> Vec<u8> {
+fn review_request() -> Vec<u8> {
     let review = serde_json::json!({
         "kind": "SubjectAccessReview", "apiVersion": "authorization.k8s.io/v1", "metadata": {},
         "spec": {
             "resourceAttributes": {"namespace": "default", "verb": "list", "version": "v1", "resource": "pods"},
             "user": "alice@example.com", "uid": "wgpt3ylysjjcwdof44ls52t7nq",
             "groups": ["platform-sre", "engineering", "view-all", "system:authenticated"],
-            "extra": {"authentication.kubernetes.io/credential-id": [credential(u32::MAX)]},
+            "extra": {"authentication.kubernetes.io/credential-id": [credential_id(u32::MAX)]},
         },
         "status": {"allowed": false},
     });
@@ -245,7 +245,7 @@ fn request() -> Vec<u8> {
     .into_bytes()
 }
 
-fn serve(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
+fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
@@ -276,36 +276,36 @@ fn serve(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
 }
 
 /// Returns the responses per second and the latency of each.
-fn load(address: std::net::SocketAddr, client: &Arc<Client>, connections: usize) -> (f64, Vec<Duration>) {
+fn run_load(address: std::net::SocketAddr, client: &Arc<Client>, connections: usize) -> (f64, Vec<Duration>) {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
         .expect("a runtime");
     runtime.block_on(async {
-        let mut open = Vec::new();
+        let mut streams = Vec::new();
         for _ in 0..connections {
-            let stream = TcpStream::connect(address).await.expect("it listens");
-            stream.set_nodelay(true).expect("loopback has the option");
-            let name = ServerName::try_from("localhost").expect("a name");
-            open.push(client.tls.connect(name, stream).await.expect("TLS"));
+            let stream = TcpStream::connect(address).await.expect("the server accepts connections");
+            stream.set_nodelay(true).expect("TCP_NODELAY is supported");
+            let name = ServerName::try_from("localhost").expect("a valid server name");
+            streams.push(client.tls.connect(name, stream).await.expect("a TLS handshake"));
         }
         let started = Instant::now();
-        let tasks: Vec<_> = open
+        let tasks: Vec<_> = streams
             .into_iter()
-            .map(|stream| tokio::spawn(send_until(stream, Arc::clone(client), started + ROUND)))
+            .map(|stream| tokio::spawn(send_until(stream, Arc::clone(client), started + ROUND_DURATION)))
             .collect();
-        let mut times = Vec::new();
+        let mut latencies = Vec::new();
         for task in tasks {
-            times.extend(task.await.expect("the connection stays open"));
+            latencies.extend(task.await.expect("the connection stays open"));
         }
-        (times.len() as f64 / started.elapsed().as_secs_f64(), times)
+        (latencies.len() as f64 / started.elapsed().as_secs_f64(), latencies)
     })
 }
 
-async fn send_until(mut stream: TlsStream<TcpStream>, client: Arc<Client>, end: Instant) -> Vec<Duration> {
-    let mut times = Vec::new();
+async fn send_until(mut stream: TlsStream<TcpStream>, client: Arc<Client>, deadline: Instant) -> Vec<Duration> {
+    let mut latencies = Vec::new();
     let mut buffer = vec![0; 4096];
-    while Instant::now() < end {
+    while Instant::now() < deadline {
         let sent_at = Instant::now();
         stream
             .write_all(&client.request)
@@ -313,31 +313,31 @@ async fn send_until(mut stream: TlsStream<TcpStream>, client: Arc<Client>, end: 
             .expect("the server reads the request");
         let mut filled = 0;
         while !is_complete(&buffer[..filled]) {
-            let read = stream
+            let bytes_read = stream
                 .read(&mut buffer[filled..])
                 .await
                 .expect("the server responds");
-            assert!(read > 0, "the server responds");
-            filled += read;
+            assert!(bytes_read > 0, "the server closed the connection");
+            filled += bytes_read;
         }
         assert!(
             buffer.starts_with(b"HTTP/1.1 200"),
             "{}",
             String::from_utf8_lossy(&buffer[..filled])
         );
-        times.push(sent_at.elapsed());
+        latencies.push(sent_at.elapsed());
     }
-    times
+    latencies
 }
 
 fn is_complete(response: &[u8]) -> bool {
-    let Some(end) = response.windows(4).position(|window| window == b"\r\n\r\n") else {
+    let Some(head_end) = response.windows(4).position(|window| window == b"\r\n\r\n") else {
         return false;
     };
-    let head = String::from_utf8_lossy(&response[..end]).to_ascii_lowercase();
-    let length = head
+    let head = String::from_utf8_lossy(&response[..head_end]).to_ascii_lowercase();
+    let content_length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<usize>().ok())
-        .expect("a length");
-    response.len() >= end + 4 + length
+        .expect("a Content-Length header");
+    response.len() >= head_end + 4 + content_length
 }

@@ -96,7 +96,7 @@ codes! {
     /// `loginToken`, the session's first ID token, is invalid or does not match the current ID token.
     LoginTokenInvalid = 401 "login_token_invalid" "The session's first ID token is not valid for this request",
     /// The login time that the client reported is later than the ID token's issue time.
-    LoginTimeInvalid = 401 "login_time_invalid" "The ID token is dated before the login began",
+    LoginTimeInvalid = 401 "login_time_invalid" "The ID token was issued before the login began",
     /// The session has expired.
     SessionEnded = 401 "session_ended" "The session has expired",
 
@@ -138,12 +138,12 @@ codes! {
 
 /// Replaces a code that is not a short identifier with `unknown`. Codes arrive over the network and are shown on terminals and in logs.
 fn sanitize_code(text: String) -> String {
-    let is_plain = !text.is_empty()
+    let is_identifier = !text.is_empty()
         && text.len() <= 64
         && text
             .bytes()
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-    if is_plain { text } else { "unknown".into() }
+    if is_identifier { text } else { "unknown".into() }
 }
 
 impl fmt::Display for Code {

@@ -19,7 +19,7 @@ pub enum SyntaxError {
 
 /// Checks a cluster's name. It becomes the name of a kubeconfig context, so it must be safe to paste into a shell.
 pub fn check_name(name: &str) -> Result<(), SyntaxError> {
-    let is_valid = name.len() <= MAX_NAME_LENGTH && is_word(name, "-_.");
+    let is_valid = name.len() <= MAX_NAME_LENGTH && is_name_part(name, "-_.");
     is_valid.then_some(()).ok_or(SyntaxError::Name)
 }
 
@@ -29,7 +29,7 @@ pub fn check_label_key(key: &str) -> Result<(), SyntaxError> {
         return check_name(key);
     };
     let is_dns_name = prefix.len() <= MAX_PREFIX_LENGTH
-        && prefix.split('.').all(|part| is_word(part, "-"))
+        && prefix.split('.').all(|part| is_name_part(part, "-"))
         && !prefix.contains(|c: char| c.is_ascii_uppercase());
     is_dns_name.then_some(()).ok_or(SyntaxError::Prefix)?;
     check_name(name)
@@ -45,7 +45,7 @@ pub fn check_label_value(value: &str) -> Result<(), SyntaxError> {
 }
 
 /// Whether `text` starts and ends with an ASCII letter or digit, and has only those and `punctuation` in between.
-fn is_word(text: &str, punctuation: &str) -> bool {
+fn is_name_part(text: &str, punctuation: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_alphanumeric();
     text.starts_with(is_alphanumeric)
         && text.ends_with(is_alphanumeric)

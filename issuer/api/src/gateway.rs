@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CertificateResponse, ClusterInfo, ProofClaims, Token};
 
-/// The prefix of every bearer token. Key-bound tokens never have it.
+/// The prefix of every bearer token. Gateway tokens, which are bound to a key, never have it.
 pub const BEARER_TOKEN_PREFIX: &str = "gatepass-bearer.";
 
-/// The optional authentication methods that a gateway accepts. It always accepts a key-bound token together with its certificate. By
+/// The optional authentication methods that a gateway accepts. It always accepts a gateway token together with its certificate. By
 /// default, no optional method is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -84,7 +84,7 @@ impl Discovery {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Issued {
-    /// The certificate and its key-bound token.
+    /// The certificate and its gateway token.
     #[serde(flatten)]
     pub response: CertificateResponse,
     /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from older issuers.
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_round_trip() {
+    fn bearer_token_modes_round_trip() {
         for (name, mode) in [
             ("off", BearerTokens::Off),
             ("whenNeeded", BearerTokens::WhenNeeded),

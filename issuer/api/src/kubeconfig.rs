@@ -19,22 +19,22 @@ pub const GATEWAY_VARIABLE: &str = "KUBECTL_GATEPASS_GATEWAY";
 /// A kubeconfig with one context, in which kubectl runs `program` to log in to `cluster`. The user entry has no `--issuer` argument, so the
 /// kubeconfig works only in clients that support `provideClusterInfo`.
 pub fn entries(name: &str, cluster: &Value, program: &str) -> Value {
-    kubeconfig(name, cluster, USER, program, &["get-credential"])
+    build_kubeconfig(name, cluster, USER, program, &["get-credential"])
 }
 
 /// Like [`entries`], but with a separate user entry for this cluster that passes `--issuer`. This is needed because most client libraries
 /// ignore `provideClusterInfo`, and the Node.js client caches credentials by the name of the user entry.
 pub fn entries_with_issuer(name: &str, cluster: &Value, program: &str, issuer: &str) -> Value {
     let args = ["get-credential", "--issuer", issuer];
-    kubeconfig(name, cluster, &user_name(name), program, &args)
+    build_kubeconfig(name, cluster, &user_name(name), program, &args)
 }
 
 /// The name of the user in [`entries_with_issuer`].
-pub fn user_name(cluster: &str) -> String {
-    format!("{USER}-{cluster}")
+pub fn user_name(cluster_name: &str) -> String {
+    format!("{USER}-{cluster_name}")
 }
 
-fn kubeconfig(name: &str, cluster: &Value, user: &str, program: &str, args: &[&str]) -> Value {
+fn build_kubeconfig(name: &str, cluster: &Value, user: &str, program: &str, args: &[&str]) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Config",

@@ -112,7 +112,7 @@ pub fn seconds_dated_back(issuer: &str) -> i64 {
 
 /// Whether this is Microsoft Entra ID, in any of its clouds.
 pub fn is_entra(issuer: &str) -> bool {
-    const ENTRA: [&str; 4] = [
+    const ENTRA_HOSTS: [&str; 4] = [
         "login.microsoftonline.com",
         "login.microsoftonline.us",
         "login.partner.microsoftonline.cn",
@@ -120,7 +120,7 @@ pub fn is_entra(issuer: &str) -> bool {
     ];
     let host = issuer.strip_prefix("https://").unwrap_or_default();
     let host = host.split(['/', ':']).next().unwrap_or_default();
-    ENTRA.contains(&host) || host.ends_with(".ciamlogin.com")
+    ENTRA_HOSTS.contains(&host) || host.ends_with(".ciamlogin.com")
 }
 
 /// The length of a salt in bytes: 8 for the login time and 24 random bytes.

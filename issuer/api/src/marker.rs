@@ -4,7 +4,7 @@ use crate::revocation::is_session_id;
 
 /// The prefix of every group that is reserved for Gatepass.
 pub const GROUP_PREFIX: &str = "gatepass:";
-const PREFIX: &str = "gatepass:session:";
+const MARKER_PREFIX: &str = "gatepass:session:";
 /// The length of a 16-byte tag in base32.
 const TAG_LEN: usize = 26;
 
@@ -26,17 +26,17 @@ pub struct Marker<'a> {
 impl<'a> Marker<'a> {
     /// Parses a group; `None` if it is not exactly a marker.
     pub fn parse(group: &'a str) -> Option<Self> {
-        let mut fields = group.strip_prefix(PREFIX)?.split(':');
-        let (session, login, end, tag) = (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+        let mut fields = group.strip_prefix(MARKER_PREFIX)?.split(':');
+        let (session, login_time, not_after, tag) = (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
         let marker = Self {
             session,
-            login_time: login.parse().ok()?,
-            not_after: end.parse().ok()?,
+            login_time: login_time.parse().ok()?,
+            not_after: not_after.parse().ok()?,
             tag,
         };
-        let is_tag = tag.len() == TAG_LEN && tag.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
+        let is_valid_tag = tag.len() == TAG_LEN && tag.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
         // The marker must round-trip. This rejects a plus sign, a leading zero and a fifth field.
-        (is_session_id(session) && is_tag && marker.to_string() == group).then_some(marker)
+        (is_session_id(session) && is_valid_tag && marker.to_string() == group).then_some(marker)
     }
 
     /// The subject ID, which identifies the user's account and is the first half of the session ID.
@@ -55,7 +55,7 @@ impl fmt::Display for Marker<'_> {
             not_after,
             tag,
         } = self;
-        write!(f, "{PREFIX}{session}:{login_time}:{not_after}:{tag}")
+        write!(f, "{MARKER_PREFIX}{session}:{login_time}:{not_after}:{tag}")
     }
 }
 
@@ -66,17 +66,17 @@ mod tests {
     #[test]
     fn parses_only_canonical_markers() {
         let (id, tag) = ("a".repeat(26), "b".repeat(26));
-        let text = format!("gatepass:session:{id}-{id}:1790000000:1790000600:{tag}");
-        let marker = Marker::parse(&text).unwrap();
+        let group = format!("gatepass:session:{id}-{id}:1790000000:1790000600:{tag}");
+        let marker = Marker::parse(&group).unwrap();
         assert_eq!(
             (marker.login_time, marker.not_after),
             (1_790_000_000, 1_790_000_600)
         );
         assert_eq!(
             (marker.subject_id(), marker.to_string()),
-            (id.as_str(), text.clone())
+            (id.as_str(), group.clone())
         );
-        for (from, to) in [
+        for (original, replacement) in [
             ("gatepass:session:", "gatepass:sessions:"),
             (":1790000000:", ":01790000000:"),
             (":1790000000:", ":+1790000000:"),
@@ -86,9 +86,9 @@ mod tests {
             (tag.as_str(), "bbb"),
             (tag.as_str(), "BBBBBBBBBBBBBBBBBBBBBBBBBB"),
         ] {
-            assert_eq!(Marker::parse(&text.replacen(from, to, 1)), None, "{from} {to}");
+            assert_eq!(Marker::parse(&group.replacen(original, replacement, 1)), None, "{original} {replacement}");
         }
-        assert_eq!(Marker::parse(&format!("{text}:")), None);
-        assert_eq!(Marker::parse(&format!("{text}\n")), None);
+        assert_eq!(Marker::parse(&format!("{group}:")), None);
+        assert_eq!(Marker::parse(&format!("{group}\n")), None);
     }
 }

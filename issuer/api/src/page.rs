@@ -13,11 +13,11 @@ pub fn html(title: &str, body: &str) -> String {
     )
 }
 
-/// A `Content-Security-Policy` value that allows a page only its own stylesheet. `digest` is the SHA-256 of [`STYLE`] in base64, and
-/// `forms` is the value of `form-action`.
-pub fn policy(digest: &str, forms: &str) -> String {
+/// A `Content-Security-Policy` value that allows a page only its own stylesheet. `style_digest` is the SHA-256 of [`STYLE`] in base64.
+pub fn policy(style_digest: &str, form_action: &str) -> String {
     format!(
-        "default-src 'none'; style-src 'sha256-{digest}'; img-src data:; base-uri 'none'; form-action {forms}; frame-ancestors 'none'"
+        "default-src 'none'; style-src 'sha256-{style_digest}'; img-src data:; base-uri 'none'; form-action {form_action}; \
+         frame-ancestors 'none'"
     )
 }
 

@@ -73,10 +73,10 @@ impl Present {
 
 fn describe_pod_stream(path: &str) -> Option<String> {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let ["api", "v1", "namespaces", namespace, "pods", pod, action, ..] = parts[..] else {
+    let ["api", "v1", "namespaces", namespace, "pods", pod, subresource, ..] = parts[..] else {
         return None;
     };
-    let label = match action {
+    let label = match subresource {
         "exec" | "attach" => "shell in",
         "log" => "log of",
         _ => "port of",

@@ -7,20 +7,20 @@ use std::net::IpAddr;
 #[derive(Clone)]
 pub struct Proxy {
     url: String,
-    exceptions: String,
+    no_proxy: String,
 }
 
 impl Proxy {
-    /// Reads the proxy settings. `variable` looks up an environment variable.
-    pub fn new(variable: impl Fn(&str) -> Option<String>) -> Self {
-        let first = |names: &[&str]| {
-            let mut values = names.iter().filter_map(|name| variable(name));
+    /// Reads the proxy settings. `env_var` looks up an environment variable.
+    pub fn new(env_var: impl Fn(&str) -> Option<String>) -> Self {
+        let first_nonempty = |names: &[&str]| {
+            let mut values = names.iter().filter_map(|name| env_var(name));
             values.find(|value| !value.is_empty()).unwrap_or_default()
         };
         Self {
             // Go ignores `ALL_PROXY`. It is honored here for compatibility with curl and with older Gatepass releases.
-            url: first(&["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"]),
-            exceptions: first(&["NO_PROXY", "no_proxy"]),
+            url: first_nonempty(&["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"]),
+            no_proxy: first_nonempty(&["NO_PROXY", "no_proxy"]),
         }
     }
 
@@ -29,11 +29,11 @@ impl Proxy {
         let host = host.trim_matches(['[', ']']).to_lowercase();
         let ip = host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
         let is_local = host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
-        let mut exceptions = self
-            .exceptions
+        let mut no_proxy_entries = self
+            .no_proxy
             .split(',')
             .map(|entry| entry.trim().to_lowercase());
-        if self.url.is_empty() || is_local || exceptions.any(|entry| entry_matches(&entry, &host, ip, port)) {
+        if self.url.is_empty() || is_local || no_proxy_entries.any(|entry| entry_matches(&entry, &host, ip, port)) {
             return None;
         }
         Some(read(&self.url))
@@ -53,12 +53,12 @@ pub fn read(url: &str) -> String {
 /// Whether a `NO_PROXY` entry matches this server: `*`, `10.0.0.0/8`, `10.1.2.3`, `example.com` (including subdomains), or `.example.com`
 /// and `*.example.com` (subdomains only). A port may follow a name or an address.
 fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
-    if let Some((network, length)) = entry.split_once('/') {
-        let (Ok(network), Ok(length), Some(ip)) = (network.parse::<IpAddr>(), length.parse::<u32>(), ip)
+    if let Some((network, prefix_length)) = entry.split_once('/') {
+        let (Ok(network), Ok(prefix_length), Some(ip)) = (network.parse::<IpAddr>(), prefix_length.parse::<u32>(), ip)
         else {
             return false;
         };
-        return network.is_ipv4() == ip.is_ipv4() && (bits(network) ^ bits(ip)).leading_zeros() >= length;
+        return network.is_ipv4() == ip.is_ipv4() && (left_aligned_bits(network) ^ left_aligned_bits(ip)).leading_zeros() >= prefix_length;
     }
     let name = match entry.rsplit_once(':') {
         // In an IPv6 address without brackets, a colon does not introduce a port.
@@ -82,8 +82,7 @@ fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool
     name == "*" || rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
-/// The bits of an address, left-aligned.
-fn bits(ip: IpAddr) -> u128 {
+fn left_aligned_bits(ip: IpAddr) -> u128 {
     match ip {
         IpAddr::V4(ip) => u128::from(ip.to_bits()) << 96,
         IpAddr::V6(ip) => ip.to_bits(),
@@ -94,17 +93,17 @@ fn bits(ip: IpAddr) -> u128 {
 mod tests {
     use super::*;
 
-    fn proxy(variables: &[(&str, &str)], host: &str, port: u16) -> Option<String> {
-        let variable = |name: &str| {
-            let found = variables.iter().find(|(known, _)| *known == name);
+    fn select_proxy(variables: &[(&str, &str)], host: &str, port: u16) -> Option<String> {
+        let env_var = |name: &str| {
+            let found = variables.iter().find(|(key, _)| *key == name);
             found.map(|(_, value)| (*value).to_owned())
         };
-        Proxy::new(variable).to(host, port)
+        Proxy::new(env_var).to(host, port)
     }
 
     #[test]
     fn no_proxy_matches_like_kubectl() {
-        for (exceptions, direct, by_proxy) in [
+        for (no_proxy, direct_hosts, proxied_hosts) in [
             (
                 "",
                 &["localhost", "127.0.0.1", "127.9.9.9", "[::1]", "::ffff:127.0.0.1"][..],
@@ -149,32 +148,32 @@ mod tests {
         ] {
             let variables = [
                 ("HTTPS_PROXY", "http://proxy.test:3128"),
-                ("NO_PROXY", exceptions),
+                ("NO_PROXY", no_proxy),
             ];
-            for host in direct {
-                assert_eq!(proxy(&variables, host, 443), None, "{exceptions:?}: {host}");
+            for host in direct_hosts {
+                assert_eq!(select_proxy(&variables, host, 443), None, "{no_proxy:?}: {host}");
             }
-            for host in by_proxy {
+            for host in proxied_hosts {
                 let expected = Some("http://proxy.test:3128".to_owned());
-                assert_eq!(proxy(&variables, host, 443), expected, "{exceptions:?}: {host}");
+                assert_eq!(select_proxy(&variables, host, 443), expected, "{no_proxy:?}: {host}");
             }
         }
     }
 
     #[test]
     fn first_nonempty_variable_selects_proxy() {
-        let to = |variables: &[_]| proxy(variables, "example.com", 443);
+        let proxy_url = |variables: &[_]| select_proxy(variables, "example.com", 443);
         assert_eq!(
-            to(&[("HTTP_PROXY", "http://plain.test"), ("NO_PROXY", "a")]),
+            proxy_url(&[("HTTP_PROXY", "http://plain.test"), ("NO_PROXY", "a")]),
             None
         );
-        let two = [
+        let variables = [
             ("HTTPS_PROXY", ""),
-            ("https_proxy", "small.test:3128"),
+            ("https_proxy", "lowercase.test:3128"),
             ("ALL_PROXY", "socks5://all.test"),
         ];
-        assert_eq!(to(&two).as_deref(), Some("http://small.test:3128"));
-        assert_eq!(to(&two[2..]).as_deref(), Some("socks5h://all.test"));
-        assert_eq!(to(&[two[2], ("no_proxy", "example.com")]), None);
+        assert_eq!(proxy_url(&variables).as_deref(), Some("http://lowercase.test:3128"));
+        assert_eq!(proxy_url(&variables[2..]).as_deref(), Some("socks5h://all.test"));
+        assert_eq!(proxy_url(&[variables[2], ("no_proxy", "example.com")]), None);
     }
 }

@@ -152,29 +152,29 @@ impl Target {
 
     /// Checks the length and form of the target, and that its name is not reserved.
     pub fn check(&self) -> Result<(), TargetError> {
-        let length = |text: &str, what| {
+        let check_length = |text: &str, label| {
             if (1..=MAX_TARGET).contains(&text.len()) {
                 Ok(())
             } else {
-                Err(TargetError::Length(what))
+                Err(TargetError::Length(label))
             }
         };
-        let unreserved = |text: &str, what| {
+        let check_unreserved = |text: &str, label| {
             if ["system:", "gatepass:"]
                 .iter()
                 .any(|prefix| text.starts_with(prefix))
             {
-                Err(TargetError::Reserved(what))
+                Err(TargetError::Reserved(label))
             } else {
                 Ok(())
             }
         };
         match self {
-            Self::User(user) => length(user, "a username").and_then(|()| unreserved(user, "users")),
-            Self::Group(group) => length(group, "a group").and_then(|()| unreserved(group, "groups")),
-            Self::Uid(uid) => length(uid, "a UID").and_then(|()| unreserved(uid, "UIDs")),
-            Self::Subject(subject) => length(&subject.issuer, "a subject's issuer")
-                .and_then(|()| length(&subject.subject, "a subject")),
+            Self::User(user) => check_length(user, "a username").and_then(|()| check_unreserved(user, "users")),
+            Self::Group(group) => check_length(group, "a group").and_then(|()| check_unreserved(group, "groups")),
+            Self::Uid(uid) => check_length(uid, "a UID").and_then(|()| check_unreserved(uid, "UIDs")),
+            Self::Subject(subject) => check_length(&subject.issuer, "a subject's issuer")
+                .and_then(|()| check_length(&subject.subject, "a subject")),
             Self::Session(session) if is_session_id(session) => Ok(()),
             Self::Session(_) => Err(TargetError::Session),
             Self::CredentialId(id) if is_credential_id(id) => Ok(()),
@@ -200,21 +200,21 @@ pub fn is_credential_id(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn spec(json: &str) -> Result<RevocationSpec, serde_json::Error> {
+    fn parse_spec(json: &str) -> Result<RevocationSpec, serde_json::Error> {
         serde_json::from_str(json)
     }
 
     #[test]
     fn spec_requires_exactly_one_known_target() {
-        let one = spec(r#"{"target": {"user": "alice"}, "blockIssuance": true}"#).unwrap();
-        assert_eq!(one.target, Target::User("alice".into()));
+        let user_spec = parse_spec(r#"{"target": {"user": "alice"}, "blockIssuance": true}"#).unwrap();
+        assert_eq!(user_spec.target, Target::User("alice".into()));
         assert_eq!(
-            serde_json::to_string(&one).unwrap(),
+            serde_json::to_string(&user_spec).unwrap(),
             r#"{"target":{"user":"alice"},"blockIssuance":true}"#
         );
-        let subject = spec(r#"{"target": {"subject": {"issuer": "https://i", "subject": "s"}}}"#);
+        let subject = parse_spec(r#"{"target": {"subject": {"issuer": "https://i", "subject": "s"}}}"#);
         assert_eq!(subject.unwrap().target.kind(), "subject");
-        for wrong in [
+        for invalid in [
             r#"{"target": {"user": "alice", "group": "dev"}}"#,
             r#"{"target": {}}"#,
             r#"{"target": {"name": "alice"}}"#,
@@ -222,7 +222,7 @@ mod tests {
             r#"{"target": {"subject": {"issuer": "https://i"}}}"#,
             r#"{"reason": "none"}"#,
         ] {
-            assert!(spec(wrong).is_err(), "{wrong}");
+            assert!(parse_spec(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -230,7 +230,7 @@ mod tests {
     fn rejects_malformed_or_reserved_targets() {
         let hex = "a".repeat(64);
         let id = "a".repeat(26);
-        for (target, allowed) in [
+        for (target, is_valid) in [
             (Target::User("alice".into()), true),
             (Target::User(String::new()), false),
             (Target::User("u".repeat(MAX_TARGET + 1)), false),
@@ -248,7 +248,7 @@ mod tests {
             ),
             (Target::CredentialId(hex), false),
         ] {
-            assert_eq!(target.check().is_ok(), allowed, "{target:?}");
+            assert_eq!(target.check().is_ok(), is_valid, "{target:?}");
         }
     }
 }

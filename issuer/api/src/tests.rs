@@ -7,9 +7,9 @@ fn request_round_trips_documented_json() {
     let wire = json!({"idToken": "a.b.c", "loginToken": "d.e.f", "csr": "PEM"});
     let request: CertificateRequest = from_value(wire.clone()).unwrap();
     assert_eq!(to_value(&request).unwrap(), wire);
-    let least = json!({"idToken": "a.b.c", "csr": "PEM"});
-    let request: CertificateRequest = from_value(least.clone()).unwrap();
-    assert_eq!(to_value(&request).unwrap(), least);
+    let minimal = json!({"idToken": "a.b.c", "csr": "PEM"});
+    let request: CertificateRequest = from_value(minimal.clone()).unwrap();
+    assert_eq!(to_value(&request).unwrap(), minimal);
 }
 
 #[test]
@@ -54,10 +54,10 @@ fn cluster_info_round_trips_documented_json() {
     });
     let info: ClusterInfo = from_value(wire.clone()).unwrap();
     assert_eq!(to_value(&info).unwrap(), wire);
-    let mut least = wire;
-    least.as_object_mut().unwrap().remove("apiServer");
-    let info: ClusterInfo = from_value(least.clone()).unwrap();
-    assert_eq!(to_value(&info).unwrap(), least);
+    let mut minimal = wire;
+    minimal.as_object_mut().unwrap().remove("apiServer");
+    let info: ClusterInfo = from_value(minimal.clone()).unwrap();
+    assert_eq!(to_value(&info).unwrap(), minimal);
 }
 
 #[test]

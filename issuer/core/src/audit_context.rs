@@ -12,7 +12,7 @@ use crate::token::logout_token::LogoutToken;
 use crate::token::proof::Proof;
 
 /// The maximum size of a value in an audit record, in bytes.
-const MAX_DISPLAY_BYTES: usize = 8 * 1024;
+const MAX_VALUE_BYTES: usize = 8 * 1024;
 
 /// The fields of a request's audit record. All are verified, with one exception: until `subject` is set, `identityProvider` comes from a
 /// token whose signature has not been checked.
@@ -51,7 +51,7 @@ impl AuditContext {
     /// Adds a fact. The value is escaped, so that it cannot forge or hide a log line.
     pub fn add(&mut self, name: &'static str, text: &str) {
         self.facts
-            .insert(name, sanitize(text, MAX_DISPLAY_BYTES).into_owned());
+            .insert(name, sanitize(text, MAX_VALUE_BYTES).into_owned());
     }
 
     pub(crate) fn add_token(&mut self, claims: &Claims) {

@@ -44,7 +44,7 @@ pub struct Cluster {
     /// The sudo roles that users may request.
     pub roles: Roles,
     pub lifetimes: Lifetimes,
-    /// The keys that create and verify session markers.
+    /// The HMAC keys that authenticate session markers, gateway tokens and `sudo` requests.
     pub marker_keys: MarkerKeys,
     /// The keys that are trusted to sign gateway tokens.
     pub trust: TrustedKeys,
@@ -150,13 +150,13 @@ impl JwtAuthenticator {
         if let Some(configured) = &client.scopes {
             return configured.clone();
         }
-        let standard = self.mapping.claims().filter_map(standard_scope);
-        let useful = ["offline_access"]
+        let claim_scopes = self.mapping.claims().filter_map(standard_scope);
+        let candidates = ["offline_access"]
             .into_iter()
-            .chain(standard)
+            .chain(claim_scopes)
             .chain(self.mapping.groups.as_ref().map(|_| "groups"));
         let mut scopes = vec!["openid"];
-        for scope in useful {
+        for scope in candidates {
             let is_supported = advertised.map_or(scope != "groups", |advertised| {
                 advertised.iter().any(|name| name == scope)
             });
@@ -212,20 +212,20 @@ mod tests {
                 ..Mapping::new(claim("email"))
             },
         };
-        let scopes = |advertised: Option<&str>| {
+        let requested_scopes = |advertised: Option<&str>| {
             let advertised: Option<Vec<_>> =
                 advertised.map(|advertised| advertised.split(' ').map(str::to_owned).collect());
             authenticator
                 .scopes(&client(None), advertised.as_deref())
                 .join(" ")
         };
-        assert_eq!(scopes(None), "openid offline_access email");
-        assert_eq!(scopes(Some("openid email phone")), "openid email");
+        assert_eq!(requested_scopes(None), "openid offline_access email");
+        assert_eq!(requested_scopes(Some("openid email phone")), "openid email");
         assert_eq!(
-            scopes(Some("groups offline_access email")),
+            requested_scopes(Some("groups offline_access email")),
             "openid offline_access email groups"
         );
-        let configured = client(Some(vec!["openid".into(), "roles".into()]));
-        assert_eq!(authenticator.scopes(&configured, Some(&[])), ["openid", "roles"]);
+        let client_with_scopes = client(Some(vec!["openid".into(), "roles".into()]));
+        assert_eq!(authenticator.scopes(&client_with_scopes, Some(&[])), ["openid", "roles"]);
     }
 }

@@ -8,22 +8,22 @@ use gatepass_escape::plainly;
 
 /// Escapes backslashes and deceptive characters as in a Rust string, and truncates after about `limit` bytes.
 pub fn sanitize(text: &str, limit: usize) -> Cow<'_, str> {
-    if text.len() <= limit && plainly(text).all(|(c, plain)| plain && c != '\\') {
+    if text.len() <= limit && plainly(text).all(|(c, is_plain)| is_plain && c != '\\') {
         return Cow::Borrowed(text);
     }
-    let mut shown = String::new();
-    for (c, plain) in plainly(text) {
-        if shown.len() >= limit {
-            shown.push('…');
+    let mut escaped = String::new();
+    for (c, is_plain) in plainly(text) {
+        if escaped.len() >= limit {
+            escaped.push('…');
             break;
         }
-        match (c, plain) {
-            ('\\', _) => shown.push_str("\\\\"),
-            (c, true) => shown.push(c),
-            (c, false) => write!(shown, "{}", c.escape_unicode()).expect("writing to a String cannot fail"),
+        match (c, is_plain) {
+            ('\\', _) => escaped.push_str("\\\\"),
+            (c, true) => escaped.push(c),
+            (c, false) => write!(escaped, "{}", c.escape_unicode()).expect("writing to a String cannot fail"),
         }
     }
-    Cow::Owned(shown)
+    Cow::Owned(escaped)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ pub(crate) struct JsonScanner {
     /// The number of open objects and arrays.
     pub(crate) depth: usize,
     /// The start of the last string, without quotes and still escaped. At a `:`, this is the member's name.
-    pub(crate) string: Vec<u8>,
+    pub(crate) last_string: Vec<u8>,
     in_string: bool,
     is_escaped: bool,
 }
@@ -27,15 +27,15 @@ impl JsonScanner {
                 }
                 _ => {}
             }
-            if self.string.len() < MAX_STRING_BYTES {
-                self.string.push(byte);
+            if self.last_string.len() < MAX_STRING_BYTES {
+                self.last_string.push(byte);
             }
             return None;
         }
         match byte {
             b'"' => {
                 self.in_string = true;
-                self.string.clear();
+                self.last_string.clear();
                 return None;
             }
             b'{' | b'[' => self.depth += 1,

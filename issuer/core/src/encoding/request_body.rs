@@ -52,7 +52,7 @@ pub fn parse_logout_token(body: &[u8]) -> Result<String, Error> {
 
 /// Parses the body of `POST /v1/certificates`, of at most [`gatepass_api::limit::BODY`] bytes.
 pub fn parse_certificate_request(body: &[u8]) -> Result<CertificateRequest, Error> {
-    let request: CertificateRequest = read(body, Error::Members)?;
+    let request: CertificateRequest = parse_members(body, Error::Members)?;
     match request.purpose.is_some() && request.sudo.is_some() {
         true => Err(Error::Members),
         false => Ok(request),
@@ -61,15 +61,15 @@ pub fn parse_certificate_request(body: &[u8]) -> Result<CertificateRequest, Erro
 
 /// Parses the body of `POST /v1/sudo`.
 pub fn parse_sudo(body: &[u8]) -> Result<SudoCall, Error> {
-    read(body, Error::SudoMembers)
+    parse_members(body, Error::SudoMembers)
 }
 
-fn read<T: DeserializeOwned>(body: &[u8], wrong_members: Error) -> Result<T, Error> {
+fn parse_members<T: DeserializeOwned>(body: &[u8], members_error: Error) -> Result<T, Error> {
     let members = strict_json::object(body)?;
     // serde would treat `null` as absent, but the protocol allows only one way to omit a member.
     if members.values().any(serde_json::Value::is_null) {
         return Err(Error::Null);
     }
     // Discard serde's error message, because it could quote a token that was sent in the wrong member.
-    serde_json::from_value(serde_json::Value::Object(members)).map_err(|_| wrong_members)
+    serde_json::from_value(serde_json::Value::Object(members)).map_err(|_| members_error)
 }

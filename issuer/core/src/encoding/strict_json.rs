@@ -26,14 +26,14 @@ pub enum Error {
 
 /// Parses `bytes` as one JSON object and nothing else.
 pub fn object(bytes: &[u8]) -> Result<Map<String, Value>, Error> {
-    let fault = Cell::new(None);
+    let failure = Cell::new(None);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let value = Seed {
-        depth: limit::DEPTH,
-        fault: &fault,
+    let value = ValueSeed {
+        remaining_depth: limit::DEPTH,
+        failure: &failure,
     }
     .deserialize(&mut deserializer)
-    .map_err(|_| fault.get().unwrap_or(Error::Syntax))?;
+    .map_err(|_| failure.get().unwrap_or(Error::Syntax))?;
     deserializer.end().map_err(|_| Error::Syntax)?;
     match value {
         Value::Object(members) => Ok(members),
@@ -41,28 +41,28 @@ pub fn object(bytes: &[u8]) -> Result<Map<String, Value>, Error> {
     }
 }
 
-/// Parses one value, which may be nested `depth` levels deep.
+/// Parses one value, which may be nested `remaining_depth` levels deep.
 #[derive(Clone, Copy)]
-struct Seed<'a> {
-    depth: usize,
-    fault: &'a Cell<Option<Error>>,
+struct ValueSeed<'a> {
+    remaining_depth: usize,
+    failure: &'a Cell<Option<Error>>,
 }
 
-impl Seed<'_> {
-    fn fail<E: serde::de::Error>(self, fault: Error) -> E {
-        self.fault.set(Some(fault));
-        E::custom(fault)
+impl ValueSeed<'_> {
+    fn fail<E: serde::de::Error>(self, error: Error) -> E {
+        self.failure.set(Some(error));
+        E::custom(error)
     }
 
-    fn deeper<E: serde::de::Error>(self) -> Result<Self, E> {
-        match self.depth.checked_sub(1) {
-            Some(depth) => Ok(Self { depth, ..self }),
+    fn descend<E: serde::de::Error>(self) -> Result<Self, E> {
+        match self.remaining_depth.checked_sub(1) {
+            Some(remaining_depth) => Ok(Self { remaining_depth, ..self }),
             None => Err(self.fail(Error::TooDeep)),
         }
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_> {
+impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -70,7 +70,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Seed<'_> {
+impl<'de> Visitor<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -104,7 +104,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        let inner = self.deeper()?;
+        let inner = self.descend()?;
         let mut list = Vec::new();
         while let Some(value) = access.next_element_seed(inner)? {
             if list.len() == limit::LIST {
@@ -116,7 +116,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        let inner = self.deeper()?;
+        let inner = self.descend()?;
         let mut members = Map::new();
         while let Some(name) = access.next_key::<String>()? {
             let value = access.next_value_seed(inner)?;

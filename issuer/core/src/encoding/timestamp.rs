@@ -4,8 +4,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// Formats Unix seconds as RFC 3339.
-pub fn rfc3339(unix: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(unix)
+pub fn rfc3339(unix_seconds: i64) -> String {
+    OffsetDateTime::from_unix_timestamp(unix_seconds)
         .ok()
         .and_then(|time| time.format(&Rfc3339).ok())
         // Unreachable: tokens and certificates with times outside the years 1970 to 9999 were already rejected.

@@ -77,15 +77,15 @@ impl BrowserAuth {
                 Ok(None)
             )
         };
-        let earlier = login
+        let previous_marker = login
             .previous
             .filter(is_unrevoked)
             .and_then(GatewayCredential::parsed_marker)
-            .filter(|earlier| {
-                earlier.subject_id() == user.subject_id()
-                    && check_not_revoked(&user, earlier.session, revocations, now).is_ok()
+            .filter(|marker| {
+                marker.subject_id() == user.subject_id()
+                    && check_not_revoked(&user, marker.session, revocations, now).is_ok()
             });
-        let session = earlier.map_or(user.session, |earlier| earlier.session.to_owned());
+        let session = previous_marker.map_or(user.session, |marker| marker.session.to_owned());
         let kind = ScopeKind::Browser {
             browser: self.client().id.clone(),
         };

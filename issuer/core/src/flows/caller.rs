@@ -17,7 +17,7 @@ use crate::token::ids;
 use crate::token::proof::{self, Proof, UnverifiedProof};
 
 /// The maximum number of bytes of a revocation's reason that the user is shown.
-const MAX_DISPLAY_BYTES: usize = 1024;
+const MAX_REASON_BYTES: usize = 1024;
 
 /// A session whose tokens and proof are verified and bound to each other.
 #[derive(Debug)]
@@ -66,8 +66,8 @@ impl Cluster {
             .map(|token| id_token::verify_login_token(token, &authenticator.idp, keys, &id_token, now))
             .transpose()
             .map_err(Refusal::LoginToken)?;
-        let session = self.lifetimes.session;
-        let binding = binding::bind(&id_token, login_token.as_ref(), &proof, session, now)?;
+        let session_lifetime = self.lifetimes.session;
+        let binding = binding::bind(&id_token, login_token.as_ref(), &proof, session_lifetime, now)?;
         audit.bound = Some(binding.is_bound());
         audit.add("loginTime", &rfc3339(binding.login_time()));
         Ok((
@@ -80,11 +80,11 @@ impl Cluster {
         ))
     }
 
-    /// Maps the caller's claims to an identity. `advertised` lists the OAuth scopes that the identity provider advertises, if any.
+    /// Maps the caller's claims to an identity. `advertised_scopes` lists the OAuth scopes that the identity provider advertises, if any.
     pub(crate) fn map_identity(
         &self,
         caller: &Caller<'_>,
-        advertised: Option<&[String]>,
+        advertised_scopes: Option<&[String]>,
     ) -> Result<(Identity, UserSession), Refusal> {
         let Caller {
             authenticator,
@@ -93,13 +93,13 @@ impl Cluster {
         } = caller;
         let (issuer, subject) = (id_token.issuer(), id_token.subject());
         let client = authenticator.idp.client(id_token.client_id());
-        let requested_scopes = client.map_or(Vec::new(), |client| authenticator.scopes(client, advertised));
+        let requested_scopes = client.map_or(Vec::new(), |client| authenticator.scopes(client, advertised_scopes));
         let identity = authenticator.mapping.identity(
             id_token.all(),
             &ids::subject_id(issuer, subject),
             &requested_scopes,
         )?;
-        refuse_too_many_groups(identity.groups())?;
+        check_groups_size(identity.groups())?;
         let user = UserSession {
             user: identity.username().to_owned(),
             uid: identity.uid().to_owned(),
@@ -148,7 +148,7 @@ impl Cluster {
 
 /// Refuses groups that are too large for a certificate or token. Without this check, the login would succeed but every API request would
 /// fail.
-fn refuse_too_many_groups(groups: &[String]) -> Result<(), Refusal> {
+fn check_groups_size(groups: &[String]) -> Result<(), Refusal> {
     let size = groups_size(groups);
     if size > limit::NAMES {
         let (count, kib) = (groups.len(), size.div_ceil(1024));
@@ -168,7 +168,7 @@ pub(crate) fn check_not_revoked(
     match revocations.query(now, |view| user.issuance_denial(session, view, now))? {
         None => Ok(()),
         Some(IssuanceDenial { reason, login_after }) => Err(Refusal::Revoked {
-            reason: reason.map(|reason| sanitize(&reason, MAX_DISPLAY_BYTES).into_owned()),
+            reason: reason.map(|reason| sanitize(&reason, MAX_REASON_BYTES).into_owned()),
             login_after,
         }),
     }

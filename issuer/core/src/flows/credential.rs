@@ -1,7 +1,7 @@
 //! A [`GatewayCredential`] is a user's authenticated identity at the gateway. Every [`AuthMethod`] yields one.
 //!
 //! client-go closes its connections when its certificate changes. The plugin therefore gives it the session's first certificate for the
-//! whole session, only to prove possession of the key, and a new *key-bound token* at each renewal. That token is JSON with a MAC. If the
+//! whole session, only to prove possession of the key, and a new *gateway token* at each renewal. That token is JSON with a MAC. If the
 //! CA key is held by an external signer, or the token is scoped (`lend`, `sudo` or a browser), the token is instead a certificate in
 //! base64url. A scoped certificate has a critical extension, so API servers and older gateways reject it.
 //!
@@ -64,6 +64,7 @@ pub struct GatewayCredential {
     /// Set for a break-glass certificate, which has no identity provider, marker or login session.
     #[serde(skip)]
     pub emergency: Option<EmergencySession>,
+    /// The [`key_id`] of the key that the credential is bound to.
     key: String,
     /// The credential ID that the certificate has if its ECDSA signature (r, s) is replaced with the equally valid (r, -s). Revocations are
     /// checked against both IDs.
@@ -125,7 +126,7 @@ pub enum CredentialError {
          doctor`: a proxy may be terminating TLS, which requires `gateway.bearerTokens: always` in the issuer's configuration"
     )]
     KeyMismatch,
-    /// The key-bound token or cookie has expired.
+    /// The gateway token or cookie has expired.
     #[error("the token has expired")]
     Expired,
     /// The certificate or bearer token has expired. Many client libraries do not renew by themselves.
@@ -145,7 +146,7 @@ pub enum CredentialError {
 }
 
 impl Cluster {
-    /// Issues the key-bound token for a certificate.
+    /// Issues the gateway token for a certificate.
     pub fn issue_token(&self, approved: &ApprovedCertificate, credential_id: &str) -> String {
         self.encode_with_mac(
             MacDomain::GatewayToken,
@@ -155,13 +156,13 @@ impl Cluster {
 
     /// Authenticates a token or a cookie. This verifies a signature or a MAC, so cache the result for later requests with the same token,
     /// and call [`GatewayCredential::check`] for every request.
-    pub fn authenticate_token(&self, text: &str) -> Result<GatewayCredential, CredentialError> {
-        let credential = if text.starts_with(BEARER_TOKEN_PREFIX) {
-            self.verify_bearer_token(text)
-        } else if let Ok(der) = BASE64URL_NOPAD.decode(text.as_bytes()) {
+    pub fn authenticate_token(&self, token: &str) -> Result<GatewayCredential, CredentialError> {
+        let credential = if token.starts_with(BEARER_TOKEN_PREFIX) {
+            self.verify_bearer_token(token)
+        } else if let Ok(der) = BASE64URL_NOPAD.decode(token.as_bytes()) {
             self.verify_certificate(&der, AuthMethod::BoundToken)
         } else {
-            self.decode_with_mac(MacDomain::GatewayToken, text)
+            self.decode_with_mac(MacDomain::GatewayToken, token)
                 .map(|credential| GatewayCredential {
                     trusted_until: self.trust.mac_tokens_until,
                     ..credential
@@ -297,10 +298,10 @@ impl GatewayCredential {
     /// break-glass certificate, which the plugin would return again.
     pub fn is_replaceable(&self, view: &RevocationView, now: i64) -> bool {
         let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
-        let refused = view.denies_issuance(&self.principal(&groups), now);
+        let denial = view.denies_issuance(&self.principal(&groups), now);
         self.scope.is_none()
             && self.emergency.is_none()
-            && refused.is_none_or(|refused| refused.login_after.is_some())
+            && denial.is_none_or(|denial| denial.login_after.is_some())
     }
 
     fn principal<'a>(&'a self, groups: &'a [&'a str]) -> Principal<'a> {

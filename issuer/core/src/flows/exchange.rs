@@ -22,11 +22,11 @@ use crate::token::ids;
 use crate::token::proof::UnverifiedProof;
 
 /// The minimum certificate lifetime, in seconds. With a shorter one, kubectl would request the next certificate immediately.
-const MIN_LIFETIME: i64 = 60;
+const MIN_LIFETIME_SECONDS: i64 = 60;
 /// The lifetime of a browser's token, in seconds. Each renewal reloads the page.
-const BROWSER_LIFETIME: i64 = 3600;
+const BROWSER_LIFETIME_SECONDS: i64 = 3600;
 /// The number of seconds by which `notBefore` is backdated, for API servers with a slow clock.
-const BACKDATE: i64 = 120;
+const BACKDATE_SECONDS: i64 = 120;
 
 /// A request that has not been parsed or verified.
 #[derive(Clone, Copy, Debug)]
@@ -91,13 +91,13 @@ impl Cluster {
     /// Verifies the request. `audit` collects facts for the audit record, even if the request is refused.
     pub fn verify(
         &self,
-        received: RawRequest<'_>,
+        raw_request: RawRequest<'_>,
         keys: &KeySets,
         now: i64,
         audit: &mut AuditContext,
     ) -> Result<VerifiedRequest<'_>, Refusal> {
-        let proof = UnverifiedProof::from_headers(received.proofs)?;
-        let request = request_body::parse_certificate_request(received.body)?;
+        let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
+        let request = request_body::parse_certificate_request(raw_request.body)?;
         if let Some(delegation) = &request.purpose {
             if !self.has_gateway {
                 return Err(delegation::Error::NoGateway.into());
@@ -105,7 +105,7 @@ impl Cluster {
             delegation::validate(delegation, now)?;
         }
         let tokens = (&request.id_token, request.login_token.as_ref());
-        let expected = self.expected_proof(path::CERTIFICATES, received.body, now);
+        let expected = self.expected_proof(path::CERTIFICATES, raw_request.body, now);
         let (caller, proof) = self.authenticate_caller(tokens, proof, &expected, keys, audit)?;
         Ok(VerifiedRequest {
             caller,
@@ -116,13 +116,13 @@ impl Cluster {
         })
     }
 
-    /// Maps the identity, checks revocations and sets the lifetime. `ca_validity` is the validity of the CA certificate, and `advertised`
-    /// lists the OAuth scopes that the identity provider advertises, if any.
+    /// Maps the identity, checks revocations and sets the lifetime. `ca_validity` is the validity of the CA certificate, and
+    /// `advertised_scopes` lists the OAuth scopes that the identity provider advertises, if any.
     pub fn decide(
         &self,
         verified: VerifiedRequest<'_>,
-        request: Option<&sudo::RoleRequest>,
-        advertised: Option<&[String]>,
+        role_request: Option<&sudo::RoleRequest>,
+        advertised_scopes: Option<&[String]>,
         revocations: &RevocationCache,
         ca_validity: Validity,
         now: i64,
@@ -134,16 +134,16 @@ impl Cluster {
             wants_bearer_token,
             ..
         } = verified;
-        let (identity, user) = self.map_identity(&caller, advertised)?;
-        let session = match delegation.is_some() || request.is_some() {
+        let (identity, user) = self.map_identity(&caller, advertised_scopes)?;
+        let session = match delegation.is_some() || role_request.is_some() {
             true => user.scoped_session_id(&ids::key_id(csr.key().subject_public_key.raw_bytes())),
             false => user.session.clone(),
         };
         check_not_revoked(&user, &session, revocations, now)?;
-        let kind = match request {
-            Some(request) => {
-                let granted = |view: &_| request.elevation(&user, &session, &self.sudo_policy(), view, now);
-                Some(ScopeKind::Sudo(revocations.query(now, granted)??))
+        let kind = match role_request {
+            Some(role_request) => {
+                let find_elevation = |view: &_| role_request.elevation(&user, &session, &self.sudo_policy(), view, now);
+                Some(ScopeKind::Sudo(revocations.query(now, find_elevation)??))
             }
             None => delegation.map(ScopeKind::Delegation),
         };
@@ -205,7 +205,7 @@ impl Cluster {
             marker,
             validity: Validity {
                 // Some verifiers reject a certificate that is valid before its CA is.
-                not_before: (now - BACKDATE).max(ca_validity.not_before),
+                not_before: (now - BACKDATE_SECONDS).max(ca_validity.not_before),
                 not_after,
             },
             csr,
@@ -213,37 +213,37 @@ impl Cluster {
         })
     }
 
-    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below [`MIN_LIFETIME`], because some providers issue
-    /// tokens that last a minute or less.
+    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below [`MIN_LIFETIME_SECONDS`], because some providers
+    /// issue tokens that last a minute or less.
     fn certificate_expiry(
         &self,
         caller: &Caller<'_>,
-        kind: Option<&ScopeKind>,
+        scope_kind: Option<&ScopeKind>,
         ca_validity: Validity,
         now: i64,
     ) -> Result<i64, Refusal> {
         let lifetime = self.lifetimes.certificate.as_secs();
-        let mut end = now.saturating_add(i64::try_from(lifetime).unwrap_or(i64::MAX));
+        let mut not_after = now.saturating_add(i64::try_from(lifetime).unwrap_or(i64::MAX));
         if self.lifetimes.cap_at_token_expiry {
-            end = end.min(caller.id_token.expires_at().max(now + MIN_LIFETIME));
+            not_after = not_after.min(caller.id_token.expires_at().max(now + MIN_LIFETIME_SECONDS));
         }
-        match kind {
-            Some(ScopeKind::Delegation(delegation)) => end = end.min(delegation.until),
+        match scope_kind {
+            Some(ScopeKind::Delegation(delegation)) => not_after = not_after.min(delegation.until),
             // A sudo token is never renewed, so it must be valid until the role expires.
-            Some(ScopeKind::Sudo(elevation)) => end = elevation.until,
-            Some(ScopeKind::Browser { .. }) => end = now + BROWSER_LIFETIME,
+            Some(ScopeKind::Sudo(elevation)) => not_after = elevation.until,
+            Some(ScopeKind::Browser { .. }) => not_after = now + BROWSER_LIFETIME_SECONDS,
             None => {}
         }
         for (limit, refusal) in [
             (caller.binding.session_end(), Refusal::SessionExpiring),
             (ca_validity.not_after, Refusal::CaExpired),
         ] {
-            if limit < now + MIN_LIFETIME {
+            if limit < now + MIN_LIFETIME_SECONDS {
                 return Err(refusal);
             }
-            end = end.min(limit);
+            not_after = not_after.min(limit);
         }
-        Ok(end)
+        Ok(not_after)
     }
 }
 

@@ -31,6 +31,7 @@ pub struct Logout {
     /// The session ID of the session or token.
     pub session: String,
     pub revocation: NewRevocation,
+    /// [`MAX_REVOKED_TOKENS`] or [`MAX_REVOKED_SESSIONS`].
     limit: usize,
 }
 
@@ -58,13 +59,13 @@ impl Cluster {
     /// session is accepted too, because it may still be valid by another replica's clock.
     pub fn log_out(
         &self,
-        received: RawRequest<'_>,
+        raw_request: RawRequest<'_>,
         keys: &KeySets,
         now: i64,
         audit: &mut AuditContext,
     ) -> Result<Logout, Refusal> {
-        let proof = UnverifiedProof::from_headers(received.proofs)?;
-        let request = request_body::parse_logout(received.body)?;
+        let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
+        let request = request_body::parse_logout(raw_request.body)?;
         let token = UnverifiedToken::parse(request.token.expose())?;
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
         let token = id_token::verify(token, &authenticator.idp, keys, TokenUse::Login, now)?;
@@ -78,7 +79,7 @@ impl Cluster {
         {
             return Err(id_token::Error::WrongAudience.into());
         }
-        let proof = proof.verify(&self.expected_proof(path::LOGOUT, received.body, now))?;
+        let proof = proof.verify(&self.expected_proof(path::LOGOUT, raw_request.body, now))?;
         audit.add_proof(&proof);
         let binding = binding::bind_ignoring_expiry(&token, None, &proof, self.lifetimes.session)?;
         audit.bound = Some(binding.is_bound());
@@ -86,7 +87,7 @@ impl Cluster {
         let (issuer, subject) = (token.issuer(), token.subject());
         let (session, limit) = match request.lent {
             // A session ID starts with its owner's fixed-length subject ID, so this prefix check proves ownership.
-            Some(lent) if lent.starts_with(&ids::subject_id(issuer, subject)) => (lent, MAX_REVOKED_TOKENS),
+            Some(scoped_session) if scoped_session.starts_with(&ids::subject_id(issuer, subject)) => (scoped_session, MAX_REVOKED_TOKENS),
             Some(_) => return Err(Refusal::ForeignToken),
             None => (
                 ids::session_id(&self.id, issuer, subject, binding.nonce()),
@@ -102,7 +103,7 @@ impl Cluster {
 
     /// Builds the logout of one session.
     pub fn session_logout(&self, session: String, login_time: i64) -> Logout {
-        let end = login_time.saturating_add_unsigned(self.lifetimes.session.as_secs());
+        let session_end = login_time.saturating_add_unsigned(self.lifetimes.session.as_secs());
         let revocation = NewRevocation {
             name: format!("logout-{session}"),
             spec: RevocationSpec {
@@ -111,7 +112,7 @@ impl Cluster {
                 block_issuance: false,
                 reason: Some("logged out".into()),
                 // An API server with a slow clock accepts the session's last certificate a little longer.
-                expires_at: Some(rfc3339(end.saturating_add(LEEWAY))),
+                expires_at: Some(rfc3339(session_end.saturating_add(LEEWAY))),
             },
         };
         Logout {
@@ -144,9 +145,9 @@ impl Cluster {
         let token = LogoutToken::verify(token, &idp, keys, now)?;
         audit.add_logout_token(&token);
         let issuer = authenticator.idp.issuer.clone();
-        let session_max = i64::try_from(self.lifetimes.session.as_secs()).unwrap_or(i64::MAX);
+        let session_lifetime = i64::try_from(self.lifetimes.session.as_secs()).unwrap_or(i64::MAX);
         // The revocation expires after the last session that it denies, with leeway for a slow clock.
-        let end = (token.issued_at() + LOGIN_LEEWAY + LEEWAY).saturating_add(session_max);
+        let expires_at = (token.issued_at() + LOGIN_LEEWAY + LEEWAY).saturating_add(session_lifetime);
         Ok(NewRevocation {
             name: format!("backchannel-{}", ids::subject_id(&issuer, token.subject())),
             spec: RevocationSpec {
@@ -157,7 +158,7 @@ impl Cluster {
                 logged_in_before: Some(rfc3339(token.issued_at())),
                 block_issuance: false,
                 reason: Some("logged out at the identity provider".into()),
-                expires_at: Some(rfc3339(end)),
+                expires_at: Some(rfc3339(expires_at)),
             },
         })
     }

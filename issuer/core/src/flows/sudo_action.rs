@@ -45,16 +45,16 @@ impl Cluster {
     /// Verifies the request and authenticates the caller.
     pub fn verify_sudo<'a>(
         &'a self,
-        received: RawRequest<'_>,
+        raw_request: RawRequest<'_>,
         keys: &KeySets,
         revocations: &'a RevocationCache,
         now: i64,
         audit: &mut AuditContext,
     ) -> Result<(Participant<'a>, Action), Refusal> {
-        let proof = UnverifiedProof::from_headers(received.proofs)?;
-        let call = request_body::parse_sudo(received.body)?;
+        let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
+        let call = request_body::parse_sudo(raw_request.body)?;
         let tokens = (&call.id_token, call.login_token.as_ref());
-        let expected = self.expected_proof(path::SUDO, received.body, now);
+        let expected = self.expected_proof(path::SUDO, raw_request.body, now);
         let (caller, _) = self.authenticate_caller(tokens, proof, &expected, keys, audit)?;
         if caller.is_workload() {
             return Err(Error::Workload.into());
@@ -85,7 +85,7 @@ impl Cluster {
             user,
             confirmation,
         };
-        Ok((participant.checked(now, audit)?, call.action))
+        Ok((participant.validate(now, audit)?, call.action))
     }
 
     /// Builds the participant for a browser that the gateway has already authenticated.
@@ -116,7 +116,7 @@ impl Cluster {
             user,
             confirmation,
         };
-        participant.checked(now, audit)
+        participant.validate(now, audit)
     }
 }
 
@@ -130,26 +130,26 @@ impl Participant<'_> {
             reason: params.reason.clone(),
             seconds: params.seconds.unwrap_or(role.max_seconds),
         };
-        let login = self.login(now);
-        let request = RoleRequest::new(&self.cluster.id, terms, &self.user, login.as_ref(), role, now)?;
-        self.confirmed(&request.clone(), request, &role.login, now)
+        let authn_context = self.authn_context(now);
+        let request = RoleRequest::new(&self.cluster.id, terms, &self.user, authn_context.as_ref(), role, now)?;
+        self.next_step(&request.clone(), request, &role.login, now)
     }
 
     /// Approves another user's request.
     pub fn approve(&self, request: &RoleRequest, now: i64) -> Result<NextStep, Refusal> {
         let role = request.role_for_approver(&self.user, &self.cluster.roles)?;
-        let (mut approved, login) = (request.clone(), self.login(now));
+        let (mut approved, authn_context) = (request.clone(), self.authn_context(now));
         self.revocations.query(now, |view| {
             approved.approve(
                 &self.user,
-                login.as_ref(),
+                authn_context.as_ref(),
                 role,
                 &self.cluster.sudo_policy(),
                 view,
                 now,
             )
         })??;
-        self.confirmed(request, approved, &role.login.for_approver(), now)
+        self.next_step(request, approved, &role.login.for_approver(), now)
     }
 
     /// Denies or withdraws a request. This grants nothing, so it needs no confirming login.
@@ -166,7 +166,7 @@ impl Participant<'_> {
         request.is_visible_to(&self.user, &self.cluster.roles)
     }
 
-    fn checked(mut self, now: i64, audit: &mut AuditContext) -> Result<Self, Refusal> {
+    fn validate(mut self, now: i64, audit: &mut AuditContext) -> Result<Self, Refusal> {
         if self.cluster.roles.0.is_empty() {
             return Err(Error::NoRoles.into());
         }
@@ -185,27 +185,28 @@ impl Participant<'_> {
         Ok(self)
     }
 
-    fn login(&self, now: i64) -> Option<AuthnContext> {
+    fn authn_context(&self, now: i64) -> Option<AuthnContext> {
         Some(AuthnContext::from_token(self.confirmation.as_ref()?, now))
     }
 
-    fn confirmed(
+    /// Returns `Store` if the second login confirms `displayed_request`, or `Confirm` if there has been no second login yet.
+    fn next_step(
         &self,
-        shown: &RoleRequest,
-        next: RoleRequest,
+        displayed_request: &RoleRequest,
+        updated_request: RoleRequest,
         rule: &StepUpRule,
         now: i64,
     ) -> Result<NextStep, Refusal> {
         let Some(token) = &self.confirmation else {
             return Ok(NextStep::Confirm(
-                shown.clone(),
+                displayed_request.clone(),
                 rule.parameters(&self.authenticator.idp.issuer),
             ));
         };
-        if token.nonce() != Some(&shown.nonce()) {
+        if token.nonce() != Some(&displayed_request.nonce()) {
             return Err(StepUpError::NonceMismatch.into());
         }
         rule.check(&AuthnContext::from_token(token, now))?;
-        Ok(NextStep::Store(next))
+        Ok(NextStep::Store(updated_request))
     }
 }

@@ -25,7 +25,7 @@ pub(crate) const AUTHENTICATED_GROUP: &str = "system:authenticated";
 /// The tolerated clock skew between this replica and the API server, in seconds.
 pub(crate) const LEEWAY: i64 = 30;
 /// The maximum number of bytes of a revocation's reason that the user is shown.
-const MAX_DISPLAY_BYTES: usize = 1024;
+const MAX_REASON_BYTES: usize = 1024;
 
 /// The user who sent the request, as authenticated by the API server.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ impl fmt::Display for DenyReason {
             Self::Revoked {
                 reason: Some(reason), ..
             } => {
-                write!(f, "access was revoked: {}", sanitize(reason, MAX_DISPLAY_BYTES))
+                write!(f, "access was revoked: {}", sanitize(reason, MAX_REASON_BYTES))
             }
         }
     }
@@ -115,20 +115,20 @@ impl<'a> UserInfo<'a> {
             (Some(group), None) => group,
             (Some(_), Some(_)) => return Origin::Forged,
         };
-        let Some(parsed) = Marker::parse(marker) else {
+        let Some(parsed_marker) = Marker::parse(marker) else {
             return Origin::Forged;
         };
         // The API server adds `system:authenticated` once. A second occurrence came from the certificate, so the marker's MAC must cover
         // it.
-        let added = self.groups.iter().position(|group| *group == AUTHENTICATED_GROUP);
+        let authenticated_index = self.groups.iter().position(|group| *group == AUTHENTICATED_GROUP);
         let groups = self
             .groups
             .iter()
             .enumerate()
-            .filter(|(at, group)| Some(*at) != added && **group != marker)
+            .filter(|(index, group)| Some(*index) != authenticated_index && **group != marker)
             .map(|(_, group)| *group);
-        if keys.verify(cluster_id, self.user, groups, &parsed) {
-            Origin::Gatepass(parsed)
+        if keys.verify(cluster_id, self.user, groups, &parsed_marker) {
+            Origin::Gatepass(parsed_marker)
         } else {
             Origin::Forged
         }
@@ -156,11 +156,11 @@ pub fn decide(
         }),
         Origin::BreakGlass | Origin::Foreign => None,
     };
-    let by_credential = user_info
+    let credential_denial = user_info
         .credential_ids
         .iter()
         .find_map(|id| view.denies_credential(id, now));
-    let denial = by_credential.or_else(|| {
+    let denial = credential_denial.or_else(|| {
         // Break-glass is the access of last resort, so revoking a user or a group must not block it.
         if origin == Origin::BreakGlass {
             return None;

@@ -31,14 +31,14 @@ pub enum Error {
 
 /// Validates a requested delegation. `now` is in Unix seconds.
 pub fn validate(delegation: &Loan, now: i64) -> Result<(), Error> {
-    let is_visible =
+    let is_valid_delegate =
         sanitize(&delegation.by, MAX_DELEGATE_BYTES) == delegation.by && !delegation.by.trim().is_empty();
     let is_namespace = |name: &String| {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
+        let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        (1..=63).contains(&name.len()) && name.bytes().all(is_name_byte)
     };
     match delegation {
-        _ if !is_visible => Err(Error::InvalidDelegate),
+        _ if !is_valid_delegate => Err(Error::InvalidDelegate),
         _ if delegation.until <= now => Err(Error::Expired),
         _ if delegation.namespaces.len() > MAX_NAMESPACES
             || !delegation.namespaces.iter().all(is_namespace) =>
@@ -54,15 +54,15 @@ pub fn allows(delegation: &Loan, method: &str, path: &str) -> bool {
     let Some(path) = path.strip_prefix('/') else {
         return false;
     };
-    let mut parts: Vec<&str> = path.split('/').collect();
+    let mut segments: Vec<&str> = path.split('/').collect();
     // Clients generated from the OpenAPI description add a trailing slash to these discovery paths only.
-    if let ["version" | "api" | "apis", ""] | ["api" | "apis", _, ""] | ["apis", _, _, ""] = parts[..] {
-        parts.pop();
+    if let ["version" | "api" | "apis", ""] | ["api" | "apis", _, ""] | ["apis", _, _, ""] = segments[..] {
+        segments.pop();
     }
-    if !parts.iter().all(|part| is_one_segment(part)) {
+    if !segments.iter().all(|segment| is_one_segment(segment)) {
         return false;
     }
-    match (method, &parts[..]) {
+    match (method, &segments[..]) {
         ("GET" | "HEAD", ["version" | "healthz" | "livez" | "readyz" | "api" | "apis"] | ["openapi", ..])
         | ("GET" | "HEAD", ["api", _] | ["apis", _] | ["apis", _, _]) => is_literal(path),
         ("GET" | "HEAD", ["api", version, rest @ ..]) => {
@@ -85,27 +85,27 @@ pub fn allows(delegation: &Loan, method: &str, path: &str) -> bool {
     }
 }
 
-/// Whether `part` remains exactly one path segment after percent-decoding. The API server decodes a path before it splits and normalizes
-/// it, and an aggregated API server decodes it a second time.
-fn is_one_segment(part: &str) -> bool {
-    percent_decode_str(part).decode_utf8().is_ok_and(|decoded| {
+/// Whether `segment` remains exactly one path segment after percent-decoding. The API server decodes a path before it splits and
+/// normalizes it, and an aggregated API server decodes it a second time.
+fn is_one_segment(segment: &str) -> bool {
+    percent_decode_str(segment).decode_utf8().is_ok_and(|decoded| {
         !["", ".", ".."].contains(&&*decoded)
             && !decoded.contains(|c: char| c.is_control() || "/\\%?#".contains(c))
     })
 }
 
-/// Whether `part` has no percent-encoding. Only an object's name may be encoded, as in `system%3Anode`, because all other segments are
-/// compared without decoding.
-fn is_literal(part: &str) -> bool {
-    !part.contains('%')
+/// Whether `segment` has no percent-encoding. Only an object's name may be encoded, as in `system%3Anode`, because all other segments
+/// are compared without decoding.
+fn is_literal(segment: &str) -> bool {
+    !segment.contains('%')
 }
 
 /// Whether the path after the API group and version names a readable resource.
-fn is_readable_path(delegation: &Loan, group: &str, parts: &[&str]) -> bool {
-    let (namespace, resource, subresource) = match parts {
+fn is_readable_path(delegation: &Loan, group: &str, segments: &[&str]) -> bool {
+    let (namespace, resource, subresource) = match segments {
         ["namespaces", name] => (*name, "namespaces", ""),
         // These are subresources of the namespace itself.
-        ["namespaces", name, part @ ("status" | "finalize")] => (*name, "namespaces", *part),
+        ["namespaces", name, subresource @ ("status" | "finalize")] => (*name, "namespaces", *subresource),
         ["namespaces", namespace, resource] | ["namespaces", namespace, resource, _] => {
             (*namespace, *resource, "")
         }
@@ -140,21 +140,21 @@ fn holds_credentials(group: &str, resource: &str) -> bool {
 
 /// Whether the delegation allows the request that `kubectl auth can-i` checks. `spec` is the spec of a SelfSubjectAccessReview.
 pub fn allows_review(delegation: &Loan, spec: &Value) -> bool {
-    let text = |of: &Value, key: &str| of[key].as_str().unwrap_or_default().to_owned();
+    let field = |attributes: &Value, key: &str| attributes[key].as_str().unwrap_or_default().to_owned();
     let attributes = &spec["resourceAttributes"];
     if attributes.is_object() {
-        let is_reading = ["get", "list", "watch"].contains(&&*text(attributes, "verb"));
-        return is_reading
+        let is_read_verb = ["get", "list", "watch"].contains(&&*field(attributes, "verb"));
+        return is_read_verb
             && is_readable(
                 delegation,
-                &text(attributes, "group"),
-                &text(attributes, "namespace"),
-                &text(attributes, "resource"),
-                &text(attributes, "subresource"),
+                &field(attributes, "group"),
+                &field(attributes, "namespace"),
+                &field(attributes, "resource"),
+                &field(attributes, "subresource"),
             );
     }
     let attributes = &spec["nonResourceAttributes"];
-    text(attributes, "verb") == "get" && allows(delegation, "GET", &text(attributes, "path"))
+    field(attributes, "verb") == "get" && allows(delegation, "GET", &field(attributes, "path"))
 }
 
 /// Describes a delegation for display, such as `claude, for reading in shop`.

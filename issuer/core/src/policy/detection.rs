@@ -19,7 +19,7 @@ pub use event::{Event, EventList, EventListError};
 pub use rules::{AllowedUser, DetectionRules};
 
 /// The username prefix of break-glass certificates.
-const BREAK_GLASS_NAME: &str = "break-glass:";
+const BREAK_GLASS_USER_PREFIX: &str = "break-glass:";
 
 /// A problem with the use of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -91,7 +91,7 @@ pub fn analyze<'a>(event: &'a Event<'_>, context: &DetectionContext<'_>, now: i6
     match origin {
         Origin::BreakGlass => check_break_glass(&user.username, groups, &mut findings),
         Origin::Foreign => match context.rules.allowed_groups(&user.username) {
-            Some(allowed) => check_allowed_user(&allowed, groups, &mut findings),
+            Some(allowed_groups) => check_allowed_user(&allowed_groups, groups, &mut findings),
             None => {
                 findings.push(Finding::ForeignCertificate);
                 check_mapped_user(context.rules, &user.username, groups, &mut findings);
@@ -127,9 +127,9 @@ pub fn analyze<'a>(event: &'a Event<'_>, context: &DetectionContext<'_>, now: i6
 
 /// Checks a user who needs no session marker: the control plane, or a user that the configuration allows. Any additional group is a
 /// finding, because it could be `system:masters`.
-fn check_allowed_user(allowed: &[&Patterns], groups: &[&str], findings: &mut Vec<Finding>) {
-    let is_allowed = |group: &str| allowed.iter().any(|patterns| patterns.matches(group));
-    if !in_certificate(groups).all(is_allowed) {
+fn check_allowed_user(allowed_groups: &[&Patterns], groups: &[&str], findings: &mut Vec<Finding>) {
+    let is_allowed = |group: &str| allowed_groups.iter().any(|patterns| patterns.matches(group));
+    if !certificate_groups(groups).all(is_allowed) {
         findings.push(Finding::UnexpectedGroup);
     }
 }
@@ -137,10 +137,10 @@ fn check_allowed_user(allowed: &[&Patterns], groups: &[&str], findings: &mut Vec
 /// Checks that a break-glass certificate has the break-glass username prefix and only the break-glass group.
 fn check_break_glass(username: &str, groups: &[&str], findings: &mut Vec<Finding>) {
     findings.push(Finding::BreakGlassUsed);
-    if username.strip_prefix(BREAK_GLASS_NAME).is_none_or(str::is_empty) {
+    if username.strip_prefix(BREAK_GLASS_USER_PREFIX).is_none_or(str::is_empty) {
         findings.push(Finding::UnexpectedUsername);
     }
-    if in_certificate(groups).any(|group| group != BREAK_GLASS_GROUP) {
+    if certificate_groups(groups).any(|group| group != BREAK_GLASS_GROUP) {
         findings.push(Finding::UnexpectedGroup);
     }
 }
@@ -152,14 +152,14 @@ fn check_mapped_user(rules: &DetectionRules, username: &str, groups: &[&str], fi
     }
     let is_expected = |group: &str| reserved_prefix(group).is_none() && rules.expects_group(group);
     // A certificate may have one session marker, which is not one of the user's groups. `UserInfo::origin` has verified it.
-    let mut without_marker = without_first(in_certificate(groups), |group| Marker::parse(group).is_some());
-    if !without_marker.all(is_expected) {
+    let mut user_groups = without_first(certificate_groups(groups), |group| Marker::parse(group).is_some());
+    if !user_groups.all(is_expected) {
         findings.push(Finding::UnexpectedGroup);
     }
 }
 
 /// The certificate's groups, without the `system:authenticated` that the API server adds. A second occurrence came from the certificate.
-fn in_certificate<'a>(groups: &[&'a str]) -> impl Iterator<Item = &'a str> {
+fn certificate_groups<'a>(groups: &[&'a str]) -> impl Iterator<Item = &'a str> {
     without_first(groups.iter().copied(), |group| group == AUTHENTICATED_GROUP)
 }
 
@@ -167,11 +167,11 @@ fn without_first<'a>(
     groups: impl Iterator<Item = &'a str>,
     predicate: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = &'a str> {
-    let mut seen = false;
+    let mut has_skipped = false;
     groups.filter(move |group| {
-        let first = !seen && predicate(group);
-        seen |= first;
-        !first
+        let is_first_match = !has_skipped && predicate(group);
+        has_skipped |= is_first_match;
+        !is_first_match
     })
 }
 

@@ -19,7 +19,7 @@ pub use rule::{Condition, RequiredClaim, Rule};
 pub use source::{NameSource, PrefixedClaim};
 
 /// The maximum number of bytes of a group name that a message quotes.
-const MAX_DISPLAY_BYTES: usize = 128;
+const MAX_QUOTED_GROUP_BYTES: usize = 128;
 
 /// How one identity provider's claims map to a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Mapping {
     pub username: NameSource,
     /// If `None`, users get no groups.
     pub groups: Option<NameSource>,
-    /// If `None`, the UID is the subject ID.
+    /// If `None`, the UID is the subject ID: a hash of the token's `iss` and `sub`.
     pub uid: Option<NameSource>,
     /// The user's `extra` attributes: each key with the expression for its values.
     pub extra: Vec<(String, Expression)>,
@@ -167,21 +167,21 @@ impl Mapping {
         self.never_verifies_email && self.username.claims().contains(&"email")
     }
 
-    /// The names of the claims that determine which OAuth scopes a login requests: all claims that the mapping reads, except those that
-    /// only a [`Rule::Claim`] checks.
+    /// The names of all claims that the mapping reads, except those used only in a [`Rule::Claim`]. They determine which OAuth scopes a
+    /// login requests.
     pub fn claims(&self) -> impl Iterator<Item = &str> {
         let sources = [Some(&self.username), self.groups.as_ref(), self.uid.as_ref()];
-        let of_rules = self.rules.iter().filter_map(|rule| match rule {
+        let rule_expressions = self.rules.iter().filter_map(|rule| match rule {
             Rule::Expression(condition) => Some(&condition.expression),
             Rule::Claim(_) => None,
         });
-        let expressions = of_rules.chain(self.extra.iter().map(|(_, expression)| expression));
-        let of_expressions = expressions.flat_map(Expression::claims);
+        let expressions = rule_expressions.chain(self.extra.iter().map(|(_, expression)| expression));
+        let expression_claims = expressions.flat_map(Expression::claims);
         sources
             .into_iter()
             .flatten()
             .flat_map(NameSource::claims)
-            .chain(of_expressions)
+            .chain(expression_claims)
     }
 
     /// Maps verified claims. `subject_id` is the default UID, and `requested_scopes` lists the OAuth scopes that the login requested.
@@ -193,7 +193,7 @@ impl Mapping {
     ) -> Result<Identity, Error> {
         let token = TokenClaims::new(claims, requested_scopes);
         self.check_claim_rules(&token).try_for_each(|rule| rule.result)?;
-        let identity = self.names(&token, subject_id)?;
+        let identity = self.map_claims(&token, subject_id)?;
         self.check_user_rules(&identity)
             .try_for_each(|rule| rule.result)?;
         Ok(identity)
@@ -203,7 +203,7 @@ impl Mapping {
     pub fn rule_results(&self, claims: &Map<String, Value>, subject_id: &str) -> Vec<RuleResult<'_>> {
         let token = TokenClaims::new(claims, &[]);
         let mut results: Vec<_> = self.check_claim_rules(&token).collect();
-        if let Ok(identity) = self.names(&token, subject_id) {
+        if let Ok(identity) = self.map_claims(&token, subject_id) {
             results.extend(self.check_user_rules(&identity));
         }
         results
@@ -251,12 +251,12 @@ impl Mapping {
             })
     }
 
-    fn names(&self, token: &TokenClaims<'_>, subject_id: &str) -> Result<Identity, Error> {
+    fn map_claims(&self, token: &TokenClaims<'_>, subject_id: &str) -> Result<Identity, Error> {
         // Like the API server (KEP-3331), reject an unverified `email` claim, because anyone could claim that address. If the username
         // comes from an expression, that expression is responsible for checking `email_verified`.
-        let is_claim =
+        let username_is_email_claim =
             matches!(&self.username, NameSource::Claim(PrefixedClaim { claim, .. }) if claim == "email");
-        let is_unverified = is_claim
+        let is_unverified = username_is_email_claim
             && token
                 .get("email_verified")
                 .is_some_and(|verified| *verified != true);
@@ -273,7 +273,7 @@ impl Mapping {
             &self.other_username_prefixes,
         )?;
         let (mut groups, mut warnings) = (Vec::new(), Vec::new());
-        let mut missing = None;
+        let mut missing_groups_claim = None;
         if let Some(source) = &self.groups {
             let (prefix, values) = token.strings(NameKind::Group, source)?;
             let mut seen = HashSet::new();
@@ -287,14 +287,14 @@ impl Mapping {
                     // The gateway's impersonation header could not carry this name, or would turn it into a different group.
                     Err(ForbiddenName { violation, .. }) => warnings.push(format!(
                         "your group \"{}\" is ignored, because its name {violation}: correct the name at the identity provider",
-                        sanitize(value, MAX_DISPLAY_BYTES)
+                        sanitize(value, MAX_QUOTED_GROUP_BYTES)
                     )),
                 }
             }
             if let NameSource::Claim(PrefixedClaim { claim, .. }) = source
                 && token.get(claim).is_none()
             {
-                missing = Some(claim.clone());
+                missing_groups_claim = Some(claim.clone());
                 warnings.push(format!(
                     "you have no groups, because the ID token has no claim `{claim}`: {}",
                     token.hint(claim)
@@ -305,51 +305,51 @@ impl Mapping {
             Some(source) => token.string(NameKind::Uid, source)?.1,
             None => subject_id.to_owned(),
         };
-        let extra = self.extra(token, &mut warnings)?;
+        let extra = self.map_extra(token, &mut warnings)?;
         // If the groups alone exceed the limit, a separate error reports that.
-        let room = limit::NAMES.checked_sub(groups_size(&groups));
-        if !extra.is_empty() && room.is_some_and(|room| json!(extra).to_string().len() > room) {
+        let remaining_bytes = limit::NAMES.checked_sub(groups_size(&groups));
+        if !extra.is_empty() && remaining_bytes.is_some_and(|remaining_bytes| json!(extra).to_string().len() > remaining_bytes) {
             return Err(Error::ExtraTooLarge);
         }
         Ok(Identity {
             username,
             groups,
-            missing_groups_claim: missing,
+            missing_groups_claim,
             warnings,
             uid: names::validate_name(NameKind::Uid, "", &uid, &[])?,
             extra,
         })
     }
 
-    fn extra(
+    fn map_extra(
         &self,
         token: &TokenClaims<'_>,
         warnings: &mut Vec<String>,
     ) -> Result<BTreeMap<String, Vec<String>>, Error> {
-        let mut all = BTreeMap::new();
+        let mut attributes = BTreeMap::new();
         for (key, expression) in &self.extra {
-            let wrong = |fault| Error::Expression {
+            let expression_error = |fault| Error::Expression {
                 location: format!("the `extra` attribute {key}"),
                 fault,
             };
-            let values = to_strings(token.evaluate(expression).map_err(wrong)?);
+            let values = to_strings(token.evaluate(expression).map_err(expression_error)?);
             let mut values = values.ok_or_else(|| {
-                wrong(EvalError::Failed(
+                expression_error(EvalError::Failed(
                     "it must return a string or a list of strings".into(),
                 ))
             })?;
-            if !values.iter().all(|value| fits_header(value)) {
-                values.retain(|value| fits_header(value));
+            if !values.iter().all(|value| is_header_safe(value)) {
+                values.retain(|value| is_header_safe(value));
                 warnings.push(format!(
-                    "a value of `extra` {key} is omitted, because it contains a control character such as a line break, or begins or ends \
-                     with a space: correct it at the identity provider"
+                    "a value of the `extra` attribute {key} is omitted, because it contains a control character such as a line break, or \
+                     begins or ends with a space: correct it at the identity provider"
                 ));
             }
             if !values.is_empty() {
-                all.insert(key.clone(), values);
+                attributes.insert(key.clone(), values);
             }
         }
-        Ok(all)
+        Ok(attributes)
     }
 }
 
@@ -359,7 +359,7 @@ pub(crate) fn groups_size(groups: &[String]) -> usize {
 }
 
 /// Whether an impersonation header carries this value unchanged (RFC 9110, section 5.5).
-fn fits_header(value: &str) -> bool {
+fn is_header_safe(value: &str) -> bool {
     value.trim_ascii() == value && !value.contains(|c: char| c.is_ascii_control() && c != '\t')
 }
 

@@ -16,8 +16,8 @@ fn parses_valid_json_like_serde_json() {
 
 #[test]
 fn reports_each_json_error() {
-    let deep = |levels: usize| format!("{{\"a\":{}{}}}", "[".repeat(levels), "]".repeat(levels));
-    let list = |count: usize| format!("{{\"a\":[{}]}}", vec!["0"; count].join(","));
+    let nested_arrays = |levels: usize| format!("{{\"a\":{}{}}}", "[".repeat(levels), "]".repeat(levels));
+    let array_of_length = |count: usize| format!("{{\"a\":[{}]}}", vec!["0"; count].join(","));
     for (text, expected) in [
         (String::new(), Some(Error::Syntax)),
         ("{\"a\":1".into(), Some(Error::Syntax)),
@@ -33,11 +33,11 @@ fn reports_each_json_error() {
         (r#"{"a":1,"a":1}"#.into(), Some(Error::Duplicate)),
         (r#"{"a":1,"\u0061":2}"#.into(), Some(Error::Duplicate)),
         (r#"{"x":[{"a":1,"b":2,"a":3}]}"#.into(), Some(Error::Duplicate)),
-        (deep(31), None),
-        (deep(32), Some(Error::TooDeep)),
-        (deep(100_000), Some(Error::TooDeep)),
-        (list(10_000), None),
-        (list(10_001), Some(Error::ListTooLong)),
+        (nested_arrays(31), None),
+        (nested_arrays(32), Some(Error::TooDeep)),
+        (nested_arrays(100_000), Some(Error::TooDeep)),
+        (array_of_length(10_000), None),
+        (array_of_length(10_001), Some(Error::ListTooLong)),
     ] {
         assert_eq!(
             object(text.as_bytes()).err(),

@@ -62,7 +62,7 @@ impl Cluster {
 
     pub(super) fn verify_certificate(&self, der: &[u8], method: AuthMethod) -> Option<GatewayCredential> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let context = authn_context(&certificate)?;
+        let context = read_authn_context(&certificate)?;
         let (mut username, mut uid, mut groups, mut markers) = ("", "", Vec::new(), Vec::new());
         for attribute in certificate.subject().iter_attributes() {
             let value = attribute.as_str().ok()?;
@@ -79,10 +79,10 @@ impl Cluster {
         let [marker] = markers[..] else { return None };
         // The same CA may sign for other clusters, but the session marker's MAC is specific to this cluster. The MAC is checked first, so
         // that unauthenticated clients cannot trigger the much slower signature verification.
-        let parsed = Marker::parse(marker)?;
+        let parsed_marker = Marker::parse(marker)?;
         let is_own_cluster = self
             .marker_keys
-            .verify(&self.id, username, groups.iter().copied(), &parsed);
+            .verify(&self.id, username, groups.iter().copied(), &parsed_marker);
         if !is_own_cluster || !is_canonical(der) {
             return None;
         }
@@ -129,7 +129,7 @@ impl ApprovedCertificate {
 
 /// Reads the [`AUTHN_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or if the certificate has an unknown critical
 /// extension.
-fn authn_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
+fn read_authn_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
     let mut context = None;
     for extension in certificate.extensions() {
         if extension.oid.as_bytes() == AUTHN_CONTEXT_OID.as_bytes() {
@@ -167,11 +167,11 @@ pub(super) fn credential_id(der: &[u8]) -> String {
 /// Returns the certificate with its ECDSA signature (r, s) replaced by (r, -s), which is equally valid and which anyone can compute.
 /// Issuers produce signatures of both forms, so the gateway cannot reject either form.
 pub(super) fn with_negated_signature(der: &[u8]) -> Option<Vec<u8>> {
-    let mut parts = Vec::<Any>::from_der(der).ok()?;
-    let part = parts.last_mut()?;
-    let bits: BitString = part.decode_as().ok()?;
+    let mut fields = Vec::<Any>::from_der(der).ok()?;
+    let signature_field = fields.last_mut()?;
+    let bits: BitString = signature_field.decode_as().ok()?;
     let (r, s) = Signature::from_der(bits.as_bytes()?).ok()?.split_scalars();
     let negated = Signature::from_scalars(r, -s).ok()?.to_der();
-    *part = Any::encode_from(&BitString::from_bytes(negated.as_bytes()).ok()?).ok()?;
-    parts.to_der().ok()
+    *signature_field = Any::encode_from(&BitString::from_bytes(negated.as_bytes()).ok()?).ok()?;
+    fields.to_der().ok()
 }

@@ -24,10 +24,10 @@ struct Fixture {
 
 fn fixture() -> Fixture {
     let key = KeyPair::generate().expect("a key");
-    let public = key.subject_public_key_info();
+    let public_key = key.subject_public_key_info();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let marker = MarkerKey::new(&[7; 32]).expect("a long key");
+    let marker_key = MarkerKey::new(&[7; 32]).expect("the key is long enough");
     let cluster = Cluster {
         id: "one".into(),
         name: String::new(),
@@ -44,9 +44,9 @@ fn fixture() -> Fixture {
             cap_at_token_expiry: true,
             session: Duration::from_secs(3600),
         },
-        marker_keys: MarkerKeys::new(vec![marker]).expect("one key"),
+        marker_keys: MarkerKeys::new(vec![marker_key]).expect("one key"),
         trust: TrustedKeys {
-            ca_keys: vec![(public, TrustedKeys::ALWAYS)],
+            ca_keys: vec![(public_key, TrustedKeys::ALWAYS)],
             mac_tokens_until: TrustedKeys::ALWAYS,
         },
         browser_auth: None,
@@ -59,10 +59,10 @@ fn fixture() -> Fixture {
     }
 }
 
-/// A gateway token for alice, signed by the CA of `signer`, with a session marker of the cluster `marker_of`. Each extension is an OID, a
+/// A gateway token for alice, signed by the CA of `signer`, with a session marker for `marker_cluster`. Each extension is an OID, a
 /// value and whether it is critical.
-fn signed_token(signer: &Fixture, marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) -> String {
-    sign(signer, &certificate(marker_of, extensions))
+fn signed_token(signer: &Fixture, marker_cluster: &Cluster, extensions: &[(&[u64], &str, bool)]) -> String {
+    sign(signer, &certificate_params(marker_cluster, extensions))
 }
 
 fn sign(signer: &Fixture, params: &CertificateParams) -> String {
@@ -71,10 +71,10 @@ fn sign(signer: &Fixture, params: &CertificateParams) -> String {
     BASE64URL_NOPAD.encode(certificate.der())
 }
 
-fn certificate(marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) -> CertificateParams {
-    let marker = marker_of
+fn certificate_params(marker_cluster: &Cluster, extensions: &[(&[u64], &str, bool)]) -> CertificateParams {
+    let marker = marker_cluster
         .marker_keys
-        .create(&marker_of.id, "alice", [], SESSION, NOW, NOW + 600);
+        .create(&marker_cluster.id, "alice", [], SESSION, NOW, NOW + 600);
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "alice");
     params.distinguished_name.push(DnType::OrganizationName, marker);
@@ -91,19 +91,19 @@ fn certificate(marker_of: &Cluster, extensions: &[(&[u64], &str, bool)]) -> Cert
 
 const CONTEXT_OID: &[u64] = &[1, 3, 6, 1, 4, 1, 32473, 1];
 
-fn context_json(lent: serde_json::Value) -> String {
-    json!({"provider": "https://idp.test", "bound": true, "isWorkload": false, "extra": {}, "lent": lent})
+fn context_json(scope: serde_json::Value) -> String {
+    json!({"provider": "https://idp.test", "bound": true, "isWorkload": false, "extra": {}, "lent": scope})
         .to_string()
 }
 
 #[test]
 fn authenticates_certificate_as_token() {
     let local = fixture();
-    let unscoped = context_json(json!(null));
+    let unscoped_context = context_json(json!(null));
     let credential = local.cluster.authenticate_token(&signed_token(
         &local,
         &local.cluster,
-        &[(CONTEXT_OID, &unscoped, false)],
+        &[(CONTEXT_OID, &unscoped_context, false)],
     ));
     let credential = credential.expect("a credential");
     assert_eq!(
@@ -124,11 +124,11 @@ fn authenticates_certificate_as_token() {
         Err(CredentialError::KeyMismatch)
     );
 
-    let lent = context_json(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
+    let delegated_context = context_json(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
     let credential = local.cluster.authenticate_token(&signed_token(
         &local,
         &local.cluster,
-        &[(CONTEXT_OID, &lent, true)],
+        &[(CONTEXT_OID, &delegated_context, true)],
     ));
     assert_eq!(
         credential
@@ -143,16 +143,16 @@ fn authenticates_certificate_as_token() {
 #[test]
 fn rejects_foreign_or_malformed_certificate() {
     let (local, other) = (fixture(), fixture());
-    let unscoped = context_json(json!(null));
-    let extensions = [(CONTEXT_OID, unscoped.as_str(), false)];
+    let unscoped_context = context_json(json!(null));
+    let extensions = [(CONTEXT_OID, unscoped_context.as_str(), false)];
     let other_cluster = Cluster {
         id: "two".into(),
         ..fixture().cluster
     };
-    let good = signed_token(&local, &local.cluster, &extensions);
-    let mut with_country = certificate(&local.cluster, &extensions);
+    let valid_token = signed_token(&local, &local.cluster, &extensions);
+    let mut with_country = certificate_params(&local.cluster, &extensions);
     with_country.distinguished_name.push(DnType::CountryName, "NL");
-    for (text, case) in [
+    for (token, case) in [
         (
             signed_token(&other, &local.cluster, &extensions),
             "another CA signed it",
@@ -181,20 +181,20 @@ fn rejects_foreign_or_malformed_certificate() {
             sign(&local, &with_country),
             "its subject has an unexpected attribute",
         ),
-        (format!("{good}AAAA"), "it has trailing bytes"),
-        (good[..good.len() - 8].to_owned(), "it is truncated"),
+        (format!("{valid_token}AAAA"), "it has trailing bytes"),
+        (valid_token[..valid_token.len() - 8].to_owned(), "it is truncated"),
         (String::new(), "it is empty"),
     ] {
         assert_eq!(
-            local.cluster.authenticate_token(&text),
+            local.cluster.authenticate_token(&token),
             Err(CredentialError::Forged),
             "{case}"
         );
-        let der = BASE64URL_NOPAD.decode(text.as_bytes()).unwrap_or_default();
-        let alone = local.cluster.authenticate_certificate(&der);
-        assert_eq!(alone, Err(CredentialError::UnknownCertificate), "{case}");
+        let der = BASE64URL_NOPAD.decode(token.as_bytes()).unwrap_or_default();
+        let as_certificate = local.cluster.authenticate_certificate(&der);
+        assert_eq!(as_certificate, Err(CredentialError::UnknownCertificate), "{case}");
     }
-    assert!(local.cluster.authenticate_token(&good).is_ok());
+    assert!(local.cluster.authenticate_token(&valid_token).is_ok());
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn unsigned_bytes_cannot_change_credential_id() {
             .is_ok()
     };
     // Use a signature whose last bit is 0. DER allows such a bit to be marked as unused, which gives an attacker another encoding to try.
-    let good = std::iter::repeat_with(|| {
+    let valid_der = std::iter::repeat_with(|| {
         signed_token(
             &local,
             &local.cluster,
@@ -217,32 +217,32 @@ fn unsigned_bytes_cannot_change_credential_id() {
     .map(|text| BASE64URL_NOPAD.decode(text.as_bytes()).expect("base64url"))
     .find(|der| der[der.len() - 1] & 1 == 0)
     .expect("half of all signatures end with a 0 bit");
-    assert!(is_accepted(&good));
-    for bit in 0..8 * good.len() {
-        let mut changed = good.clone();
-        changed[bit / 8] ^= 1 << (bit % 8);
-        assert!(!is_accepted(&changed), "bit {bit}");
+    assert!(is_accepted(&valid_der));
+    for bit in 0..8 * valid_der.len() {
+        let mut mutated_der = valid_der.clone();
+        mutated_der[bit / 8] ^= 1 << (bit % 8);
+        assert!(!is_accepted(&mutated_der), "bit {bit}");
     }
 
-    let mut parts = Vec::<Any>::from_der(&good).expect("a certificate");
-    let mut algorithm: AlgorithmIdentifierOwned = parts[1].decode_as().expect("an algorithm");
+    let mut fields = Vec::<Any>::from_der(&valid_der).expect("a certificate");
+    let mut algorithm: AlgorithmIdentifierOwned = fields[1].decode_as().expect("an algorithm");
     algorithm.parameters = Some(Any::null());
-    parts[1] = Any::encode_from(&algorithm).expect("DER");
-    assert!(!is_accepted(&parts.to_der().expect("DER")));
+    fields[1] = Any::encode_from(&algorithm).expect("DER");
+    assert!(!is_accepted(&fields.to_der().expect("DER")));
 }
 
 #[test]
 fn trusts_previous_signer_until_it_expires() {
     let mut local = fixture();
     local.cluster.trust.ca_keys[0].1 = NOW + 10;
-    let text = signed_token(
+    let token = signed_token(
         &local,
         &local.cluster,
         &[(CONTEXT_OID, &context_json(json!(null)), false)],
     );
-    let credential = local.cluster.authenticate_token(&text).expect("a credential");
+    let credential = local.cluster.authenticate_token(&token).expect("a credential");
     assert_eq!(
-        [9, 10].map(|later| credential.check(Some(&credential.key), NOW + later)),
+        [9, 10].map(|offset| credential.check(Some(&credential.key), NOW + offset)),
         [Ok(()), Err(CredentialError::RetiredSigner)]
     );
 }
@@ -258,9 +258,9 @@ fn revocation_matches_both_forms_of_a_signature() {
     let der = BASE64URL_NOPAD.decode(token.as_bytes()).expect("base64url");
     let negated = certificate::with_negated_signature(&der).expect("ECDSA with P-256");
     let forms = [der, negated].map(|der| {
-        let alone = local.cluster.authenticate_certificate(&der);
+        let as_certificate = local.cluster.authenticate_certificate(&der);
         let as_token = local.cluster.authenticate_token(&BASE64URL_NOPAD.encode(&der));
-        [alone, as_token].map(|credential| credential.expect("the signature is valid"))
+        [as_certificate, as_token].map(|credential| credential.expect("the signature is valid"))
     });
     assert_ne!(forms[0][0].credential_id, forms[1][0].credential_id);
     for [revoked, _] in &forms {
@@ -269,7 +269,7 @@ fn revocation_matches_both_forms_of_a_signature() {
         let mut view = RevocationView::default();
         view.insert(
             "stolen",
-            &ValidRevocation::new(&spec, Some(NOW)).expect("it is valid"),
+            &ValidRevocation::new(&spec, Some(NOW)).expect("a valid revocation"),
         );
         for credential in forms.as_flattened() {
             assert!(credential.deny_reason(&view, NOW).is_some(), "{credential:?}");

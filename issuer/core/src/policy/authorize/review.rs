@@ -64,20 +64,20 @@ impl<'a> SubjectAccessReview<'a> {
             groups,
             extra,
         } = &self.spec;
-        let extra = |key| {
+        let extra_values = |key| {
             let values = extra.as_ref().and_then(|extra| extra.get(key)?.as_ref());
             values.into_iter().flatten().map(|value| &**value)
         };
         let groups = groups.iter().flatten().map(|group| &**group);
         // Ignore sudo role groups in requests from the gateway, which adds them outside the session marker's MAC. In other requests they
         // are kept, so that a certificate with such a group is denied as forged.
-        let is_from_gateway = extra(EXTRA_SESSION).next().is_some();
+        let is_from_gateway = extra_values(EXTRA_SESSION).next().is_some();
         let groups = groups.filter(|group| !(is_from_gateway && group.starts_with(ROLE_GROUP_PREFIX)));
         UserInfo {
             user,
             uid,
-            groups: groups.chain(extra(EXTRA_SESSION)).collect(),
-            credential_ids: extra(EXTRA_CREDENTIAL_ID).collect(),
+            groups: groups.chain(extra_values(EXTRA_SESSION)).collect(),
+            credential_ids: extra_values(EXTRA_CREDENTIAL_ID).collect(),
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::token::marker::MarkerKey;
 
 const NOW: i64 = 1_790_000_000;
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
-const CREDENTIAL: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn keys() -> MarkerKeys {
     MarkerKeys::new(vec![MarkerKey::new(&[7; 32]).unwrap()]).unwrap()
@@ -16,7 +16,7 @@ fn marker() -> String {
     keys().create("c1", "alice", ["dev", "sre"], SESSION, NOW - 100, NOW + 500)
 }
 
-fn view(targets: &[Target]) -> RevocationView {
+fn view_revoking(targets: &[Target]) -> RevocationView {
     let mut view = RevocationView::default();
     for target in targets {
         let spec = RevocationSpec {
@@ -36,12 +36,12 @@ fn decision(user: &str, groups: &[&str], view: &RevocationView, now: i64) -> Dec
         user,
         uid: "u1",
         groups: groups.to_vec(),
-        credential_ids: vec![CREDENTIAL],
+        credential_ids: vec![CREDENTIAL_ID],
     };
     decide(&user_info, "c1", &keys(), view, now)
 }
 
-fn revoked(target: &'static str) -> Decision {
+fn denied_as_revoked(target: &'static str) -> Decision {
     Decision::Deny(DenyReason::Revoked {
         target,
         reason: Some("stolen".into()),
@@ -51,7 +51,7 @@ fn revoked(target: &'static str) -> Decision {
 #[test]
 fn gives_no_opinion_for_unrevoked_user() {
     let marker = marker();
-    let nothing = view(&[]);
+    let no_revocations = view_revoking(&[]);
     for groups in [
         &["dev", "sre", &marker, "system:authenticated"][..],
         &["sre", &marker, "dev"],
@@ -59,7 +59,7 @@ fn gives_no_opinion_for_unrevoked_user() {
         &["gatepass:break-glass", "system:authenticated"],
     ] {
         assert_eq!(
-            decision("alice", groups, &nothing, NOW),
+            decision("alice", groups, &no_revocations, NOW),
             Decision::NoOpinion,
             "{groups:?}"
         );
@@ -69,8 +69,8 @@ fn gives_no_opinion_for_unrevoked_user() {
 #[test]
 fn marker_is_valid_only_for_its_identity() {
     let marker = marker();
-    let nothing = view(&[]);
-    let wrong = marker.replace("wgpt3", "wgpt4");
+    let no_revocations = view_revoking(&[]);
+    let tampered_marker = marker.replace("wgpt3", "wgpt4");
     for (user, groups) in [
         ("bob", &["dev", "sre", &marker][..]),
         ("alice", &["dev", &marker]),
@@ -85,7 +85,7 @@ fn marker_is_valid_only_for_its_identity() {
                 &marker,
             ],
         ),
-        ("alice", &["dev", "sre", &wrong]),
+        ("alice", &["dev", "sre", &tampered_marker]),
         ("alice", &["dev", "sre", "gatepass:session:nonsense"]),
         ("alice", &["dev", "sre", "gatepass:"]),
         ("alice", &["dev", "sre", &marker, &marker]),
@@ -93,7 +93,7 @@ fn marker_is_valid_only_for_its_identity() {
         ("alice", &["gatepass:break-glass", "gatepass:break-glass"]),
     ] {
         assert_eq!(
-            decision(user, groups, &nothing, NOW),
+            decision(user, groups, &no_revocations, NOW),
             Decision::Deny(DenyReason::Forged),
             "{user} {groups:?}"
         );
@@ -104,13 +104,13 @@ fn marker_is_valid_only_for_its_identity() {
 fn marker_expires_with_its_certificate() {
     let marker = marker();
     let groups = ["dev", "sre", marker.as_str()];
-    let nothing = view(&[]);
+    let no_revocations = view_revoking(&[]);
     assert_eq!(
-        decision("alice", &groups, &nothing, NOW + 530),
+        decision("alice", &groups, &no_revocations, NOW + 530),
         Decision::NoOpinion
     );
     assert_eq!(
-        decision("alice", &groups, &nothing, NOW + 531),
+        decision("alice", &groups, &no_revocations, NOW + 531),
         Decision::Deny(DenyReason::Expired(31))
     );
 }
@@ -124,39 +124,39 @@ fn denies_revoked_user_with_reason() {
         Target::Uid("u1".into()),
         Target::Group("sre".into()),
         Target::Session(SESSION.into()),
-        Target::CredentialId(CREDENTIAL.into()),
+        Target::CredentialId(CREDENTIAL_ID.into()),
     ] {
         let kind = target.kind();
-        assert_eq!(decision("alice", &groups, &view(&[target]), NOW), revoked(kind));
+        assert_eq!(decision("alice", &groups, &view_revoking(&[target]), NOW), denied_as_revoked(kind));
     }
     // Revocations also apply to credentials that Gatepass did not issue.
-    let foreign = decision(
+    let foreign_decision = decision(
         "alice",
         &["dev"],
-        &view(&[Target::Group("dev".into())]),
+        &view_revoking(&[Target::Group("dev".into())]),
         NOW + 9999,
     );
-    assert_eq!(foreign, revoked("group"));
+    assert_eq!(foreign_decision, denied_as_revoked("group"));
 }
 
 #[test]
 fn only_credential_id_revokes_break_glass() {
     let groups = ["gatepass:break-glass", "system:authenticated"];
-    let others = [Target::User("break-glass:alice".into()), Target::Uid("u1".into())];
+    let user_targets = [Target::User("break-glass:alice".into()), Target::Uid("u1".into())];
     assert_eq!(
-        decision("break-glass:alice", &groups, &view(&others), NOW),
+        decision("break-glass:alice", &groups, &view_revoking(&user_targets), NOW),
         Decision::NoOpinion
     );
-    let itself = view(&[Target::CredentialId(CREDENTIAL.into())]);
+    let credential_revoked = view_revoking(&[Target::CredentialId(CREDENTIAL_ID.into())]);
     assert_eq!(
-        decision("break-glass:alice", &groups, &itself, NOW),
-        revoked("credentialId")
+        decision("break-glass:alice", &groups, &credential_revoked, NOW),
+        denied_as_revoked("credentialId")
     );
 }
 
 #[test]
 fn accepts_role_group_only_from_gateway() {
-    let groups = |extra| {
+    let parsed_groups = |extra| {
         let spec = serde_json::json!({"groups": ["gatepass:sudo:admin"], "extra": extra});
         let review = serde_json::json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec});
         SubjectAccessReview::parse(review.to_string().as_bytes())
@@ -165,9 +165,9 @@ fn accepts_role_group_only_from_gateway() {
             .groups
             .join(" ")
     };
-    assert_eq!(groups(serde_json::json!({})), "gatepass:sudo:admin");
+    assert_eq!(parsed_groups(serde_json::json!({})), "gatepass:sudo:admin");
     assert_eq!(
-        groups(serde_json::json!({super::EXTRA_SESSION: ["marker"]})),
+        parsed_groups(serde_json::json!({super::EXTRA_SESSION: ["marker"]})),
         "marker"
     );
 }

@@ -12,7 +12,7 @@ fn delegation(namespaces: &[&str]) -> Loan {
 
 #[test]
 fn allows_only_permitted_reads() {
-    for (method, path, everywhere, in_shop) in [
+    for (method, path, allowed_if_unrestricted, allowed_if_limited_to_shop) in [
         ("GET", "/api", true, true),
         ("GET", "/apis/apps/v1", true, true),
         ("GET", "/openapi/v3/apis/apps/v1", true, true),
@@ -95,19 +95,19 @@ fn allows_only_permitted_reads() {
     ] {
         assert_eq!(
             allows(&delegation(&[]), method, path),
-            everywhere,
+            allowed_if_unrestricted,
             "{method} {path}"
         );
         assert_eq!(
             allows(&delegation(&["shop"]), method, path),
-            in_shop,
-            "{method} {path} in shop"
+            allowed_if_limited_to_shop,
+            "{method} {path}, limited to the namespace shop"
         );
     }
 }
 
 #[track_caller]
-fn assert_gets(paths: &[&str], expected: bool) {
+fn assert_get_allowed(paths: &[&str], expected: bool) {
     for path in paths {
         assert_eq!(allows(&delegation(&[]), "GET", path), expected, "{path}");
     }
@@ -115,7 +115,7 @@ fn assert_gets(paths: &[&str], expected: bool) {
 
 #[test]
 fn only_discovery_paths_may_end_with_a_slash() {
-    assert_gets(
+    assert_get_allowed(
         &[
             "/version/",
             "/api/",
@@ -126,7 +126,7 @@ fn only_discovery_paths_may_end_with_a_slash() {
         ],
         true,
     );
-    assert_gets(
+    assert_get_allowed(
         &[
             "/api//",
             "/apis/apps//",
@@ -143,7 +143,7 @@ fn only_discovery_paths_may_end_with_a_slash() {
 
 #[test]
 fn only_object_name_may_be_percent_encoded() {
-    assert_gets(
+    assert_get_allowed(
         &[
             "/apis/rbac.authorization.k8s.io/v1/clusterroles/system%3Anode",
             "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings/zo%C3%AB%40example.com",
@@ -151,7 +151,7 @@ fn only_object_name_may_be_percent_encoded() {
         ],
         true,
     );
-    assert_gets(
+    assert_get_allowed(
         &[
             "/%61pi/v1/pods",
             "/api/%761/pods",
@@ -192,13 +192,13 @@ fn encoded_name_cannot_change_path() {
         "%zz",
         "a%",
     ] {
-        assert_gets(&[&format!("/api/v1/namespaces/shop/pods/{name}")], false);
+        assert_get_allowed(&[&format!("/api/v1/namespaces/shop/pods/{name}")], false);
     }
 }
 
 #[test]
 fn resources_that_hold_credentials_are_withheld() {
-    assert_gets(
+    assert_get_allowed(
         &[
             "/apis/management.cattle.io/v3/tokens",
             "/apis/management.cattle.io/v3/tokens/token-abcde/status",
@@ -210,7 +210,7 @@ fn resources_that_hold_credentials_are_withheld() {
         ],
         false,
     );
-    assert_gets(
+    assert_get_allowed(
         &[
             "/apis/management.cattle.io/v3/clusters",
             "/apis/dex.coreos.com/v1",
@@ -260,12 +260,12 @@ fn rejects_invalid_delegation() {
     assert_eq!(validate(&delegation(&["shop-2"; 32]), 999), Ok(()));
     assert_eq!(validate(&delegation(&["shop"; 33]), 999), Err(Error::Namespaces));
     assert_eq!(validate(&delegation(&[]), 1000), Err(Error::Expired));
-    for by in ["", " ", "a\u{202e}b", &"x".repeat(65)] {
+    for program in ["", " ", "a\u{202e}b", &"x".repeat(65)] {
         let delegation = Loan {
-            by: by.into(),
+            by: program.into(),
             ..delegation(&[])
         };
-        assert_eq!(validate(&delegation, 0), Err(Error::InvalidDelegate), "{by:?}");
+        assert_eq!(validate(&delegation, 0), Err(Error::InvalidDelegate), "{program:?}");
     }
     for name in ["", "Shop", "a/b", &"x".repeat(64)] {
         assert_eq!(

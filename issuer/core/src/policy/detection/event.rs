@@ -68,7 +68,7 @@ impl Event<'_> {
 
 /// The maximum size of an event. An API server accepts 1 MiB of headers, and escaping can turn each byte into six. Audit policies that
 /// include bodies can produce larger events. Analysis of a list stops at the first such event.
-const MAX_EVENT: usize = 32 * 1024 * 1024;
+const MAX_EVENT_BYTES: usize = 32 * 1024 * 1024;
 /// The JSON nesting depth inside the `items` array.
 const ITEMS_DEPTH: usize = 2;
 
@@ -90,16 +90,16 @@ pub enum EventListError {
 pub struct EventList {
     scanner: JsonScanner,
     /// The JSON of the list, with `0` in place of each event.
-    frame: Vec<u8>,
+    envelope: Vec<u8>,
     /// The part of the current event that has arrived.
     event: Vec<u8>,
     is_in_items: bool,
-    count: usize,
+    event_count: usize,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Frame {
+struct Envelope {
     kind: String,
     api_version: String,
     /// Go writes an empty list as `null`.
@@ -108,36 +108,36 @@ struct Frame {
 }
 
 impl EventList {
-    /// Consumes the next chunk of the body, and calls `each` for every event that is now complete. A malformed event is passed as `None`
-    /// and parsing continues, so that it cannot hide other users' events.
-    pub fn feed(&mut self, part: &[u8], each: &mut dyn FnMut(Option<Event<'_>>)) {
-        for byte in part {
-            if self.event.len().max(self.frame.len()) > MAX_EVENT {
+    /// Consumes the next chunk of the body, and calls `on_event` for every event that is now complete. A malformed event is passed as
+    /// `None` and parsing continues, so that it cannot hide other users' events.
+    pub fn feed(&mut self, chunk: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) {
+        for byte in chunk {
+            if self.event.len().max(self.envelope.len()) > MAX_EVENT_BYTES {
                 return;
             }
-            let token = self.scanner.step(*byte);
-            let ends = self.is_in_items
-                && match token {
+            let delimiter = self.scanner.step(*byte);
+            let ends_event = self.is_in_items
+                && match delimiter {
                     Some(b',') => self.scanner.depth == ITEMS_DEPTH,
                     Some(b']') => self.scanner.depth < ITEMS_DEPTH,
                     _ => false,
                 };
-            if ends && !self.event.trim_ascii().is_empty() {
-                self.count += 1;
-                each(serde_json::from_slice(&self.event).ok());
+            if ends_event && !self.event.trim_ascii().is_empty() {
+                self.event_count += 1;
+                on_event(serde_json::from_slice(&self.event).ok());
                 self.event.clear();
-                self.frame.push(b'0');
+                self.envelope.push(b'0');
             }
-            if self.is_in_items && !ends {
+            if self.is_in_items && !ends_event {
                 self.event.push(*byte);
             } else {
-                self.frame.push(*byte);
+                self.envelope.push(*byte);
             }
-            match token {
-                Some(b'[') if self.scanner.depth == ITEMS_DEPTH && self.scanner.string == b"items" => {
+            match delimiter {
+                Some(b'[') if self.scanner.depth == ITEMS_DEPTH && self.scanner.last_string == b"items" => {
                     self.is_in_items = true
                 }
-                Some(b']') if ends => self.is_in_items = false,
+                Some(b']') if ends_event => self.is_in_items = false,
                 _ => {}
             }
         }
@@ -145,13 +145,13 @@ impl EventList {
 
     /// Checks that the body was a complete list. Returns the number of events.
     pub fn finish(self) -> Result<usize, EventListError> {
-        if self.event.len().max(self.frame.len()) > MAX_EVENT {
+        if self.event.len().max(self.envelope.len()) > MAX_EVENT_BYTES {
             return Err(EventListError::TooLong);
         }
-        let frame: Frame = serde_json::from_slice(&self.frame).map_err(|_| EventListError::Malformed)?;
-        if frame.kind != "EventList" || frame.api_version != "audit.k8s.io/v1" {
+        let envelope: Envelope = serde_json::from_slice(&self.envelope).map_err(|_| EventListError::Malformed)?;
+        if envelope.kind != "EventList" || envelope.api_version != "audit.k8s.io/v1" {
             return Err(EventListError::Kind);
         }
-        Ok(self.count)
+        Ok(self.event_count)
     }
 }

@@ -20,9 +20,9 @@ const CONTROL_PLANE: [(&str, &[&str]); 4] = [
 /// Which names and groups certificates may have.
 #[derive(Clone, Debug)]
 pub struct DetectionRules {
-    allowed_groups: Vec<AllowedUser>,
-    usernames: Option<Patterns>,
-    groups: Option<Patterns>,
+    allowed_users: Vec<AllowedUser>,
+    expected_usernames: Option<Patterns>,
+    expected_groups: Option<Patterns>,
 }
 
 impl Default for DetectionRules {
@@ -40,26 +40,26 @@ impl DetectionRules {
         groups: Option<Patterns>,
     ) -> Self {
         let pattern = |text: &&str| Pattern::new(text).expect("the built-in pattern is valid");
-        let mut allowed: Vec<AllowedUser> = CONTROL_PLANE
+        let mut all_users: Vec<AllowedUser> = CONTROL_PLANE
             .iter()
             .map(|(username, groups)| AllowedUser {
                 username: pattern(username),
                 groups: Patterns::new(groups.iter().map(pattern).collect()),
             })
             .collect();
-        allowed.extend(allowed_users);
+        all_users.extend(allowed_users);
         Self {
-            allowed_groups: allowed,
-            usernames,
-            groups,
+            allowed_users: all_users,
+            expected_usernames: usernames,
+            expected_groups: groups,
         }
     }
 
     /// The `audit.expected` keys that are not set. Without them, every name that is not reserved is treated as expected.
     pub fn unset_keys(&self) -> Vec<&'static str> {
         [
-            ("audit.expected.usernames", &self.usernames),
-            ("audit.expected.groups", &self.groups),
+            ("audit.expected.usernames", &self.expected_usernames),
+            ("audit.expected.groups", &self.expected_groups),
         ]
         .into_iter()
         .filter_map(|(key, patterns)| patterns.is_none().then_some(key))
@@ -69,22 +69,22 @@ impl DetectionRules {
     /// The groups that this user may have in a certificate that Gatepass did not issue; `None` if the user may not have such a certificate.
     pub(super) fn allowed_groups(&self, username: &str) -> Option<Vec<&Patterns>> {
         let groups: Vec<_> = self
-            .allowed_groups
+            .allowed_users
             .iter()
-            .filter(|allowed| allowed.username.matches(username))
-            .map(|allowed| &allowed.groups)
+            .filter(|user| user.username.matches(username))
+            .map(|user| &user.groups)
             .collect();
         (!groups.is_empty()).then_some(groups)
     }
 
     pub(super) fn expects_username(&self, username: &str) -> bool {
-        self.usernames
+        self.expected_usernames
             .as_ref()
             .is_none_or(|patterns| patterns.matches(username))
     }
 
     pub(super) fn expects_group(&self, group: &str) -> bool {
-        self.groups
+        self.expected_groups
             .as_ref()
             .is_none_or(|patterns| patterns.matches(group))
     }

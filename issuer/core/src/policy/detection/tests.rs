@@ -11,8 +11,8 @@ use crate::token::marker::MarkerKey;
 
 const NOW: i64 = 1_790_000_000;
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
-const CREDENTIAL: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-const REVOKED: &str = "X509SHA256=ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff";
+const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const REVOKED_ID: &str = "X509SHA256=ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff";
 
 use Finding::{BreakGlassUsed, ForeignCertificate, KnownBadCredential, UnexpectedGroup, UnexpectedUsername};
 
@@ -33,25 +33,25 @@ fn patterns(strings: &[&str]) -> Patterns {
 }
 
 fn rules() -> DetectionRules {
-    let more = vec![AllowedUser {
+    let allowed_users = vec![AllowedUser {
         username: Pattern::new("system:kube-proxy|monitoring").unwrap(),
         groups: patterns(&["proxies"]),
     }];
     DetectionRules::new(
-        more,
+        allowed_users,
         Some(patterns(&["idp:.*"])),
         Some(patterns(&["sre", "dev.*"])),
     )
 }
 
 /// An event as kube-apiserver 1.36 writes it in a list.
-fn event(user: &str, groups: &[&str], credential: &str) -> Value {
+fn event(user: &str, groups: &[&str], credential_id: &str) -> Value {
     json!({
         "level": "Metadata", "auditID": "0a1b", "stage": "ResponseComplete",
         "requestURI": "/api/v1/namespaces/default/pods?limit=500", "verb": "list",
         "user": {
             "username": user, "uid": "u1", "groups": groups,
-            "extra": {"authentication.kubernetes.io/credential-id": [credential]},
+            "extra": {"authentication.kubernetes.io/credential-id": [credential_id]},
         },
         "sourceIPs": ["192.0.2.7"], "userAgent": "kubectl/v1.36.2 (linux/amd64)",
         "objectRef": {"resource": "pods", "namespace": "default", "apiVersion": "v1"},
@@ -63,15 +63,15 @@ fn event(user: &str, groups: &[&str], credential: &str) -> Value {
 }
 
 /// Parses a list that arrives in small chunks.
-fn read_events(text: &[u8], each: &mut dyn FnMut(Option<Event<'_>>)) -> Result<usize, EventListError> {
+fn read_events(text: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) -> Result<usize, EventListError> {
     let mut list = EventList::default();
-    text.chunks(7).for_each(|part| list.feed(part, each));
+    text.chunks(7).for_each(|chunk| list.feed(chunk, on_event));
     list.finish()
 }
 
 fn revocations() -> RevocationCache {
     let spec = RevocationSpec {
-        target: Target::CredentialId(REVOKED.into()),
+        target: Target::CredentialId(REVOKED_ID.into()),
         logged_in_before: None,
         block_issuance: false,
         reason: None,
@@ -82,7 +82,7 @@ fn revocations() -> RevocationCache {
     revocations
 }
 
-fn analyzed(event: &Value, rules: &DetectionRules) -> Option<(Option<String>, Vec<Finding>)> {
+fn analyze_event(event: &Value, rules: &DetectionRules) -> Option<(Option<String>, Vec<Finding>)> {
     let text =
         json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [event]});
     let text = text.to_string();
@@ -94,10 +94,10 @@ fn analyzed(event: &Value, rules: &DetectionRules) -> Option<(Option<String>, Ve
     };
     let mut outcome = None;
     let count = read_events(text.as_bytes(), &mut |event| {
-        outcome = analyze(&event.unwrap(), &context, NOW).map(|analyzed| {
-            let mut findings = analyzed.findings;
+        outcome = analyze(&event.unwrap(), &context, NOW).map(|analysis| {
+            let mut findings = analysis.findings;
             findings.sort_by_key(|finding| *finding as usize);
-            (analyzed.session, findings)
+            (analysis.session, findings)
         });
     });
     assert_eq!(count, Ok(1));
@@ -106,8 +106,8 @@ fn analyzed(event: &Value, rules: &DetectionRules) -> Option<(Option<String>, Ve
 
 #[track_caller]
 fn assert_findings(user: &str, groups: &[&str], expected: &[Finding]) {
-    let (_, found) = analyzed(&event(user, groups, CREDENTIAL), &rules()).unwrap();
-    assert_eq!(found, expected, "{user} {groups:?}");
+    let (_, findings) = analyze_event(&event(user, groups, CREDENTIAL_ID), &rules()).unwrap();
+    assert_eq!(findings, expected, "{user} {groups:?}");
 }
 
 #[test]
@@ -115,25 +115,25 @@ fn gatepass_certificate_has_no_findings() {
     let marker = marker();
     assert_findings("idp:alice", &["dev", "sre", &marker, "system:authenticated"], &[]);
     // A marker from the second key is also valid, as happens during a key rotation.
-    let second = MarkerKeys::new(vec![MarkerKey::new(&[8; 32]).unwrap()]).unwrap();
-    let marker = second.create("c1", "idp:alice", [], SESSION, NOW, NOW + 600);
+    let second_key = MarkerKeys::new(vec![MarkerKey::new(&[8; 32]).unwrap()]).unwrap();
+    let marker = second_key.create("c1", "idp:alice", [], SESSION, NOW, NOW + 600);
     assert_findings("idp:alice", &[&marker, "system:authenticated"], &[]);
-    let (session, _) = analyzed(&event("idp:alice", &[&marker], CREDENTIAL), &rules()).unwrap();
+    let (session, _) = analyze_event(&event("idp:alice", &[&marker], CREDENTIAL_ID), &rules()).unwrap();
     assert_eq!(session.as_deref(), Some(SESSION));
 }
 
 #[test]
 fn ignores_users_without_certificate() {
-    let mut token = event("idp:mallory", &["system:masters"], "JTI=4711");
-    assert_eq!(analyzed(&token, &rules()), None);
-    token["user"].as_object_mut().unwrap().remove("extra");
-    assert_eq!(analyzed(&token, &rules()), None);
+    let mut token_event = event("idp:mallory", &["system:masters"], "JTI=4711");
+    assert_eq!(analyze_event(&token_event, &rules()), None);
+    token_event["user"].as_object_mut().unwrap().remove("extra");
+    assert_eq!(analyze_event(&token_event, &rules()), None);
     // The user is empty if authentication failed.
-    token["user"] = json!({});
-    assert_eq!(analyzed(&token, &rules()), None);
+    token_event["user"] = json!({});
+    assert_eq!(analyze_event(&token_event, &rules()), None);
     // A token user who impersonates a user with a certificate's credential ID.
-    token["impersonatedUser"] = event("x", &[], CREDENTIAL)["user"].clone();
-    assert_eq!(analyzed(&token, &rules()), None);
+    token_event["impersonatedUser"] = event("x", &[], CREDENTIAL_ID)["user"].clone();
+    assert_eq!(analyze_event(&token_event, &rules()), None);
 }
 
 #[test]
@@ -198,12 +198,12 @@ fn reports_control_plane_lookalike() {
             &[UnexpectedUsername, ForeignCertificate],
         );
     }
-    let long = format!("system:node:{}", "a".repeat(2000));
-    assert_findings(&long, &[], &[UnexpectedUsername, ForeignCertificate]);
+    let long_username = format!("system:node:{}", "a".repeat(2000));
+    assert_findings(&long_username, &[], &[UnexpectedUsername, ForeignCertificate]);
 }
 
 #[test]
-fn gatepass_group_voids_control_plane_exemption() {
+fn control_plane_user_with_gatepass_group_is_reported() {
     let marker = marker();
     assert_findings(
         "system:kube-scheduler",
@@ -235,12 +235,12 @@ fn certificate_without_marker_is_foreign() {
 #[test]
 fn mismatched_marker_is_foreign() {
     let marker = marker();
-    let wrong_tag = marker.replace(SESSION, &SESSION.replace("wgpt3", "wgpt4"));
+    let tampered_marker = marker.replace(SESSION, &SESSION.replace("wgpt3", "wgpt4"));
     for (user, groups) in [
         ("idp:bob", &["dev", "sre", &marker][..]),
         ("idp:alice", &["dev", &marker]),
         ("idp:alice", &["dev", "sre", "dev2", &marker]),
-        ("idp:alice", &["dev", "sre", &wrong_tag]),
+        ("idp:alice", &["dev", "sre", &tampered_marker]),
     ] {
         assert_findings(user, groups, &[ForeignCertificate]);
     }
@@ -257,25 +257,25 @@ fn mismatched_marker_is_foreign() {
 #[test]
 fn marker_used_after_expiry_is_foreign() {
     let marker = marker();
-    let mut late = event("idp:alice", &["dev", "sre", &marker], CREDENTIAL);
-    let mut found_at = |received: Value| {
-        late["requestReceivedTimestamp"] = received;
-        analyzed(&late, &rules()).unwrap().1
+    let mut audit_event = event("idp:alice", &["dev", "sre", &marker], CREDENTIAL_ID);
+    let mut findings_at = |timestamp: Value| {
+        audit_event["requestReceivedTimestamp"] = timestamp;
+        analyze_event(&audit_event, &rules()).unwrap().1
     };
-    assert_eq!(found_at(json!(rfc3339(NOW + 530))), []);
-    assert_eq!(found_at(json!(rfc3339(NOW + 531))), [ForeignCertificate]);
+    assert_eq!(findings_at(json!(rfc3339(NOW + 530))), []);
+    assert_eq!(findings_at(json!(rfc3339(NOW + 531))), [ForeignCertificate]);
     // The API server's timestamp is used, however late the event arrives.
-    assert_eq!(found_at(json!(rfc3339(NOW - 100_000))), []);
+    assert_eq!(findings_at(json!(rfc3339(NOW - 100_000))), []);
     // Without a timestamp, the issuer's clock is used.
-    assert_eq!(found_at(json!("")), []);
+    assert_eq!(findings_at(json!("")), []);
 }
 
 #[test]
 fn reports_unexpected_username_if_configured() {
     let marker = keys().create("c1", "other:alice", ["dev"], SESSION, NOW, NOW + 600);
-    let event = event("other:alice", &["dev", &marker], CREDENTIAL);
-    assert_eq!(analyzed(&event, &rules()).unwrap().1, [UnexpectedUsername]);
-    assert_eq!(analyzed(&event, &DetectionRules::default()).unwrap().1, []);
+    let event = event("other:alice", &["dev", &marker], CREDENTIAL_ID);
+    assert_eq!(analyze_event(&event, &rules()).unwrap().1, [UnexpectedUsername]);
+    assert_eq!(analyze_event(&event, &DetectionRules::default()).unwrap().1, []);
 }
 
 #[test]
@@ -284,22 +284,22 @@ fn reports_unexpected_group_if_configured() {
     let event = event(
         "idp:alice",
         &["ops", "dev", &marker, "system:authenticated"],
-        CREDENTIAL,
+        CREDENTIAL_ID,
     );
-    assert_eq!(analyzed(&event, &rules()).unwrap().1, [UnexpectedGroup]);
-    assert_eq!(analyzed(&event, &DetectionRules::default()).unwrap().1, []);
+    assert_eq!(analyze_event(&event, &rules()).unwrap().1, [UnexpectedGroup]);
+    assert_eq!(analyze_event(&event, &DetectionRules::default()).unwrap().1, []);
 }
 
 #[test]
 fn always_reports_reserved_names() {
-    let anything = || Some(patterns(&[".*"]));
-    let rules = DetectionRules::new(Vec::new(), anything(), anything());
+    let match_all = || Some(patterns(&[".*"]));
+    let rules = DetectionRules::new(Vec::new(), match_all(), match_all());
     // This marker is valid, so either an attacker has the issuer's keys or the claim mapping is broken.
     let marker = keys().create("c1", "system:x", ["system:masters"], SESSION, NOW, NOW + 600);
     let groups = ["system:masters", &marker, "system:authenticated"];
-    let event = event("system:x", &groups, CREDENTIAL);
+    let event = event("system:x", &groups, CREDENTIAL_ID);
     assert_eq!(
-        analyzed(&event, &rules).unwrap().1,
+        analyze_event(&event, &rules).unwrap().1,
         [UnexpectedUsername, UnexpectedGroup]
     );
 }
@@ -307,14 +307,14 @@ fn always_reports_reserved_names() {
 #[test]
 fn reports_revoked_credential_for_any_user() {
     let marker = marker();
-    for (user, groups, also) in [
+    for (user, groups, other_findings) in [
         ("idp:alice", &["dev", "sre", &marker][..], &[][..]),
         ("idp:alice", &["dev"], &[ForeignCertificate]),
         ("system:kube-scheduler", &[], &[]),
         ("break-glass:bob", &["gatepass:break-glass"], &[BreakGlassUsed]),
     ] {
-        let (_, found) = analyzed(&event(user, groups, REVOKED), &rules()).unwrap();
-        assert_eq!(found, [&[KnownBadCredential], also].concat(), "{user}");
+        let (_, findings) = analyze_event(&event(user, groups, REVOKED_ID), &rules()).unwrap();
+        assert_eq!(findings, [&[KnownBadCredential], other_findings].concat(), "{user}");
     }
 }
 
@@ -359,8 +359,8 @@ fn patterns_match_entire_names() {
         assert_eq!(patterns(&[pattern]).matches(name), matches, "{pattern} {name:?}");
     }
     assert!(!patterns(&[".*"]).matches(&"a".repeat(1025)));
-    for wrong in ["(", "a)|(b", "[", "(?x)a #"] {
-        assert!(Pattern::new(wrong).is_err(), "{wrong}");
+    for invalid in ["(", "a)|(b", "[", "(?x)a #"] {
+        assert!(Pattern::new(invalid).is_err(), "{invalid}");
     }
 }
 
@@ -389,42 +389,42 @@ fn rejects_malformed_event_list() {
     ] {
         assert_eq!(read_events(text.as_bytes(), &mut |_| {}), Err(error), "{text}");
     }
-    for empty in [
+    for empty_list in [
         r#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":null}"#,
         r#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1"}"#,
     ] {
-        assert_eq!(read_events(empty.as_bytes(), &mut |_| {}), Ok(0));
+        assert_eq!(read_events(empty_list.as_bytes(), &mut |_| {}), Ok(0));
     }
 }
 
 #[test]
 fn malformed_event_does_not_hide_others() {
-    let deep = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));
-    let bad = [
+    let nested_arrays = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));
+    let malformed_events = [
         json!({"user": "x"}).to_string(),
         json!({"user": {"groups": [null]}}).to_string(),
         "7".into(),
-        format!(r#"{{"userAgent": {deep}}}"#),
+        format!(r#"{{"userAgent": {nested_arrays}}}"#),
         r#"{"userAgent": "\ud800"}"#.into(),
     ];
-    let mut good = event("idp:mallory", &[], CREDENTIAL);
-    good["requestObject"] = json!("DEEP");
-    good["responseObject"] = json!("SURROGATE");
-    let good = good
+    let mut valid_event = event("idp:mallory", &[], CREDENTIAL_ID);
+    valid_event["requestObject"] = json!("DEEP");
+    valid_event["responseObject"] = json!("SURROGATE");
+    let valid_event = valid_event
         .to_string()
-        .replace("\"DEEP\"", &deep)
+        .replace("\"DEEP\"", &nested_arrays)
         .replace("SURROGATE", r"\ud800\udc01\ud800 1e999");
     let text = format!(
-        r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","items":[{},{good}]}}"#,
-        bad.join(",")
+        r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","items":[{},{valid_event}]}}"#,
+        malformed_events.join(",")
     );
-    let mut read = Vec::new();
+    let mut usernames = Vec::new();
     let count = read_events(text.as_bytes(), &mut |event| {
-        read.push(event.map(|event| event.user.username.into_owned()));
+        usernames.push(event.map(|event| event.user.username.into_owned()));
     });
-    assert_eq!(count, Ok(bad.len() + 1));
-    assert!(read[..bad.len()].iter().all(Option::is_none), "{read:?}");
-    assert_eq!(read[bad.len()].as_deref(), Some("idp:mallory"));
+    assert_eq!(count, Ok(malformed_events.len() + 1));
+    assert!(usernames[..malformed_events.len()].iter().all(Option::is_none), "{usernames:?}");
+    assert_eq!(usernames[malformed_events.len()].as_deref(), Some("idp:mallory"));
 }
 
 fn any_json() -> impl Strategy<Value = Value> {
@@ -439,7 +439,7 @@ fn any_json() -> impl Strategy<Value = Value> {
         ".{0,4}",
     ];
     let text = prop_oneof![
-        Just(CREDENTIAL.to_owned()),
+        Just(CREDENTIAL_ID.to_owned()),
         Just("X509SHA256=".into()),
         Just(marker()),
         Just("gatepass:session:".into()),
@@ -471,7 +471,7 @@ fn analyze_list(text: &str) {
         marker_keys: &keys,
         revocations: &revocations,
     };
-    let _malformed = read_events(text.as_bytes(), &mut |event| {
+    let _result = read_events(text.as_bytes(), &mut |event| {
         if let Some(event) = event {
             drop(analyze(&event, &context, NOW));
         }
@@ -486,20 +486,20 @@ proptest! {
 
     #[test]
     fn arbitrary_users_do_not_panic(user in any_json(), groups in any_json(), id in any_json(), time in any_json()) {
-        let mut event = event("", &[], CREDENTIAL);
+        let mut event = event("", &[], CREDENTIAL_ID);
         event["user"]["username"] = user;
         event["user"]["groups"] = groups;
-        event["user"]["extra"][EXTRA_CREDENTIAL_ID] = json!([id, CREDENTIAL]);
+        event["user"]["extra"][EXTRA_CREDENTIAL_ID] = json!([id, CREDENTIAL_ID]);
         event["requestReceivedTimestamp"] = time;
         analyze_list(&json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": [event]}).to_string());
     }
 
     #[test]
-    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), at in 0_usize..900) {
-        let text = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": [event("a", &["b"], CREDENTIAL)]});
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), offset in 0_usize..900) {
+        let text = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": [event("a", &["b"], CREDENTIAL_ID)]});
         let mut text = text.to_string().into_bytes();
-        let at = at.min(text.len());
-        text.splice(at..at, bytes);
+        let offset = offset.min(text.len());
+        text.splice(offset..offset, bytes);
         analyze_list(&String::from_utf8_lossy(&text));
     }
 }
@@ -520,11 +520,11 @@ fn splits_only_top_level_items_into_events() {
 
 #[test]
 fn limits_event_to_32_mib() {
-    let list = |size: usize| {
-        let event = format!("{{{}}}", " ".repeat(size - 2));
+    let list_with_event = |event_size: usize| {
+        let event = format!("{{{}}}", " ".repeat(event_size - 2));
         format!(r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","items":[{event}]}}"#)
     };
-    let read = |size| read_events(list(size).as_bytes(), &mut |_| {});
-    assert_eq!(read(32 << 20), Ok(1));
-    assert_eq!(read((32 << 20) + 1), Err(EventListError::TooLong));
+    let read_list = |event_size| read_events(list_with_event(event_size).as_bytes(), &mut |_| {});
+    assert_eq!(read_list(32 << 20), Ok(1));
+    assert_eq!(read_list((32 << 20) + 1), Err(EventListError::TooLong));
 }

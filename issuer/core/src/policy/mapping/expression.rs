@@ -55,12 +55,12 @@ impl Expression {
         }
         // Parsing needs more stack than most threads have.
         let compiled = thread::scope(|scope| {
-            let parser = thread::Builder::new().stack_size(PARSER_STACK_SIZE);
-            let parser = parser.spawn_scoped(scope, || compile::compile(text, variable));
-            let joined = parser
+            let builder = thread::Builder::new().stack_size(PARSER_STACK_SIZE);
+            let parser = builder.spawn_scoped(scope, || compile::compile(text, variable));
+            let result = parser
                 .map_err(|error| CompileError::Thread(error.to_string()))?
                 .join();
-            joined.unwrap_or(Err(CompileError::Panicked))
+            result.unwrap_or(Err(CompileError::Panicked))
         })?;
         Ok(Self {
             source: text.to_owned(),
@@ -112,33 +112,33 @@ impl Eq for Expression {}
 impl Variable {
     pub fn new(name: &'static str, value: &Map<String, Json>) -> Self {
         let mut context = Context::with_env(Arc::clone(&ENV));
-        context.add_variable_from_value(name, object(value));
+        context.add_variable_from_value(name, to_cel_map(value));
         Self(context)
     }
 }
 
 /// Converts JSON as the API server does: all numbers are floating-point.
-fn value(json: &Json) -> Value {
+fn to_cel_value(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,
         Json::Bool(boolean) => Value::Bool(*boolean),
         Json::Number(number) => Value::Float(number.as_f64().unwrap_or(f64::NAN)),
         Json::String(text) => text.as_str().into(),
-        Json::Array(list) => list.iter().map(value).collect::<Vec<_>>().into(),
-        Json::Object(members) => object(members),
+        Json::Array(list) => list.iter().map(to_cel_value).collect::<Vec<_>>().into(),
+        Json::Object(members) => to_cel_map(members),
     }
 }
 
-fn object(members: &Map<String, Json>) -> Value {
-    let members = members.iter().map(|(name, json)| (name.as_str(), value(json)));
+fn to_cel_map(members: &Map<String, Json>) -> Value {
+    let members = members.iter().map(|(name, json)| (name.as_str(), to_cel_value(json)));
     members.collect::<HashMap<_, _>>().into()
 }
 
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
     env.set_error_on_duplicate_map_keys(false);
-    let added = env.add_extension(cel::extensions::strings);
-    added
+    let result = env.add_extension(cel::extensions::strings);
+    result
         .and_then(|()| functions::add(&mut env))
         .expect("the function names are unique");
     Arc::new(env)

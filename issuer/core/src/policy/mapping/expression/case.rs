@@ -9,9 +9,9 @@ use regex_lite::Regex;
 const FOLDS_TO_ASCII: [char; 2] = ['\u{212a}', '\u{17f}'];
 
 /// A flag group that turns on `i`, such as `(?i)` or `(?si:`.
-static IGNORES_CASE: LazyLock<Regex> = LazyLock::new(|| regex(r"\(\?[a-zA-Z]*i[a-zA-Z-]*[:)]"));
+static IGNORE_CASE_FLAG: LazyLock<Regex> = LazyLock::new(|| regex(r"\(\?[a-zA-Z]*i[a-zA-Z-]*[:)]"));
 /// An escape that can stand for a non-ASCII character.
-static CODE_POINT: LazyLock<Regex> = LazyLock::new(|| regex(r"\\[xuU]"));
+static CODE_POINT_ESCAPE: LazyLock<Regex> = LazyLock::new(|| regex(r"\\[xuU]"));
 /// Constructs that make it unsafe to fold the pattern's own letters: a flag that is turned off, or a range with a non-ASCII end.
 static UNFOLDABLE: LazyLock<Regex> = LazyLock::new(|| regex(r"\(\?[a-zA-Z]*-|\[.*-[^\x00-\x7f]"));
 
@@ -19,10 +19,10 @@ static UNFOLDABLE: LazyLock<Regex> = LazyLock::new(|| regex(r"\(\?[a-zA-Z]*-|\[.
 /// result cannot be guaranteed.
 pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'a, str>, Cow<'a, str>)> {
     let unchanged = Some((pattern.into(), text.into()));
-    if !IGNORES_CASE.is_match(pattern) || pattern.is_ascii() && text.is_ascii() {
+    if !IGNORE_CASE_FLAG.is_match(pattern) || pattern.is_ascii() && text.is_ascii() {
         return unchanged;
     }
-    if CODE_POINT.is_match(pattern) || pattern.contains(FOLDS_TO_ASCII) || text.contains(FOLDS_TO_ASCII) {
+    if CODE_POINT_ESCAPE.is_match(pattern) || pattern.contains(FOLDS_TO_ASCII) || text.contains(FOLDS_TO_ASCII) {
         return None;
     }
     if pattern.is_ascii() {
@@ -31,20 +31,20 @@ pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'
     let is_foldable = pattern.trim_start_matches('^').starts_with("(?i)") && !UNFOLDABLE.is_match(pattern);
     is_foldable.then(|| {
         (
-            pattern.chars().map(fold).collect(),
-            text.chars().map(fold).collect(),
+            pattern.chars().map(fold_char).collect(),
+            text.chars().map(fold_char).collect(),
         )
     })
 }
 
 /// Maps the uppercase and lowercase forms of a non-ASCII letter to the same character.
-fn fold(letter: char) -> char {
-    fn single(mut mapped: impl ExactSizeIterator<Item = char>) -> Option<char> {
-        let is_single = mapped.len() == 1;
-        mapped.next().filter(|letter| is_single && !letter.is_ascii())
+fn fold_char(letter: char) -> char {
+    fn single_non_ascii(mut chars: impl ExactSizeIterator<Item = char>) -> Option<char> {
+        let is_single = chars.len() == 1;
+        chars.next().filter(|letter| is_single && !letter.is_ascii())
     }
-    let upper = single(letter.to_uppercase()).unwrap_or(letter);
-    single(upper.to_lowercase()).unwrap_or(upper)
+    let upper = single_non_ascii(letter.to_uppercase()).unwrap_or(letter);
+    single_non_ascii(upper.to_lowercase()).unwrap_or(upper)
 }
 
 fn regex(pattern: &str) -> Regex {

@@ -55,7 +55,7 @@ const FUNCTIONS: [&[&str]; 3] = [
     &[op::CONDITIONAL, "replace", "substring"],
 ];
 /// These operators do not inspect all of their arguments, so the arguments are not charged to the evaluation's cost budget.
-const LOGIC: [&str; 4] = [op::CONDITIONAL, op::LOGICAL_AND, op::LOGICAL_OR, op::LOGICAL_NOT];
+const LOGIC_OPERATORS: [&str; 4] = [op::CONDITIONAL, op::LOGICAL_AND, op::LOGICAL_OR, op::LOGICAL_NOT];
 
 /// Why an expression is rejected when the configuration loads.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -120,7 +120,7 @@ pub(super) fn compile(text: &str, variable: &'static str) -> Result<Compiled, Co
     };
     let static_prefix = static_prefix(&tree);
     Ok(Compiled {
-        tree: rewriter.part(tree)?,
+        tree: rewriter.rewrite(tree)?,
         claims: rewriter.claims,
         static_prefix,
     })
@@ -136,12 +136,12 @@ struct Rewriter {
 
 impl Rewriter {
     /// Rewrites a subexpression.
-    fn part(&mut self, part: IdedExpr) -> Result<IdedExpr, CompileError> {
+    fn rewrite(&mut self, node: IdedExpr) -> Result<IdedExpr, CompileError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(CompileError::TooDeep);
         }
-        let expr = match part.expr {
+        let expr = match node.expr {
             Expr::Literal(LiteralValue::Bytes(_) | LiteralValue::UInt(_))
             | Expr::Struct(_)
             | Expr::Unspecified => {
@@ -153,44 +153,44 @@ impl Rewriter {
             }
             literal @ (Expr::Literal(_) | Expr::Ident(_)) => literal,
             Expr::Select(select) if select.test => {
-                self.member(functions::HAS, *select.operand, text(select.field))?
+                self.rewrite_member(functions::HAS, *select.operand, string_literal(select.field))?
             }
-            Expr::Select(select) => self.member(op::INDEX, *select.operand, text(select.field))?,
+            Expr::Select(select) => self.rewrite_member(op::INDEX, *select.operand, string_literal(select.field))?,
             Expr::List(mut list) => {
-                list.elements = self.parts(list.elements)?;
+                list.elements = self.rewrite_all(list.elements)?;
                 Expr::List(list)
             }
             Expr::Map(mut map) => {
                 for entry in &mut map.entries {
                     if let EntryExpr::MapEntry(entry) = &mut entry.expr {
-                        entry.key = self.part(std::mem::take(&mut entry.key))?;
-                        entry.value = self.part(std::mem::take(&mut entry.value))?;
+                        entry.key = self.rewrite(std::mem::take(&mut entry.key))?;
+                        entry.value = self.rewrite(std::mem::take(&mut entry.value))?;
                     }
                 }
                 Expr::Map(map)
             }
-            Expr::Call(call) => self.call(call)?,
-            Expr::Comprehension(mut all) => {
-                all.iter_range = spend(self.part(all.iter_range)?);
-                let before = self.locals.len();
-                self.locals.extend([all.accu_var.clone(), all.iter_var.clone()]);
-                all.loop_cond = self.part(all.loop_cond)?;
-                all.loop_step = self.part(all.loop_step)?;
-                all.result = self.part(all.result)?;
-                self.locals.truncate(before);
-                Expr::Comprehension(all)
+            Expr::Call(call) => self.rewrite_call(call)?,
+            Expr::Comprehension(mut comprehension) => {
+                comprehension.iter_range = charge_to_budget(self.rewrite(comprehension.iter_range)?);
+                let outer_locals_len = self.locals.len();
+                self.locals.extend([comprehension.accu_var.clone(), comprehension.iter_var.clone()]);
+                comprehension.loop_cond = self.rewrite(comprehension.loop_cond)?;
+                comprehension.loop_step = self.rewrite(comprehension.loop_step)?;
+                comprehension.result = self.rewrite(comprehension.result)?;
+                self.locals.truncate(outer_locals_len);
+                Expr::Comprehension(comprehension)
             }
         };
         self.depth -= 1;
-        Ok(IdedExpr { id: part.id, expr })
+        Ok(IdedExpr { id: node.id, expr })
     }
 
-    fn parts(&mut self, parts: Vec<IdedExpr>) -> Result<Vec<IdedExpr>, CompileError> {
-        parts.into_iter().map(|part| self.part(part)).collect()
+    fn rewrite_all(&mut self, nodes: Vec<IdedExpr>) -> Result<Vec<IdedExpr>, CompileError> {
+        nodes.into_iter().map(|node| self.rewrite(node)).collect()
     }
 
-    /// Rewrites `of.key`, `of[key]`, `of.?key` or `has(of.key)`, depending on `function`.
-    fn member(&mut self, function: &str, of: IdedExpr, key: IdedExpr) -> Result<Expr, CompileError> {
+    /// Rewrites `operand.key`, `operand[key]`, `operand.?key` or `has(operand.key)`, depending on `function`.
+    fn rewrite_member(&mut self, function: &str, operand: IdedExpr, key: IdedExpr) -> Result<Expr, CompileError> {
         let name = match &key.expr {
             Expr::Literal(LiteralValue::String(name)) => Some(name.inner().to_owned()),
             _ => None,
@@ -200,47 +200,47 @@ impl Rewriter {
             return Err(CompileError::EscapedName(name.clone()));
         }
         let is_variable =
-            matches!(&of.expr, Expr::Ident(name) if *name == self.variable && !self.locals.contains(name));
-        let of = if is_variable {
+            matches!(&operand.expr, Expr::Ident(name) if *name == self.variable && !self.locals.contains(name));
+        let operand = if is_variable {
             self.claims.extend(name.clone());
-            of
+            operand
         } else {
-            self.part(of)?
+            self.rewrite(operand)?
         };
         let function = match function {
             op::OPT_INDEX | op::OPT_SELECT | op::INDEX
-                if name.is_some() && (function != op::INDEX || is_optional(&of)) =>
+                if name.is_some() && (function != op::INDEX || is_optional(&operand)) =>
             {
                 functions::OPTIONAL
             }
             function => function,
         };
-        Ok(call(function, vec![of, self.part(key)?]))
+        Ok(call_expr(function, vec![operand, self.rewrite(key)?]))
     }
 
-    fn call(&mut self, mut called: CallExpr) -> Result<Expr, CompileError> {
-        let name = called.func_name.as_str();
-        let count = called.args.len() + usize::from(called.target.is_some());
-        let known = count.checked_sub(1).and_then(|index| FUNCTIONS.get(index));
-        if !known.is_some_and(|known| known.contains(&name)) {
+    fn rewrite_call(&mut self, mut call: CallExpr) -> Result<Expr, CompileError> {
+        let name = call.func_name.as_str();
+        let count = call.args.len() + usize::from(call.target.is_some());
+        let supported = count.checked_sub(1).and_then(|index| FUNCTIONS.get(index));
+        if !supported.is_some_and(|supported| supported.contains(&name)) {
             return Err(CompileError::UnsupportedFunction {
                 name: name.to_owned(),
                 count,
             });
         }
         if [op::INDEX, op::OPT_INDEX, op::OPT_SELECT].contains(&name) {
-            let key = called.args.remove(1);
-            return self.member(name, called.args.remove(0), key);
+            let key = call.args.remove(1);
+            return self.rewrite_member(name, call.args.remove(0), key);
         }
         // Macros such as `map` generate these calls, on values that were already charged to the cost budget.
         let is_generated = |arg: &IdedExpr| matches!(&arg.expr, Expr::Ident(name) if name.starts_with('@'));
-        let is_free = LOGIC.contains(&name) || called.args.iter().any(is_generated);
-        let charge = |part| if is_free { part } else { spend(part) };
-        called.args = self.parts(called.args)?.into_iter().map(charge).collect();
-        if let Some(target) = called.target.take() {
-            called.target = Some(Box::new(charge(self.part(*target)?)));
+        let is_free = LOGIC_OPERATORS.contains(&name) || call.args.iter().any(is_generated);
+        let charge_unless_free = |node| if is_free { node } else { charge_to_budget(node) };
+        call.args = self.rewrite_all(call.args)?.into_iter().map(charge_unless_free).collect();
+        if let Some(target) = call.target.take() {
+            call.target = Some(Box::new(charge_unless_free(self.rewrite(*target)?)));
         }
-        if ["hasValue", "or", "orValue"].contains(&name) && !called.target.as_deref().is_some_and(is_optional)
+        if ["hasValue", "or", "orValue"].contains(&name) && !call.target.as_deref().is_some_and(is_optional)
         {
             return Err(CompileError::NotOptional {
                 name: name.to_owned(),
@@ -254,28 +254,28 @@ impl Rewriter {
             "string" => functions::STRING,
             "matches" => {
                 let Some(Expr::Literal(LiteralValue::String(regex))) =
-                    called.args.last().map(|arg| &arg.expr)
+                    call.args.last().map(|arg| &arg.expr)
                 else {
                     return Err(CompileError::DynamicPattern);
                 };
                 pattern(regex).map_err(CompileError::InvalidPattern)?;
                 functions::MATCHES
             }
-            _ => return Ok(Expr::Call(called)),
+            _ => return Ok(Expr::Call(call)),
         };
-        let target = called.target.map(|target| *target);
-        Ok(call(function, target.into_iter().chain(called.args).collect()))
+        let target = call.target.map(|target| *target);
+        Ok(call_expr(function, target.into_iter().chain(call.args).collect()))
     }
 }
 
-fn text(text: String) -> IdedExpr {
+fn string_literal(text: String) -> IdedExpr {
     IdedExpr {
         id: 0,
         expr: Expr::Literal(LiteralValue::String(text.into())),
     }
 }
 
-fn call(function: &str, args: Vec<IdedExpr>) -> Expr {
+fn call_expr(function: &str, args: Vec<IdedExpr>) -> Expr {
     Expr::Call(CallExpr {
         func_name: function.to_owned(),
         target: None,
@@ -284,19 +284,19 @@ fn call(function: &str, args: Vec<IdedExpr>) -> Expr {
 }
 
 /// Wraps a subexpression so that its value is charged to the budget before it is used.
-fn spend(part: IdedExpr) -> IdedExpr {
-    match part.expr {
-        Expr::Literal(_) => part,
+fn charge_to_budget(node: IdedExpr) -> IdedExpr {
+    match node.expr {
+        Expr::Literal(_) => node,
         _ => IdedExpr {
-            id: part.id,
-            expr: call(functions::SPEND, vec![part]),
+            id: node.id,
+            expr: call_expr(functions::SPEND, vec![node]),
         },
     }
 }
 
 /// Whether a rewritten subexpression returns a CEL optional value.
-fn is_optional(part: &IdedExpr) -> bool {
-    match &part.expr {
+fn is_optional(node: &IdedExpr) -> bool {
+    match &node.expr {
         Expr::Call(call) if call.func_name == functions::SPEND => is_optional(&call.args[0]),
         Expr::Call(call) => [functions::OPTIONAL, op::OPT_INDEX, "or"].contains(&call.func_name.as_str()),
         _ => false,
@@ -304,23 +304,23 @@ fn is_optional(part: &IdedExpr) -> bool {
 }
 
 /// The constant prefix that all of a subexpression's results share; `None` if it never returns a string.
-fn static_prefix(part: &IdedExpr) -> Option<String> {
-    match &part.expr {
+fn static_prefix(node: &IdedExpr) -> Option<String> {
+    match &node.expr {
         Expr::Literal(LiteralValue::String(text)) => Some(text.inner().to_owned()),
         Expr::Literal(LiteralValue::Null) => None,
-        Expr::List(list) => common(&list.elements),
+        Expr::List(list) => common_prefix(&list.elements),
         Expr::Call(call) => match (call.func_name.as_str(), call.args.as_slice()) {
-            (op::CONDITIONAL, [_, outcomes @ ..]) => common(outcomes),
+            (op::CONDITIONAL, [_, branches @ ..]) => common_prefix(branches),
             (op::ADD, [first, _]) if is_string(first) => static_prefix(first),
-            (op::ADD, lists) => common(lists),
+            (op::ADD, lists) => common_prefix(lists),
             _ => Some(String::new()),
         },
-        Expr::Comprehension(all) => match element(&all.loop_step) {
+        Expr::Comprehension(comprehension) => match appended_element(&comprehension.loop_step) {
             // `filter` leaves the elements as they are.
             Some(IdedExpr {
                 expr: Expr::Ident(name),
                 ..
-            }) if *name == all.iter_var => static_prefix(&all.iter_range),
+            }) if *name == comprehension.iter_var => static_prefix(&comprehension.iter_range),
             Some(element) => static_prefix(element),
             None => Some(String::new()),
         },
@@ -329,10 +329,10 @@ fn static_prefix(part: &IdedExpr) -> Option<String> {
 }
 
 /// The element that `map` or `filter` appends in each step.
-fn element(step: &IdedExpr) -> Option<&IdedExpr> {
+fn appended_element(step: &IdedExpr) -> Option<&IdedExpr> {
     let Expr::Call(call) = &step.expr else { return None };
     match (call.func_name.as_str(), call.args.as_slice()) {
-        (op::CONDITIONAL, [_, step, _]) => element(step),
+        (op::CONDITIONAL, [_, step, _]) => appended_element(step),
         (
             op::ADD,
             [
@@ -348,28 +348,28 @@ fn element(step: &IdedExpr) -> Option<&IdedExpr> {
 }
 
 /// Whether a subexpression is known to be a string rather than a list.
-fn is_string(part: &IdedExpr) -> bool {
-    match &part.expr {
+fn is_string(node: &IdedExpr) -> bool {
+    match &node.expr {
         Expr::Literal(LiteralValue::String(_)) => true,
         Expr::Call(call) => match (call.func_name.as_str(), call.args.as_slice()) {
             (op::ADD, [first, second]) => is_string(first) || is_string(second),
-            (op::CONDITIONAL, [_, outcomes @ ..]) => outcomes.iter().all(is_string),
+            (op::CONDITIONAL, [_, branches @ ..]) => branches.iter().all(is_string),
             _ => false,
         },
         _ => false,
     }
 }
 
-fn common(parts: &[IdedExpr]) -> Option<String> {
-    parts
+fn common_prefix(nodes: &[IdedExpr]) -> Option<String> {
+    nodes
         .iter()
         .filter_map(static_prefix)
-        .reduce(|mut common, other| {
-            let same = common
+        .reduce(|mut prefix, other| {
+            let matching_chars = prefix
                 .chars()
                 .zip(other.chars())
-                .take_while(|(one, other)| one == other);
-            common.truncate(same.map(|(same, _)| same.len_utf8()).sum());
-            common
+                .take_while(|(a, b)| a == b);
+            prefix.truncate(matching_chars.map(|(c, _)| c.len_utf8()).sum());
+            prefix
         })
 }
