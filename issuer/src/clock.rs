@@ -13,7 +13,7 @@ pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 )]
 pub fn now() -> i64 {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
-        Ok(since) => i64::try_from(since.as_secs()).unwrap_or(i64::MAX),
+        Ok(elapsed) => i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX),
         // A clock before 1970 makes every token "not yet valid".
         Err(_) => 0,
     }

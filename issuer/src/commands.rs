@@ -28,7 +28,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::ca::keys::secret::SecretError;
 use crate::ca::publish::PublishError;
 use crate::cli::{Cli, Command};
-use crate::config::kubeconfig::{ca_hash, kubeconfig, setup_line};
+use crate::config::kubeconfig::{ca_hash, render_kubeconfig, setup_line};
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
 use crate::kubernetes::store::ConnectError;
 use crate::oidc::jwks::{ClientError, JwksSources};
@@ -67,7 +67,7 @@ pub enum CommandError {
     #[error(
         "failed to initialize TLS, because another crypto provider is already installed: this is a bug, please report it"
     )]
-    Provider,
+    CryptoProvider,
     /// A background task stopped. The process exits so that its supervisor (such as the kubelet) restarts it.
     #[error("a background task stopped unexpectedly: this is a bug, please report it")]
     TaskStopped,
@@ -81,8 +81,8 @@ pub enum CommandError {
     Io(String, io::Error),
 }
 
-fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> CommandError {
-    move |error| CommandError::Io(what.into(), error)
+fn io_error(context: impl Into<String>) -> impl FnOnce(io::Error) -> CommandError {
+    move |error| CommandError::Io(context.into(), error)
 }
 
 /// Runs a command. `clock` returns the time in Unix seconds.
@@ -90,15 +90,15 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
     install_crypto()?;
     match cli.command {
         Command::Init(options) => {
-            let next = init::init(&options, clock(), &SystemRandom::new())?;
-            write_stdout(next.as_bytes())
+            let next_steps = init::init(&options, clock(), &SystemRandom::new())?;
+            write_stdout(next_steps.as_bytes())
         }
         Command::Check { from, online } => {
             let configuration = Configuration::read(&from.config)?;
             let config = RuntimeConfig::new(&configuration, clock())?;
             JwksSources::new(config.cluster.idps())?;
             let webhook = config.notifications.as_ref();
-            let mut findings: Vec<_> = configuration
+            let mut results: Vec<_> = configuration
                 .group_prefix_conflict()
                 .into_iter()
                 .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
@@ -107,7 +107,7 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
             let summary = format!(
                 "{} {}: cluster {}, {} identity provider(s)\nEach user runs this once:\n  {}\n",
                 from.config.display(),
-                if findings.is_empty() {
+                if results.is_empty() {
                     "is valid"
                 } else {
                     "loads, but has problems"
@@ -118,14 +118,14 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
             );
             write_stdout(summary.as_bytes())?;
             if online {
-                let online = check::online(&configuration, &config, Arc::new(clock.clone()));
-                findings.extend(runtime()?.block_on(online));
+                let checks = check::online(&configuration, &config, Arc::new(clock.clone()));
+                results.extend(new_runtime()?.block_on(checks));
             }
-            let lines: String = findings.iter().map(|finding| format!("{finding}\n")).collect();
+            let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
             write_stdout(lines.as_bytes())?;
-            match findings
+            match results
                 .iter()
-                .filter(|finding| matches!(finding, CheckResult::Failed(_)))
+                .filter(|result| matches!(result, CheckResult::Failed(_)))
                 .count()
             {
                 0 => Ok(()),
@@ -135,27 +135,27 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
         Command::Whois { from, file, idp } => {
             let authenticators = Configuration::read_authenticators(&from.config)?;
             let claims = match file {
-                Some(file) => whois::read(&file)?,
-                None => runtime()?.block_on(whois::log_in(&authenticators, idp.as_deref()))?,
+                Some(file) => whois::read_claims(&file)?,
+                None => new_runtime()?.block_on(whois::log_in(&authenticators, idp.as_deref()))?,
             };
             let (report, outcome) = whois::whois(&authenticators, &claims)?;
             write_stdout(report.as_bytes())?;
             Ok(outcome.map_err(WhoisError::from)?)
         }
         Command::Ca(from) => {
-            runtime()?
+            new_runtime()?
                 .block_on(missing_cas::create(&from.config, None, clock()))
                 .map_err(CommandError::Ca)?;
             let configuration = Configuration::read(&from.config)?;
-            let (_, pems, own) = configuration.signer.certificates();
-            write_stdout(pems[own].as_bytes())
+            let (_, pems, signing_index) = configuration.signer.certificates();
+            write_stdout(pems[signing_index].as_bytes())
         }
         Command::Kubeconfig(from) => {
             let cluster = RuntimeConfig::load(&from.config, clock())?.cluster;
-            let missing = "cluster.apiServer is missing: to generate a kubeconfig, set it to the API server's URL and CA, or enable \
+            let reason = "cluster.apiServer is missing: to generate a kubeconfig, set it to the API server's URL and CA, or enable \
                            `gateway`";
-            let text = kubeconfig(&cluster)
-                .ok_or_else(|| ConfigError::new(&from.config, InvalidSetting::without_key(missing)))?;
+            let text = render_kubeconfig(&cluster)
+                .ok_or_else(|| ConfigError::new(&from.config, InvalidSetting::without_key(reason)))?;
             write_stdout(text.as_bytes())
         }
         Command::FleetEntry(args) => {
@@ -169,7 +169,7 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
                 err: &mut io::stderr(),
                 is_terminal: io::stdout().is_terminal(),
             };
-            Ok(runtime()?.block_on(recordings::run(*command, &mut console, clock()))?)
+            Ok(new_runtime()?.block_on(recordings::run(*command, &mut console, clock()))?)
         }
         Command::Serve {
             from,
@@ -178,8 +178,8 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
             log,
         } => {
             log_to_stderr(log);
-            let runtime = runtime()?;
-            let served = runtime.block_on(serve::serve(
+            let runtime = new_runtime()?;
+            let result = runtime.block_on(serve::serve(
                 from.config,
                 keys,
                 publish_ca,
@@ -187,14 +187,14 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
             ));
             // Do not wait for threads: a thread that is blocked on a disk or a pipe would keep the process from exiting.
             runtime.shutdown_background();
-            served
+            result
         }
     }
 }
 
-fn runtime() -> Result<Runtime, CommandError> {
-    let mut threads = tokio::runtime::Builder::new_multi_thread();
-    threads
+fn new_runtime() -> Result<Runtime, CommandError> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder
         .enable_all()
         .build()
         .map_err(io_error("failed to start the async runtime"))
@@ -204,7 +204,7 @@ fn runtime() -> Result<Runtime, CommandError> {
 fn install_crypto() -> Result<(), CommandError> {
     tokio_rustls::rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
-        .map_err(|_| CommandError::Provider)
+        .map_err(|_| CommandError::CryptoProvider)
 }
 
 fn write_stdout(text: &[u8]) -> Result<(), CommandError> {
@@ -222,11 +222,11 @@ fn log_to_stderr(level: tracing::Level) {
         .with_target("gatepass_issuer", level)
         // The issuer already logs the errors that kube_client returns, so they would otherwise appear twice.
         .with_target("kube_client", LevelFilter::OFF);
-    let lines = tracing_subscriber::fmt::layer()
+    let json_layer = tracing_subscriber::fmt::layer()
         .json()
         .flatten_event(true)
         .with_writer(io::stderr);
     tracing_subscriber::registry()
-        .with(lines.with_filter(filter))
+        .with(json_layer.with_filter(filter))
         .init();
 }

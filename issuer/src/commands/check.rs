@@ -65,24 +65,24 @@ fn check_result(name: impl fmt::Display, outcome: CheckOutcome) -> CheckResult {
 
 /// Runs all checks concurrently. Every request has a timeout.
 pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock: Clock) -> Vec<CheckResult> {
-    let (cluster, secret) = (
+    let (cluster, client_secret) = (
         &config.cluster,
         config.web.client_secret.as_ref().map(Token::expose),
     );
-    let browsers = cluster.browser_auth.iter().map(|browsers| {
-        provider::check_browsers(browsers, secret, format!("{}{}", cluster.url, path::CALLBACK))
+    let web_login = cluster.browser_auth.iter().map(|browser_auth| {
+        provider::check_web_login(browser_auth, client_secret, format!("{}{}", cluster.url, path::CALLBACK))
     });
     let authenticators = cluster.authenticators.iter().enumerate();
     let providers = authenticators.map(|(position, authenticator)| {
         provider::check(format!("authentication.jwt[{position}]"), authenticator)
     });
-    let (recording, signer, providers, browsers, issuer, api_server, extra, store) = tokio::join!(
-        recording(config.recording.as_deref(), clock()),
-        signer(&config.signer),
+    let (recording, signer, providers, web_login, issuer, api_server, extra, store) = tokio::join!(
+        check_recording(config.recording.as_deref(), clock()),
+        check_signer(&config.signer),
         join_all(providers),
-        join_all(browsers),
+        join_all(web_login),
         async {
-            let mut results = vec![issuer(cluster).await];
+            let mut results = vec![check_issuer(cluster).await];
             if cluster.has_gateway && matches!(results[..], [Passed(_)]) {
                 results.extend(proxy::check(cluster).await);
             }
@@ -90,14 +90,14 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
         },
         async {
             match configuration.gateway {
-                Some(_) => gateway(configuration).await,
-                None => api_server(configuration, cluster).await,
+                Some(_) => check_gateway(configuration).await,
+                None => check_api_server(configuration, cluster).await,
             }
         },
         extra::check(configuration, cluster),
-        store(configuration, cluster, clock)
+        check_store(configuration, cluster, clock)
     );
-    let others = issuer
+    let other_results = issuer
         .into_iter()
         .chain([api_server])
         .chain(extra)
@@ -107,13 +107,13 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
     providers
         .into_iter()
         .flatten()
-        .chain(browsers)
-        .chain(others)
+        .chain(web_login)
+        .chain(other_results)
         .collect()
 }
 
 /// Writes a small object to the storage for recordings, if recording is configured.
-async fn recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult> {
+async fn check_recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult> {
     Some(match settings?.storage.probe(now).await {
         Ok(()) => Passed("recording.storage: accepts writes".into()),
         Err(error) => Failed(format!(
@@ -123,15 +123,15 @@ async fn recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult
 }
 
 /// Requests a test signature from the key service, unless the CA key is in a file.
-async fn signer(signer: &Signer) -> Option<CheckResult> {
+async fn check_signer(signer: &Signer) -> Option<CheckResult> {
     let service = signer.service_name()?;
     Some(match signer.signature(b"gatepass: a trial").await {
         Ok(_) => Passed(format!("signer: {service} returned a valid signature")),
-        Err(refusal) => Failed(format!("signer: {refusal}")),
+        Err(error) => Failed(format!("signer: {error}")),
     })
 }
 
-async fn issuer(cluster: &Cluster) -> CheckResult {
+async fn check_issuer(cluster: &Cluster) -> CheckResult {
     let name = format!("issuer {}", cluster.url);
     let probe = async {
         let http = https::client(cluster.issuer_ca.as_deref())?;
@@ -164,14 +164,14 @@ async fn issuer(cluster: &Cluster) -> CheckResult {
     ))
 }
 
-async fn api_server(configuration: &Configuration, cluster: &Cluster) -> CheckResult {
+async fn check_api_server(configuration: &Configuration, cluster: &Cluster) -> CheckResult {
     let Some(server) = &cluster.api_server else {
         return Warning(
             "API server: cluster.apiServer is not set. `kubectl gatepass setup` needs it to write users' kubeconfigs".into(),
         );
     };
-    let (path, pems, own) = configuration.signer.certificates();
-    let outcome = match accepts(server, &pems[own]).await {
+    let (path, pems, signing_index) = configuration.signer.certificates();
+    let outcome = match trusts_client_ca(server, &pems[signing_index]).await {
         Ok(true) => Ok("it accepts the certificates that this issuer signs"),
         Ok(false) => Err(format!(
             "it does not accept the certificates that this issuer signs. Add {} to kube-apiserver's --client-ca-file",
@@ -187,11 +187,11 @@ async fn api_server(configuration: &Configuration, cluster: &Cluster) -> CheckRe
 }
 
 /// Whether the API server trusts this CA for client certificates, according to the CA names that it sends in the TLS handshake.
-async fn accepts(server: &ApiServer, ca_pem: &str) -> Result<bool, Box<dyn Error>> {
+async fn trusts_client_ca(server: &ApiServer, ca_pem: &str) -> Result<bool, Box<dyn Error>> {
     let chain = Certificate::load_pem_chain(ca_pem.as_bytes())?;
     // Include the issuer names, because the API server may trust a parent CA instead of this CA.
     let names = chain.iter().map(Certificate::tbs_certificate);
-    let names = names.flat_map(|one| [one.subject().to_der(), one.issuer().to_der()]);
+    let names = names.flat_map(|certificate| [certificate.subject().to_der(), certificate.issuer().to_der()]);
     let ca_probe = Arc::new(CaProbe {
         names: names.collect::<Result<_, _>>()?,
         is_accepted: AtomicBool::new(false),
@@ -212,8 +212,8 @@ struct CaProbe {
 }
 
 impl ResolvesClientCert for CaProbe {
-    fn resolve(&self, accepted: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let is_accepted = self.names.iter().any(|name| accepted.contains(&name.as_slice()));
+    fn resolve(&self, acceptable_cas: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let is_accepted = self.names.iter().any(|name| acceptable_cas.contains(&name.as_slice()));
         self.is_accepted.store(is_accepted, Ordering::Relaxed);
         None
     }
@@ -223,29 +223,29 @@ impl ResolvesClientCert for CaProbe {
     }
 }
 
-/// Sends an impersonated request, and checks that the issuer has constrained impersonation permissions only if the API server supports
-/// them, and unrestricted ones only if it does not.
-async fn gateway(configuration: &Configuration) -> CheckResult {
+/// Sends an impersonated request, and checks that the issuer's permissions suit the API server: constrained impersonation if the API
+/// server supports it, and unrestricted impersonation otherwise.
+async fn check_gateway(configuration: &Configuration) -> CheckResult {
     let clients = async {
-        let mut config = store::client_config(kubeconfig(configuration)).await?;
+        let mut config = store::client_config(kubeconfig_path(configuration)).await?;
         config.read_timeout = config.connect_timeout;
-        let own = api_server::client(&config)?;
+        let own_client = api_server::client(&config)?;
         config.auth_info.impersonate = Some("gatepass-check".into());
-        Ok::<_, ConnectError>((own, api_server::client(&config)?))
+        Ok::<_, ConnectError>((own_client, api_server::client(&config)?))
     };
-    let (own, impersonating) = match clients.await {
+    let (own_client, impersonating_client) = match clients.await {
         Ok(clients) => clients,
         Err(error) => return Failed(format!("gateway: {error}")),
     };
-    let constrained = [
+    let constrained_permission = [
         "impersonate:user-info",
         "authentication.k8s.io",
         "users",
         "gatepass-check",
     ];
-    let masters = ["impersonate", "", "groups", "system:masters"];
-    match api_server::minor_version(&impersonating).await {
-        Err(kube::Error::Api(status)) if status.code == 403 && is_allowed(&own, constrained).await => Failed(
+    let masters_permission = ["impersonate", "", "groups", "system:masters"];
+    match api_server::minor_version(&impersonating_client).await {
+        Err(kube::Error::Api(status)) if status.code == 403 && is_allowed(&own_client, constrained_permission).await => Failed(
             "gateway: the issuer's service account has only constrained impersonation permissions, but the API server does not honor \
              them. The API server is older than 1.36, emulates an older version, or has the ConstrainedImpersonation feature gate off. Run \
              `helm upgrade` with `--set constrainedImpersonation=false`. If you do not use Helm, run `gatepass-issuer init --gateway` \
@@ -257,7 +257,7 @@ async fn gateway(configuration: &Configuration) -> CheckResult {
              permissions, run `helm upgrade`. If you do not use Helm, run `gatepass-issuer init --gateway` again with a new `--dir`",
             error_chain(&error)
         )),
-        Ok(36..) if is_allowed(&own, masters).await => Warning(
+        Ok(36..) if is_allowed(&own_client, masters_permission).await => Warning(
             "gateway: the issuer's service account may impersonate system:masters. On Kubernetes 1.36 and later, it needs this \
              permission only if the feature gate ConstrainedImpersonation is off. The permission can be left over from a cluster upgrade \
              or `helm rollback`. To remove it, run `helm upgrade` without `constrainedImpersonation=false`. If you do not use Helm, run \
@@ -284,34 +284,34 @@ async fn is_allowed(client: &kube::Client, [verb, group, resource, name]: [&str;
     response.is_ok_and(|review| review.status.is_some_and(|status| status.allowed))
 }
 
-fn kubeconfig(configuration: &Configuration) -> Option<&Path> {
+fn kubeconfig_path(configuration: &Configuration) -> Option<&Path> {
     let file = configuration.revocation.kubeconfig.as_ref();
     file.map(|file| file.path.as_path())
 }
 
-async fn store(configuration: &Configuration, cluster: &Cluster, clock: Clock) -> Vec<CheckResult> {
+async fn check_store(configuration: &Configuration, cluster: &Cluster, clock: Clock) -> Vec<CheckResult> {
     let store = async {
-        let config = store::client_config(kubeconfig(configuration)).await?;
+        let config = store::client_config(kubeconfig_path(configuration)).await?;
         Store::new(config, Arc::new(RevocationCache::new(Mode::BestEffort)), clock)
     };
     let store = match store.await {
         Ok(store) => store,
         Err(error) => return vec![Failed(format!("revocations: {error}"))],
     };
-    let read = store
+    let outcome = store
         .check()
         .await
         .map(|()| "the issuer's service account can list Revocation objects");
-    let mut found = vec![check_result("revocations", read.map_err(Into::into))];
+    let mut results = vec![check_result("revocations", outcome.map_err(Into::into))];
     if !configuration.sudo.is_empty() {
-        let read = store.requests.list(None, cluster).await;
-        found.push(check_result(
+        let outcome = store.requests.list(None, cluster).await;
+        results.push(check_result(
             "sudo",
-            read.map(|_| "the issuer's service account can list SudoRequest objects")
+            outcome.map(|_| "the issuer's service account can list SudoRequest objects")
                 .map_err(Into::into),
         ));
     }
-    found
+    results
 }
 
 #[cfg(test)]
@@ -331,10 +331,10 @@ mod tests {
             let section: RecordingSection = serde_json::from_value(section).unwrap();
             section.build(dir.path(), true).unwrap()
         });
-        assert!(recording(None, 0).await.is_none());
-        assert!(matches!(recording(Some(&*broken), 0).await, Some(Failed(_))));
+        assert!(check_recording(None, 0).await.is_none());
+        assert!(matches!(check_recording(Some(&*broken), 0).await, Some(Failed(_))));
         for _ in 0..2 {
-            assert!(matches!(recording(Some(&*writable), 0).await, Some(Passed(_))));
+            assert!(matches!(check_recording(Some(&*writable), 0).await, Some(Passed(_))));
         }
         let probes = std::fs::read_dir(dir.path().join("store/probes")).unwrap();
         assert_eq!(probes.count(), 2, "a probe must not overwrite another");

@@ -70,8 +70,8 @@ mod tests {
 
     #[test]
     fn entries_can_be_concatenated() {
-        let labelled = parse(&["--name=eu", "--label=pci=true", "--label=tier=1"]).unwrap();
-        let first = render(&labelled, "prod", "https://a", Some("sha256:00".into())).unwrap();
+        let labelled_args = parse(&["--name=eu", "--label=pci=true", "--label=tier=1"]).unwrap();
+        let first = render(&labelled_args, "prod", "https://a", Some("sha256:00".into())).unwrap();
         let second = render(&parse(&[]).unwrap(), "dev", "https://b", None).unwrap();
         let file: Value = serde_saphyr::from_str(&format!("clusters:\n{first}{second}")).unwrap();
         let expected = json!([
@@ -82,15 +82,15 @@ mod tests {
     }
 
     #[test]
-    fn rejects_what_the_plugin_would_reject() {
+    fn rejects_invalid_names_and_labels() {
         for label in ["--label=env", "--label==prod", "--label=env=a b"] {
             assert!(parse(&[label]).is_none(), "{label}");
         }
-        let error =
+        let error_for =
             |flags: &[&str], name| render(&parse(flags).unwrap(), name, "https://a", None).unwrap_err();
-        assert!(matches!(error(&[], "Prod (EU)"), FleetEntryError::Name(..)));
+        assert!(matches!(error_for(&[], "Prod (EU)"), FleetEntryError::Name(..)));
         assert_eq!(
-            error(&["--label=a=1", "--label=a=2"], "prod"),
+            error_for(&["--label=a=1", "--label=a=2"], "prod"),
             FleetEntryError::DuplicateLabel("a".into())
         );
     }

@@ -39,7 +39,7 @@ pub enum InitError {
     Generate(#[from] GenerateError),
     /// The async runtime could not be started.
     #[error("failed to start the async runtime: {0}")]
-    Network(io::Error),
+    Runtime(io::Error),
     /// The cluster could not be prepared.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
@@ -49,7 +49,7 @@ pub enum InitError {
 }
 
 /// The subdirectory of `--dir` for the API server's files.
-const API_SERVER: &str = "apiserver";
+const API_SERVER_DIR: &str = "apiserver";
 /// The file for the API server's serving CA.
 const API_SERVER_CA: &str = "api-server-ca.crt";
 /// The file for the issuer's own kubeconfig.
@@ -72,15 +72,15 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
     let idp_ca = options.idp_ca.as_deref().map(read_cas).transpose()?;
     let cluster_id = keys::unique_name(&options.cluster, random)?;
     let addresses = Addresses::new(options);
-    let mut outputs = keys::generate(&addresses.for_api_servers(), now, random)?;
-    let administrator = options.kubeconfig.as_deref();
+    let mut outputs = keys::generate(&addresses.webhook_host_port(), now, random)?;
+    let admin_kubeconfig = options.kubeconfig.as_deref();
     let cluster =
-        administrator.map(|file| Ok::<_, InitError>(run_blocking(cluster::prepare(file, options, now))??));
+        admin_kubeconfig.map(|file| Ok::<_, InitError>(run_blocking(cluster::prepare(file, options, now))??));
     let cluster = cluster.transpose()?;
 
     outputs.extend(apiserver::files(options, cluster.as_ref()));
     if options.gateway {
-        outputs.retain(|output| !output.name.starts_with(API_SERVER) && !output.name.starts_with("webhook"));
+        outputs.retain(|output| !output.name.starts_with(API_SERVER_DIR) && !output.name.starts_with("webhook"));
     }
     let mut api_server = None;
     if let Some(cluster) = cluster {
@@ -97,7 +97,7 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
             certificate_authority: api_server.and_then(|server| server.certificate_authority),
         });
     }
-    let found = Discovered {
+    let discovered = Discovered {
         cluster_id,
         addresses,
         api_server,
@@ -106,13 +106,13 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
     // Write issuer.yaml last, so that its presence shows that all other files were written.
     outputs.push(OutputFile::public(
         "issuer.yaml",
-        template::render(options, &found),
+        template::render(options, &discovered),
     ));
-    write_all(&options.dir, &outputs)?;
+    write_files(&options.dir, &outputs)?;
     match RuntimeConfig::load(&options.dir.join("issuer.yaml"), now) {
         Ok(RuntimeConfig { cluster, .. }) => {
             let line = setup_line(&cluster.url, cluster.issuer_ca.as_deref());
-            Ok(template::next_steps(options, &found, &line))
+            Ok(template::next_steps(options, &discovered, &line))
         }
         // The generated configuration does not load, so an option has an invalid value.
         Err(error) => {
@@ -120,7 +120,7 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
             for output in &outputs {
                 drop(fs::remove_file(options.dir.join(output.name)));
             }
-            drop(fs::remove_dir(options.dir.join(API_SERVER)));
+            drop(fs::remove_dir(options.dir.join(API_SERVER_DIR)));
             Err(InitError::Options(error.problem))
         }
     }
@@ -130,34 +130,34 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
 /// `init` can be called from async code.
 fn run_blocking<T>(future: impl Future<Output = T>) -> Result<T, InitError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    Ok(runtime.map_err(InitError::Network)?.block_on(future))
+    Ok(runtime.map_err(InitError::Runtime)?.block_on(future))
 }
 
 fn read_cas(path: &Path) -> Result<String, InitError> {
-    let file = fs::read(path).map_err(|error| InitError::Io(path.to_owned(), error))?;
-    pki::extract_certificates(&file).ok_or_else(|| InitError::NoCertificate(path.to_owned()))
+    let bytes = fs::read(path).map_err(|error| InitError::Io(path.to_owned(), error))?;
+    pki::extract_certificates(&bytes).ok_or_else(|| InitError::NoCertificate(path.to_owned()))
 }
 
-fn write_all(dir: &Path, outputs: &[OutputFile]) -> Result<(), InitError> {
-    let failed = |path: &Path| {
+fn write_files(dir: &Path, outputs: &[OutputFile]) -> Result<(), InitError> {
+    let io_error = |path: &Path| {
         let path = path.to_owned();
         move |error| InitError::Io(path, error)
     };
     for output in outputs {
         let path = dir.join(output.name);
         let parent = path.parent().expect("the path is inside `dir`");
-        let mut directory = fs::DirBuilder::new();
-        directory.recursive(true).mode(0o700);
-        directory.create(parent).map_err(failed(parent))?;
+        let mut dir_builder = fs::DirBuilder::new();
+        dir_builder.recursive(true).mode(0o700);
+        dir_builder.create(parent).map_err(io_error(parent))?;
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(output.mode)
             .open(&path)
-            .map_err(failed(&path))?;
+            .map_err(io_error(&path))?;
         file.write_all(output.content.as_bytes())
             .and_then(|()| file.sync_all())
-            .map_err(failed(&path))?;
+            .map_err(io_error(&path))?;
     }
     Ok(())
 }

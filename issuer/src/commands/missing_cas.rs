@@ -21,36 +21,37 @@ use crate::config::sections::signer::key_header;
 /// How long running replicas need to copy and reload the Secret, with a safety margin.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Writes the missing CAs to the `shared` Secret or, if there is no Secret, to their configured files. An invalid configuration is ignored
+/// Writes the missing CAs to `secret` or, if there is no Secret, to their configured files. An invalid configuration is ignored
 /// here and reported when it is loaded.
-pub(super) async fn create(file: &Path, shared: Option<&KeySecret>, now: i64) -> Result<(), BoxError> {
+pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: i64) -> Result<(), BoxError> {
     let Some(configuration) = Configuration::read_without_files(file) else {
         return Ok(());
     };
     let mut was_missing = false;
     // If another replica creates the CAs first, the next iteration finds nothing missing.
     loop {
-        let mut missing = for_pods(&configuration, now)?;
-        missing.extend(for_signer(&configuration, now).await?);
+        let mut missing = new_pod_ca(&configuration, now)?;
+        missing.extend(new_signer_ca(&configuration, now).await?);
         if missing.is_empty() {
             break;
         }
         was_missing = true;
-        match shared {
-            Some(shared) => shared.add(&missing).await?,
+        match secret {
+            Some(secret) => secret.add(&missing).await?,
             None => missing.iter().try_for_each(|(path, text)| {
                 append(path, text).map_err(|error| format!("{}: {error}", path.display()))
             })?,
         }
     }
-    if was_missing && shared.is_some() && configuration.signer.is_switching() {
+    if was_missing && secret.is_some() && configuration.signer.is_switching() {
         tracing::info!("waiting for the other replicas to load the new key");
         tokio::time::sleep(PROPAGATION_TIMEOUT).await;
     }
     Ok(())
 }
 
-async fn for_signer(configuration: &Configuration, now: i64) -> Result<Option<(PathBuf, String)>, BoxError> {
+/// Returns the CA file's path and the text to append to it, if the key in the key service has no entry there yet.
+async fn new_signer_ca(configuration: &Configuration, now: i64) -> Result<Option<(PathBuf, String)>, BoxError> {
     let signer = &configuration.signer;
     let Some(((name, path), service)) = signer
         .external_key()
@@ -58,17 +59,17 @@ async fn for_signer(configuration: &Configuration, now: i64) -> Result<Option<(P
     else {
         return Ok(None);
     };
-    let (heading, path) = (key_header(&name), configuration.directory().join(path));
+    let (header, path) = (key_header(&name), configuration.directory().join(path));
     let text = if path.exists() {
         fs::read_to_string(&path)?
     } else {
         String::new()
     };
     let certificates = |text: &str| pki::extract_certificates(text.as_bytes()).unwrap_or_default();
-    if let Some((_, own)) = text.replace('\r', "").rsplit_once(&format!("{heading}\n")) {
+    if let Some((_, after_header)) = text.replace('\r', "").rsplit_once(&format!("{header}\n")) {
         // Start even if the key service is unreachable. But fail if the key does not match its certificate, so that a rollout does not
         // replace a working replica with one that cannot sign.
-        return match matches_certificate(&*service, &certificates(own), now).await {
+        return match matches_certificate(&*service, &certificates(after_header), now).await {
             Some(false) => Err(format!(
                 "the key `{name}` no longer matches its CA certificate: configure a new key or key version, or remove this key's header \
                  line and certificate from {}",
@@ -82,10 +83,11 @@ async fn for_signer(configuration: &Configuration, now: i64) -> Result<Option<(P
     if matches_certificate(&*service, &pem, now).await != Some(true) {
         pem = create_ca(service, unique_name("gatepass", &SystemRandom::new())?, now).await?;
     }
-    Ok(Some((path, format!("\n{heading}\n{pem}"))))
+    Ok(Some((path, format!("\n{header}\n{pem}"))))
 }
 
-fn for_pods(configuration: &Configuration, now: i64) -> Result<Vec<(PathBuf, String)>, BoxError> {
+/// Returns the paths and contents of a new CA for pod certificates, if one is configured and neither of its files exists.
+fn new_pod_ca(configuration: &Configuration, now: i64) -> Result<Vec<(PathBuf, String)>, BoxError> {
     let Some(files) = &configuration.pod_certificates else {
         return Ok(Vec::new());
     };

@@ -89,7 +89,7 @@ pub(super) async fn run(
             .await
         }
         RecordingsCommand::Play { session, speed } => {
-            let playback = select(session, console, now).await?;
+            let playback = open_playback(session, console, now).await?;
             let result = tokio::select! {
                 result = play(playback, speed, console) => result,
                 Ok(()) = tokio::signal::ctrl_c() => Ok(()),
@@ -103,7 +103,7 @@ pub(super) async fn run(
             if console.is_terminal && matches!(output, ExportFormat::RawOutput | ExportFormat::RawInput) {
                 return Err(RecordingsError::RawToTerminal);
             }
-            export(select(session, console, now).await?, output, console).await
+            export(open_playback(session, console, now).await?, output, console).await
         }
     };
     match console.out.flush().map_err(Into::into).and(result) {
@@ -131,7 +131,7 @@ async fn list(
     }
 }
 
-async fn select(
+async fn open_playback(
     session: OneSession,
     console: &mut Console<'_>,
     now: i64,
@@ -149,25 +149,25 @@ async fn select(
             several => return Err(RecordingsError::Ambiguous(several.len())),
         },
     };
-    archive.play(id, session.audit_log.as_deref()).await
+    archive.into_playback(id, session.audit_log.as_deref()).await
 }
 
 async fn play(mut playback: Playback, speed: u32, console: &mut Console<'_>) -> Result<(), RecordingsError> {
     let details = summary::details(&playback.header);
     writeln!(console.err, "{details}")?;
-    let (mut screen, mut shown_at) = (Sanitizer::for_terminal(), 0.0);
+    let (mut sanitizer, mut last_pause_at) = (Sanitizer::for_terminal(), 0.0);
     while let Some(Event(time, kind, data)) = playback.next().await {
         if console.is_terminal {
-            let pause = Duration::try_from_secs_f64(time - shown_at).unwrap_or_default() / speed;
+            let pause = Duration::try_from_secs_f64(time - last_pause_at).unwrap_or_default() / speed;
             // Sleeping takes at least a millisecond, so add up short pauses until they are long enough to sleep for.
             if pause >= Duration::from_millis(5) {
                 console.out.flush()?;
                 tokio::time::sleep(pause.min(MAX_PAUSE)).await;
-                shown_at = time;
+                last_pause_at = time;
             }
         }
         if kind == Kind::Output {
-            console.out.write_all(screen.filter(&data).as_bytes())?;
+            console.out.write_all(sanitizer.filter(&data).as_bytes())?;
         } else if let Some(note) = summary::note(kind, &data) {
             console.out.flush()?;
             console.err.write_all(note.as_bytes())?;
@@ -186,7 +186,7 @@ async fn export(
     format: ExportFormat,
     console: &mut Console<'_>,
 ) -> Result<(), RecordingsError> {
-    if let Some(size) = playback.first_size().await {
+    if let Some(size) = playback.initial_size().await {
         (playback.header.width, playback.header.height) = size;
     }
     let mut exporter = Exporter::start(format, &playback.header, console.out)?;

@@ -51,7 +51,7 @@ const NOTIFICATION_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Checks the configuration, binds the listeners, and serves until SIGTERM or SIGINT.
 pub(super) async fn serve(
     file: PathBuf,
-    secret: Option<String>,
+    secret_name: Option<String>,
     publish_ca: Option<String>,
     clock: Clock,
 ) -> Result<(), CommandError> {
@@ -61,14 +61,14 @@ pub(super) async fn serve(
     let mut interrupt = signal(SignalKind::interrupt()).map_err(io_error("cannot listen for SIGINT"))?;
     raise_open_file_limit();
     let loaded_at = clock();
-    let (own_keys, is_new) = match secret {
+    let (key_secret, has_new_keys) = match secret_name {
         Some(name) => {
             let (keys, are_new) = KeySecret::start(name, loaded_at, &SystemRandom::new()).await?;
             (Some(keys), are_new)
         }
         None => (None, false),
     };
-    missing_cas::create(&file, own_keys.as_ref(), loaded_at)
+    missing_cas::create(&file, key_secret.as_ref(), loaded_at)
         .await
         .map_err(CommandError::Ca)?;
     let configuration = Configuration::read(&file)?;
@@ -82,7 +82,7 @@ pub(super) async fn serve(
     let publisher = publish_ca
         .map(|name| CaPublisher::new(name, serving_ca))
         .transpose()?;
-    let (audit, writer) = open_audit(&configuration).map_err(io_error("cannot open the audit log"))?;
+    let (audit, audit_writer) = open_audit(&configuration).map_err(io_error("cannot open the audit log"))?;
     log_configuration_warnings(&configuration, &config.rules);
     if let Some(Err(error)) = config
         .notifications
@@ -91,7 +91,7 @@ pub(super) async fn serve(
     {
         tracing::error!(%error, "notifications will fail until this is fixed");
     }
-    let keys = Arc::new(JwksSources::new(config.cluster.idps())?);
+    let jwks = Arc::new(JwksSources::new(config.cluster.idps())?);
     let listeners = Listeners::bind(&configuration).await?;
 
     let revocations = Arc::new(RevocationCache::new(config.mode));
@@ -100,20 +100,20 @@ pub(super) async fn serve(
     let api_server = store::client_config(kubeconfig).await?;
     let store = Store::new(api_server.clone(), Arc::clone(&revocations), Arc::clone(&clock))?;
     let store = Arc::new(store);
-    let (mut serving, tls) = (vec![config.serving], Arc::new(ArcSwap::new(config.tls)));
+    let (mut validities, tls) = (vec![config.validity], Arc::new(ArcSwap::new(config.tls)));
     let (mut webhook_clients, mut webhook_tls) = (Arc::default(), None);
     if let Some(webhooks) = config.webhooks {
-        serving.push(webhooks.serving);
-        webhook_clients = webhooks.names;
+        validities.push(webhooks.validity);
+        webhook_clients = webhooks.client_names;
         webhook_tls = Some(Arc::new(ArcSwap::new(webhooks.tls)));
     }
-    let current = Arc::new(ArcSwap::from_pointee(ActiveConfig {
+    let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig {
         cluster: Arc::new(config.cluster),
         signer: config.signer,
         web: Arc::new(config.web),
         recording: config.recording,
         notifications: config.notifications,
-        jwks: Arc::clone(&keys),
+        jwks: Arc::clone(&jwks),
         webhook_clients,
         rules: Arc::new(config.rules),
     }));
@@ -127,49 +127,49 @@ pub(super) async fn serve(
     let (limits, gateway) = (configuration.limits, configuration.gateway);
     let reloader = Reloader::new(ReloadTargets {
         clock: Arc::clone(&clock),
-        started: configuration,
-        serving,
-        config: Arc::clone(&current),
+        startup: configuration,
+        validities,
+        config: Arc::clone(&active_config),
         tls: Arc::clone(&tls),
         webhook_tls: webhook_tls.clone(),
         status: Arc::clone(&status),
     });
-    let mut background = JoinSet::new();
-    background.spawn(reloader.run(hangup));
-    background.spawn(Arc::clone(&store).watch_forever());
-    if let Some(own_keys) = own_keys {
-        background.spawn(own_keys.sync_forever());
+    let mut background_tasks = JoinSet::new();
+    background_tasks.spawn(reloader.run(hangup));
+    background_tasks.spawn(Arc::clone(&store).watch_forever());
+    if let Some(key_secret) = key_secret {
+        background_tasks.spawn(key_secret.sync_forever());
     }
     if let Some(publisher) = publisher {
-        background.spawn(publisher.publish_forever());
+        background_tasks.spawn(publisher.publish_forever());
     }
 
-    if let Some(pod_ca) = config.pods {
+    if let Some(pod_ca) = config.pod_ca {
         let client = api_server::client(&api_server).map_err(ConnectError::from)?;
         let signer = PodSigner {
             ca: pod_ca,
             client,
             audit: audit.clone(),
             clock: Arc::clone(&clock),
-            cluster_id: current.load().cluster.id.clone(),
+            cluster_id: active_config.load().cluster.id.clone(),
         };
-        background.spawn(signer.run());
+        background_tasks.spawn(signer.run());
     }
 
     let health = routes::health_router(Health {
-        config: Arc::clone(&current),
+        config: Arc::clone(&active_config),
         readiness: readiness.clone(),
         config_status: status,
         revocations: Arc::clone(&revocations),
         metrics: Arc::clone(&metrics),
-        is_new: Arc::new(is_new.into()),
+        is_new: Arc::new(has_new_keys.into()),
         clock: Arc::clone(&clock),
     });
-    let (notifier, outbox) = Notifier::new(Arc::clone(&current), Arc::clone(&metrics));
+    let (notifier, outbox) = Notifier::new(Arc::clone(&active_config), Arc::clone(&metrics));
     let delivery = tokio::spawn(outbox.run(Arc::clone(&store), Arc::clone(&clock)));
     let app = App {
         notifier,
-        config: current,
+        config: active_config,
         findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),
         activity: Arc::default(),
         metrics,
@@ -183,11 +183,11 @@ pub(super) async fn serve(
         let max_age = settings.streams.max_age.map(|age| age.0);
         let gateway = Gateway::new(app.clone(), &api_server, settings.max_connections, max_age)?;
         let gateway = Arc::new(gateway);
-        background.spawn(Arc::clone(&gateway).reauthorize_streams());
+        background_tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
         Ok::<_, ConnectError>(gateway)
     });
     let gateway = gateway.transpose()?;
-    let connections = Limits {
+    let connection_limits = Limits {
         max_connections: limits.max_connections,
         evicts_unauthenticated: false,
         handshake_timeout: READ_TIMEOUT,
@@ -196,43 +196,43 @@ pub(super) async fn serve(
         shutdown_timeout: limits.shutdown_timeout.0,
     };
     // Health checks and webhooks stop last, because API servers still call the webhooks while in-flight requests drain.
-    let (stop, stopping) = watch::channel(false);
-    let health_connections = Limits {
+    let (stop_sender, stop_receiver) = watch::channel(false);
+    let health_limits = Limits {
         max_connections: 64,
-        ..connections
+        ..connection_limits
     };
-    let mut others = JoinSet::new();
-    others.spawn(server::serve(
+    let mut auxiliary_servers = JoinSet::new();
+    auxiliary_servers.spawn(server::serve(
         listeners.health,
         None,
         health,
-        health_connections,
-        wait_for_stop(stopping.clone()),
+        health_limits,
+        wait_for_stop(stop_receiver.clone()),
     ));
     if let (Some(listener), Some(tls)) = (listeners.webhooks, webhook_tls) {
         let router = routes::webhooks_router(app.clone());
-        others.spawn(server::serve(
+        auxiliary_servers.spawn(server::serve(
             listener,
             Some(tls),
             router,
-            connections,
-            wait_for_stop(stopping),
+            connection_limits,
+            wait_for_stop(stop_receiver),
         ));
     }
     let become_ready = async {
         // Wait for the identity providers' metadata before reporting ready. Until a provider's supported scopes are known, logins would not
         // request the `groups` scope.
-        keys.wait_for_first_fetch().await;
+        jwks.wait_for_first_fetch().await;
         readiness.set(true);
         pending().await
     };
-    let mut is_broken = false;
+    let mut has_task_stopped = false;
     let shutdown = async {
         tokio::select! {
             () = become_ready => {}
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
-            _ = background.join_next() => is_broken = true,
+            _ = background_tasks.join_next() => has_task_stopped = true,
         }
         readiness.set(false);
         tracing::info!("shutting down: finishing requests in flight");
@@ -243,18 +243,18 @@ pub(super) async fn serve(
         routes::router(app, gateway),
         Limits {
             evicts_unauthenticated: true,
-            ..connections
+            ..connection_limits
         },
         shutdown,
     )
     .await;
-    stop.send_replace(true);
-    while others.join_next().await.is_some() {}
-    background.shutdown().await;
+    stop_sender.send_replace(true);
+    while auxiliary_servers.join_next().await.is_some() {}
+    background_tasks.shutdown().await;
     // The last clone of the audit log has been dropped, so the writer exits once its queue is empty. The timeout is needed because the
     // writer blocks forever if nothing reads standard output.
-    let written = tokio::task::spawn_blocking(move || writer.join());
-    if tokio::time::timeout(connections.shutdown_timeout, written)
+    let audit_flush = tokio::task::spawn_blocking(move || audit_writer.join());
+    if tokio::time::timeout(connection_limits.shutdown_timeout, audit_flush)
         .await
         .is_err()
     {
@@ -267,7 +267,7 @@ pub(super) async fn serve(
         tracing::error!("timed out sending the queued notifications; they are lost");
     }
     tracing::info!("shutdown complete");
-    if is_broken {
+    if has_task_stopped {
         return Err(CommandError::TaskStopped);
     }
     Ok(())
@@ -276,11 +276,11 @@ pub(super) async fn serve(
 /// Raises the open file limit to the hard limit. Each connection needs a file descriptor, and the usual soft limit is 1024.
 fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
-    let highest = Rlimit {
+    let raised_limit = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    if let Err(error) = setrlimit(Resource::Nofile, highest) {
+    if let Err(error) = setrlimit(Resource::Nofile, raised_limit) {
         tracing::warn!(%error, "failed to raise the open file limit");
     }
 }
@@ -329,8 +329,8 @@ impl Listeners {
         let (clients, address) = bind("listen.address", listen.address).await?;
         let (health, health_address) = bind("listen.healthAddress", listen.health_address).await?;
         let (mut webhooks, mut webhooks_address) = (None, None);
-        if let Some(configured) = &configuration.webhooks {
-            let (listener, address) = bind("webhooks.address", configured.address).await?;
+        if let Some(section) = &configuration.webhooks {
+            let (listener, address) = bind("webhooks.address", section.address).await?;
             (webhooks, webhooks_address) = (Some(listener), Some(tracing::field::display(address)));
         }
         let cluster = &configuration.cluster;
@@ -348,7 +348,7 @@ impl Listeners {
 
 /// Binds a listener and returns its actual address, because port 0 selects any free port.
 async fn bind(key: &str, address: SocketAddr) -> Result<(TcpListener, SocketAddr), CommandError> {
-    let bound = async {
+    let attempt = async {
         let listener = match TcpListener::bind(address).await {
             // Fall back to the IPv4 wildcard address on hosts without IPv6.
             Err(error)
@@ -357,12 +357,12 @@ async fn bind(key: &str, address: SocketAddr) -> Result<(TcpListener, SocketAddr
             {
                 TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await?
             }
-            bound => bound?,
+            result => result?,
         };
         let address = listener.local_addr()?;
         Ok((listener, address))
     };
-    bound
+    attempt
         .await
         .map_err(io_error(format!("cannot listen on {key} {address}")))
 }

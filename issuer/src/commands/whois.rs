@@ -28,15 +28,15 @@ pub enum WhoisError {
     #[error("invalid ID token: {0}")]
     Token(#[from] id_token::Error),
     #[error("the claim `iss` must be the URL of an identity provider in this configuration, but it is {0}")]
-    Issuer(String),
+    UnknownIssuer(String),
     #[error("cannot log in: {0}")]
     Login(String),
     #[error("a login with these claims would be rejected: {0}")]
-    Refused(#[from] mapping::Error),
+    Rejected(#[from] mapping::Error),
 }
 
 /// Reads claims from a file that contains a JSON object or an ID token. The token is not verified.
-pub(crate) fn read(file: &Path) -> Result<Map<String, Value>, WhoisError> {
+pub(crate) fn read_claims(file: &Path) -> Result<Map<String, Value>, WhoisError> {
     let text = match file == "-" {
         true => io::read_to_string(io::stdin()),
         false => fs::read_to_string(file),
@@ -70,28 +70,28 @@ pub(crate) fn whois(
 ) -> Result<(String, Result<(), mapping::Error>), WhoisError> {
     let issuer = claims.get("iss").and_then(Value::as_str);
     let authenticator = authenticator_for(authenticators, issuer)
-        .ok_or_else(|| WhoisError::Issuer(issuer.map_or("missing".to_owned(), |url| format!("{url:?}"))))?;
+        .ok_or_else(|| WhoisError::UnknownIssuer(issuer.map_or("missing".to_owned(), |url| format!("{url:?}"))))?;
     let mut report = String::new();
-    let mut line = |name: &str, value: &str| {
+    let mut add_line = |name: &str, value: &str| {
         writeln!(report, "{name:<26}{}", sanitize(value, MAX_VALUE_LEN))
             .expect("writing to a String cannot fail");
     };
     for verdict in authenticator.rule_results(claims) {
         let outcome = if verdict.result.is_ok() { "yes" } else { "NO" };
-        line(&verdict.location, &format!("{outcome:<5}{}", verdict.rule));
+        add_line(&verdict.location, &format!("{outcome:<5}{}", verdict.rule));
     }
     let identity = match authenticator.identity(claims) {
         Ok(identity) => identity,
-        Err(refusal) => return Ok((report, Err(refusal))),
+        Err(error) => return Ok((report, Err(error))),
     };
-    line("username", identity.username());
-    line("groups", &identity.groups().join(", "));
-    line("uid", identity.uid());
+    add_line("username", identity.username());
+    add_line("groups", &identity.groups().join(", "));
+    add_line("uid", identity.uid());
     for (key, values) in identity.extra() {
-        line(key, &values.join(", "));
+        add_line(key, &values.join(", "));
     }
     for warning in identity.warnings() {
-        line("warning", warning);
+        add_line("warning", warning);
     }
     Ok((report, Ok(())))
 }

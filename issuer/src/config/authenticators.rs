@@ -26,8 +26,8 @@ impl Names {
 }
 
 impl Configuration {
-    /// Loads only the authenticators, without reading any referenced file. This lets rule changes be reviewed where the keys are not
-    /// available.
+    /// Loads only the authenticators, without reading any referenced file. This lets rule changes be reviewed on a machine that does not
+    /// have the private keys.
     pub fn read_authenticators(file: &Path) -> Result<Vec<JwtAuthenticator>, ConfigError> {
         let load = || {
             let text = fs::read_to_string(file).map_err(InvalidSetting::without_key)?;
@@ -41,17 +41,17 @@ impl Configuration {
     /// logins.
     pub fn group_prefix_conflict(&self) -> Option<InvalidSetting> {
         let providers = &self.authentication.jwt;
-        let prefix =
-            |one: &file::IdentityProvider| Some(one.claim_mappings.groups.as_ref()?.prefix()?.to_owned());
-        providers.iter().enumerate().find_map(|(position, one)| {
-            let own = prefix(one)?;
+        let group_prefix =
+            |provider: &file::IdentityProvider| Some(provider.claim_mappings.groups.as_ref()?.prefix()?.to_owned());
+        providers.iter().enumerate().find_map(|(position, provider)| {
+            let prefix = group_prefix(provider)?;
             let conflicts = |other: &file::IdentityProvider| {
-                prefix(other).as_ref() == Some(&own) && !(one.shared_groups && other.shared_groups)
+                group_prefix(other).as_ref() == Some(&prefix) && !(provider.shared_groups && other.shared_groups)
             };
-            let other = providers[..position].iter().position(conflicts)?;
-            Some(InvalidSetting::new(format!("authentication.jwt[{position}].claimMappings.groups.prefix"), format!("{own:?} is already \
-             used by jwt[{other}], so groups with the same name at both providers get the same permissions. Give each provider its own \
-             prefix (in an expression: `'okta:' + …`), or set `sharedGroups: true` on both if this is intended")))
+            let earlier = providers[..position].iter().position(conflicts)?;
+            Some(InvalidSetting::new(format!("authentication.jwt[{position}].claimMappings.groups.prefix"), format!("{prefix:?} is already \
+             used by jwt[{earlier}], so groups with the same name at both providers get the same permissions. Give each provider its \
+             own prefix (in an expression: `'okta:' + …`), or set `sharedGroups: true` on both if this is intended")))
         })
     }
 }
@@ -60,84 +60,84 @@ impl Configuration {
 pub(super) fn build_authenticators(
     providers: &[file::IdentityProvider],
 ) -> Result<Vec<JwtAuthenticator>, InvalidSetting> {
-    for (position, one) in providers.iter().enumerate() {
-        for (before, other) in providers[..position].iter().enumerate() {
-            if one.issuer.url == other.issuer.url {
+    for (position, provider) in providers.iter().enumerate() {
+        for (earlier, other) in providers[..position].iter().enumerate() {
+            if provider.issuer.url == other.issuer.url {
                 return Err(InvalidSetting::new(
                     format!("authentication.jwt[{position}].issuer.url"),
-                    format!("duplicate of jwt[{before}]: list each provider only once"),
+                    format!("duplicate of jwt[{earlier}]: list each provider only once"),
                 ));
             }
             // Require distinct prefixes, so that users of two providers cannot get the same username.
-            let prefix = one.claim_mappings.username.prefix();
+            let prefix = provider.claim_mappings.username.prefix();
             if prefix == other.claim_mappings.username.prefix() {
                 let prefix = prefix.unwrap_or_default();
                 return Err(InvalidSetting::new(
                     format!("authentication.jwt[{position}].claimMappings.username.prefix"),
                     format!(
-                        "{prefix:?} is already used by jwt[{before}]: each identity provider needs its own prefix (in an expression: \
+                        "{prefix:?} is already used by jwt[{earlier}]: each identity provider needs its own prefix (in an expression: \
                          `'okta:' + …`)"
                     ),
                 ));
             }
         }
     }
-    let usernames = providers
+    let username_prefixes = providers
         .iter()
-        .filter_map(|one| one.claim_mappings.username.prefix());
-    let groups = providers
+        .filter_map(|provider| provider.claim_mappings.username.prefix());
+    let group_prefixes = providers
         .iter()
-        .filter_map(|one| one.claim_mappings.groups.as_ref()?.prefix());
-    let build = |(position, one): (usize, &file::IdentityProvider)| {
+        .filter_map(|provider| provider.claim_mappings.groups.as_ref()?.prefix());
+    let build = |(position, provider): (usize, &file::IdentityProvider)| {
         let key = format!("authentication.jwt[{position}]");
-        let mut authenticator = build_authenticator(one, &key)?;
+        let mut authenticator = build_authenticator(provider, &key)?;
         let mapping = &mut authenticator.mapping;
-        mapping.other_username_prefixes = longer(mapping.username.prefix(), usernames.clone());
-        mapping.other_group_prefixes = longer(
+        mapping.other_username_prefixes = prefixes_extending(mapping.username.prefix(), username_prefixes.clone());
+        mapping.other_group_prefixes = prefixes_extending(
             mapping.groups.as_ref().and_then(NameSource::prefix),
-            groups.clone(),
+            group_prefixes.clone(),
         );
-        examples(one, &authenticator, &key)?;
+        check_examples(provider, &authenticator, &key)?;
         Ok::<_, InvalidSetting>(authenticator)
     };
     providers.iter().enumerate().map(build).collect()
 }
 
-/// The prefixes that begin with `own` and are longer.
-fn longer<'a>(own: Option<&str>, prefixes: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let longer = prefixes.filter(|prefix| own.is_some_and(|own| *prefix != own && prefix.starts_with(own)));
-    longer.map(str::to_owned).collect()
+/// The prefixes that begin with `base` and are longer.
+fn prefixes_extending<'a>(base: Option<&str>, prefixes: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let extensions = prefixes.filter(|prefix| base.is_some_and(|base| *prefix != base && prefix.starts_with(base)));
+    extensions.map(str::to_owned).collect()
 }
 
 /// Checks that each configured example maps to its expected username and groups.
-fn examples(
-    from: &file::IdentityProvider,
+fn check_examples(
+    provider: &file::IdentityProvider,
     authenticator: &JwtAuthenticator,
     key: &str,
 ) -> Result<(), InvalidSetting> {
-    for (position, example) in from.examples.iter().enumerate() {
-        let found = authenticator.identity(&example.claims);
-        let (username, groups) = match &found {
+    for (position, example) in provider.examples.iter().enumerate() {
+        let result = authenticator.identity(&example.claims);
+        let (username, groups) = match &result {
             Ok(identity) => (Some(identity.username()), identity.groups().iter().collect()),
             Err(_) => (None, BTreeSet::new()),
         };
         if username != example.username.as_deref() || groups != example.groups.iter().collect() {
-            let found = match &found {
-                Ok(one) => format!("username {:?} with groups {:?}", one.username(), one.groups()),
-                Err(refusal) => format!("no user (the login is rejected: {refusal})"),
+            let actual = match &result {
+                Ok(identity) => format!("username {:?} with groups {:?}", identity.username(), identity.groups()),
+                Err(error) => format!("no user (the login is rejected: {error})"),
             };
             return Err(InvalidSetting::new(
                 format!("{key}.examples[{position}]"),
-                format!("the example does not match the mapping: these claims map to {found}"),
+                format!("the example does not match the mapping: these claims map to {actual}"),
             ));
         }
     }
     Ok(())
 }
 
-fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAuthenticator, InvalidSetting> {
-    let audiences = &from.issuer.audiences;
-    let clients = match &from.clients {
+fn build_authenticator(provider: &file::IdentityProvider, key: &str) -> Result<JwtAuthenticator, InvalidSetting> {
+    let audiences = &provider.issuer.audiences;
+    let clients = match &provider.clients {
         Some(clients) => clients.clone(),
         None => audiences.iter().map(|id| Client::new(id)).collect(),
     };
@@ -161,8 +161,8 @@ fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAu
                 format!("{id:?} is listed twice"),
             ));
         }
-        // Keep workloads and users on separate clients. A workload client may have `binding: off`, with which a user's stolen ID token
-        // would be accepted with any key.
+        // Keep workloads and users on separate clients. A workload client may set `binding: off`. If users shared that client, anyone
+        // could use a stolen ID token with their own key.
         let is_for_workloads = client.flows.contains(&file::Flow::Workload);
         if is_for_workloads && client.flows.len() > 1 {
             return Err(InvalidSetting::new(
@@ -184,12 +184,12 @@ fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAu
             ));
         }
     }
-    let rules = &from.claim_validation_rules;
+    let rules = &provider.claim_validation_rules;
     // Require a rule for workload clients, because platforms such as GitHub issue ID tokens to anyone.
-    let for_workloads = clients
+    let workload_client = clients
         .iter()
         .find(|client| client.flows.contains(&file::Flow::Workload));
-    if let Some(client) = for_workloads.filter(|_| rules.is_empty()) {
+    if let Some(client) = workload_client.filter(|_| rules.is_empty()) {
         return Err(InvalidSetting::new(
             format!("{key}.claimValidationRules"),
             format!(
@@ -199,19 +199,19 @@ fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAu
             ),
         ));
     }
-    let mapping = mapping(from, key)?;
-    let flow = |flow| match flow {
+    let mapping = build_mapping(provider, key)?;
+    let convert_flow = |flow| match flow {
         file::Flow::Browser => Flow::Browser,
         file::Flow::Device => Flow::Device,
         file::Flow::Workload => Flow::Workload,
     };
-    let client = |client: Client| idp::Client {
+    let convert_client = |client: Client| idp::Client {
         id: client.client_id,
         public_secret: client.public_client_secret,
         scopes: client.scopes,
         parameters: client.parameters,
         redirect_port: client.redirect_port,
-        flows: client.flows.into_iter().map(flow).collect(),
+        flows: client.flows.into_iter().map(convert_flow).collect(),
         binding: match client.binding {
             file::Binding::Required => Binding::Required,
             file::Binding::Off => Binding::Off,
@@ -219,37 +219,37 @@ fn build_authenticator(from: &file::IdentityProvider, key: &str) -> Result<JwtAu
     };
     Ok(JwtAuthenticator {
         idp: IdentityProvider {
-            issuer: from.issuer.url.clone(),
-            clients: clients.into_iter().map(client).collect(),
-            max_token_age: from.max_token_age.0,
-            certificate_authority: from.issuer.certificate_authority.clone(),
+            issuer: provider.issuer.url.clone(),
+            clients: clients.into_iter().map(convert_client).collect(),
+            max_token_age: provider.max_token_age.0,
+            certificate_authority: provider.issuer.certificate_authority.clone(),
         },
         mapping,
     })
 }
 
 /// Builds the claim mapping, with the same validation that the API server applies to this section.
-fn mapping(from: &file::IdentityProvider, key: &str) -> Result<Mapping, InvalidSetting> {
-    let mappings = &from.claim_mappings;
-    let names = |names: &Names, name| {
+fn build_mapping(provider: &file::IdentityProvider, key: &str) -> Result<Mapping, InvalidSetting> {
+    let mappings = &provider.claim_mappings;
+    let build_source = |names: &Names, field| {
         let Names {
             claim,
             prefix,
             expression,
         } = names;
-        source(claim.as_ref(), prefix.as_deref(), expression.as_ref())
-            .map_err(|problem| InvalidSetting::new(format!("{key}.claimMappings.{name}"), problem))
+        name_source(claim.as_ref(), prefix.as_deref(), expression.as_ref())
+            .map_err(|problem| InvalidSetting::new(format!("{key}.claimMappings.{field}"), problem))
     };
     let mapping = Mapping {
-        rules: rules(&from.claim_validation_rules, key)?,
+        rules: build_rules(&provider.claim_validation_rules, key)?,
         groups: mappings
             .groups
             .as_ref()
-            .map(|groups| names(groups, "groups"))
+            .map(|groups| build_source(groups, "groups"))
             .transpose()?,
         uid: match &mappings.uid {
             Some(file::Uid { claim, expression }) => {
-                let uid = source(claim.as_ref(), claim.as_ref().map(|_| ""), expression.as_ref());
+                let uid = name_source(claim.as_ref(), claim.as_ref().map(|_| ""), expression.as_ref());
                 Some(uid.map_err(|problem| InvalidSetting::new(format!("{key}.claimMappings.uid"), problem))?)
             }
             None => None,
@@ -259,13 +259,13 @@ fn mapping(from: &file::IdentityProvider, key: &str) -> Result<Mapping, InvalidS
             .iter()
             .map(|extra| (extra.key.clone(), extra.value_expression.0.clone()))
             .collect(),
-        user_rules: from
+        user_rules: provider
             .user_validation_rules
             .iter()
             .map(|rule| condition(&rule.expression.0, &rule.message))
             .collect(),
-        never_verifies_email: is_entra(&from.issuer.url),
-        ..Mapping::new(names(&mappings.username, "username")?)
+        never_verifies_email: is_entra(&provider.issuer.url),
+        ..Mapping::new(build_source(&mappings.username, "username")?)
     };
     for (position, (extra, _)) in mapping.extra.iter().enumerate() {
         if mapping.extra[..position].iter().any(|(other, _)| other == extra) {
@@ -289,7 +289,7 @@ fn mapping(from: &file::IdentityProvider, key: &str) -> Result<Mapping, InvalidS
     Ok(mapping)
 }
 
-fn source(
+fn name_source(
     claim: Option<&String>,
     prefix: Option<&str>,
     expression: Option<&CelExpression<CLAIMS>>,
@@ -306,8 +306,8 @@ fn source(
     }
 }
 
-fn rules(rules: &[file::ClaimRule], key: &str) -> Result<Vec<Rule>, InvalidSetting> {
-    let rule = |(position, rule): (usize, &file::ClaimRule)| {
+fn build_rules(rules: &[file::ClaimRule], key: &str) -> Result<Vec<Rule>, InvalidSetting> {
+    let build_rule = |(position, rule): (usize, &file::ClaimRule)| {
         let key = format!("{key}.claimValidationRules[{position}]");
         if rules[..position]
             .iter()
@@ -335,7 +335,7 @@ fn rules(rules: &[file::ClaimRule], key: &str) -> Result<Vec<Rule>, InvalidSetti
             )),
         }
     };
-    rules.iter().enumerate().map(rule).collect()
+    rules.iter().enumerate().map(build_rule).collect()
 }
 
 fn condition(expression: &Expression, message: &str) -> Condition {

@@ -1,5 +1,4 @@
-//! Builds the objects that the server uses from the configuration: the signer, TLS settings, marker keys, claim mappings and detection
-//! rules.
+//! Builds the objects that the server uses from the configuration: the signer, TLS settings, HMAC keys, claim mappings and detection rules.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +23,7 @@ use zeroize::Zeroizing;
 
 use super::authenticators::build_authenticators;
 use super::file::{self, Configuration, Expected};
-use super::sections::break_glass::kits;
+use super::sections::break_glass::verify_kits;
 use super::sections::notifications::Notifications;
 use super::sections::recording::Recording;
 use super::sections::sudo::roles;
@@ -47,7 +46,7 @@ pub struct RuntimeConfig {
     /// Signs user certificates.
     pub signer: Arc<Signer>,
     /// Signs pod certificates.
-    pub(crate) pods: Option<PodCa>,
+    pub(crate) pod_ca: Option<PodCa>,
     /// Settings for browser access.
     pub web: Web,
     /// Settings for session recording, if it is on.
@@ -57,7 +56,7 @@ pub struct RuntimeConfig {
     /// TLS and proxy settings of the listener for users' clients.
     pub tls: Arc<ListenerConfig>,
     /// The validity period of the serving certificate.
-    pub serving: ServingValidity,
+    pub validity: ServingValidity,
     /// The listener for API servers.
     pub webhooks: Option<Webhooks>,
     /// The usernames and groups that are expected in certificates.
@@ -72,9 +71,9 @@ pub struct Webhooks {
     /// TLS settings, which request a client certificate.
     pub tls: Arc<ListenerConfig>,
     /// The validity period of the serving certificate.
-    pub serving: ServingValidity,
+    pub validity: ServingValidity,
     /// Common names of the client certificates that may call the webhooks.
-    pub names: Arc<[String]>,
+    pub client_names: Arc<[String]>,
 }
 
 impl RuntimeConfig {
@@ -88,38 +87,38 @@ impl RuntimeConfig {
         Self::build(configuration, now).map_err(|problem| ConfigError::new(&configuration.file, problem))
     }
 
-    fn build(from: &Configuration, now: i64) -> Result<Self, InvalidSetting> {
-        let listen = &from.listen.tls;
-        let signer = from.signer.build(from.directory(), now)?;
-        let serving = serving(listen, &from.cluster.url)?;
-        let break_glass = kits(&from.break_glass, &from.cluster.url, from.gateway.is_some())?;
-        let clients = match from.gateway {
+    fn build(config: &Configuration, now: i64) -> Result<Self, InvalidSetting> {
+        let listen_tls = &config.listen.tls;
+        let signer = config.signer.build(config.directory(), now)?;
+        let key_pair = serving_key_pair(listen_tls, &config.cluster.url)?;
+        let break_glass = verify_kits(&config.break_glass, &config.cluster.url, config.gateway.is_some())?;
+        let client_auth = match config.gateway {
             Some(_) => {
-                let own = signer.ca().name_der().map_err(at_key("signer"))?;
-                let kits = break_glass.iter().map(Kit::ca_subject);
-                ClientAuthMode::Any(AnyClientVerifier::new([own].into_iter().chain(kits)))
+                let ca_subject = signer.ca().name_der().map_err(at_key("signer"))?;
+                let kit_subjects = break_glass.iter().map(Kit::ca_subject);
+                ClientAuthMode::Any(AnyClientVerifier::new([ca_subject].into_iter().chain(kit_subjects)))
             }
             None => ClientAuthMode::Disabled,
         };
-        let tls = listener(&from.listen, &serving, clients);
-        let webhooks = from.webhooks.as_ref();
-        let webhooks = webhooks.map(|webhooks| self::webhooks(webhooks, &signer, now));
-        if let Some(kubeconfig) = &from.revocation.kubeconfig {
+        let tls = build_listener(&config.listen, &key_pair, client_auth);
+        let webhooks = config.webhooks.as_ref();
+        let webhooks = webhooks.map(|webhooks| build_webhooks(webhooks, &signer, now));
+        if let Some(kubeconfig) = &config.revocation.kubeconfig {
             // Discard the parser's error message, because it could quote a secret from the file.
             Kubeconfig::from_yaml(&kubeconfig.text)
                 .map_err(|_| InvalidSetting::new("revocation.kubeconfig", "not a valid kubeconfig"))?;
         }
-        let serving_ca = certificates("listen.tls.authority", listen.authority.as_ref())?;
-        let proxy = from.listen.terminating_proxy.as_ref();
+        let serving_ca = extract_certificates("listen.tls.authority", listen_tls.authority.as_ref())?;
+        let proxy = config.listen.terminating_proxy.as_ref();
         let public_ca = match proxy {
-            Some(proxy) => certificates(
+            Some(proxy) => extract_certificates(
                 "listen.terminatingProxy.publicAuthority",
                 proxy.public_authority.as_ref(),
             )?,
             None => serving_ca.clone(),
         };
         if proxy.is_some()
-            && from
+            && config
                 .gateway
                 .is_some_and(|gateway| gateway.bearer_tokens != file::BearerTokens::Always)
         {
@@ -128,20 +127,20 @@ impl RuntimeConfig {
                 "requires `gateway.bearerTokens: always`, because client certificates do not reach the gateway through such a proxy",
             ));
         }
-        let gateway = from.gateway.map(|_| ApiServer {
-            url: from.cluster.url.clone(),
+        let gateway_server = config.gateway.map(|_| ApiServer {
+            url: config.cluster.url.clone(),
             certificate_authority: public_ca.clone(),
         });
-        let api_server = from.cluster.api_server.as_ref().map(|server| {
+        let api_server = config.cluster.api_server.as_ref().map(|server| {
             let ca = server.certificate_authority.as_ref();
             Ok::<_, InvalidSetting>(ApiServer {
                 url: server.url.clone(),
-                certificate_authority: certificates("cluster.apiServer.certificateAuthority", ca)?,
+                certificate_authority: extract_certificates("cluster.apiServer.certificateAuthority", ca)?,
             })
         });
         let limits = [
-            ("limits", from.limits.max_connections),
-            ("gateway", from.gateway.unwrap_or_default().max_connections),
+            ("limits", config.limits.max_connections),
+            ("gateway", config.gateway.unwrap_or_default().max_connections),
         ];
         if let Some((key, _)) = limits.iter().find(|(_, limit)| !(1..=100_000).contains(limit)) {
             return Err(InvalidSetting::new(
@@ -149,8 +148,8 @@ impl RuntimeConfig {
                 "must be from 1 to 100000",
             ));
         }
-        let authenticators = build_authenticators(&from.authentication.jwt)?;
-        if from.gateway.is_none()
+        let authenticators = build_authenticators(&config.authentication.jwt)?;
+        if config.gateway.is_none()
             && let Some(position) = authenticators
                 .iter()
                 .position(|authenticator| !authenticator.mapping.extra.is_empty())
@@ -160,7 +159,7 @@ impl RuntimeConfig {
                 "requires `gateway`, because client certificates cannot carry extra attributes",
             ));
         }
-        if from.web.is_some() && (from.gateway.is_none() || listen.certificate.is_none() && proxy.is_none()) {
+        if config.web.is_some() && (config.gateway.is_none() || listen_tls.certificate.is_none() && proxy.is_none()) {
             // Require a certificate that browsers trust, because a user who dismisses a certificate warning exposes the session cookie to
             // any on-path attacker.
             return Err(InvalidSetting::new(
@@ -169,68 +168,68 @@ impl RuntimeConfig {
                  proxy terminates TLS",
             ));
         }
-        let web = from
+        let web = config
             .web
             .as_ref()
-            .map(|web| web.build(&authenticators, from.directory()));
-        let (browsers, web) = web.transpose()?.unzip();
-        let pods = from.pod_certificates.as_ref().map(|files| {
+            .map(|web| web.build(&authenticators, config.directory()));
+        let (browser_auth, web) = web.transpose()?.unzip();
+        let pod_ca = config.pod_certificates.as_ref().map(|files| {
             PodCa::new(
                 &files.certificate.text,
                 &files.key.text,
-                &from.cluster.url,
+                &config.cluster.url,
                 signer.ca(),
                 now,
             )
         });
-        let recording = from.recording.as_ref();
-        let recording = recording.map(|section| section.build(from.directory(), from.gateway.is_some()));
-        let notifications = from
+        let recording = config.recording.as_ref();
+        let recording = recording.map(|section| section.build(config.directory(), config.gateway.is_some()));
+        let notifications = config
             .notifications
             .as_ref()
-            .map(|section| section.build(from.directory()));
+            .map(|section| section.build(config.directory()));
         Ok(Self {
             recording: recording.transpose()?,
             notifications: notifications.transpose()?.map(Arc::new),
-            pods: pods.transpose().map_err(at_key("podCertificates"))?,
+            pod_ca: pod_ca.transpose().map_err(at_key("podCertificates"))?,
             web: web.unwrap_or_default(),
             cluster: Cluster {
-                id: from.cluster.id.clone(),
-                name: from.cluster.name.clone(),
-                url: from.cluster.url.clone(),
+                id: config.cluster.id.clone(),
+                name: config.cluster.name.clone(),
+                url: config.cluster.url.clone(),
                 issuer_ca: public_ca,
-                api_server: api_server.transpose()?.or(gateway),
-                has_gateway: from.gateway.is_some(),
-                bearer_tokens: match from.gateway.unwrap_or_default().bearer_tokens {
+                api_server: api_server.transpose()?.or(gateway_server),
+                has_gateway: config.gateway.is_some(),
+                bearer_tokens: match config.gateway.unwrap_or_default().bearer_tokens {
                     file::BearerTokens::Off => BearerTokens::Off,
                     file::BearerTokens::WhenNeeded => BearerTokens::WhenNeeded,
                     file::BearerTokens::Always => BearerTokens::Always,
                 },
                 break_glass,
-                download_url: from.cluster.download.clone(),
+                download_url: config.cluster.download.clone(),
                 authenticators,
-                browser_auth: browsers,
+                browser_auth,
                 replicas: Replicas {
-                    addresses: from.listen.replicas.clone(),
+                    addresses: config.listen.replicas.clone(),
                     ca: serving_ca,
-                    server_name: server_name(&serving.certificate, &from.cluster.url),
+                    server_name: server_name(&key_pair.certificate, &config.cluster.url),
                 },
-                roles: roles(&from.sudo, from.gateway.is_some())?,
+                roles: roles(&config.sudo, config.gateway.is_some())?,
                 lifetimes: Lifetimes {
-                    certificate: from.certificate.ttl.0,
-                    cap_at_token_expiry: from.certificate.cap_at_token_expiry,
-                    session: from.session.max_age.0,
+                    certificate: config.certificate.ttl.0,
+                    cap_at_token_expiry: config.certificate.cap_at_token_expiry,
+                    session: config.session.max_age.0,
                 },
-                marker_keys: markers(&from.marker.keys)?,
-                trust: from.signer.trust(from.certificate.ttl.0, now)?,
+                marker_keys: load_hmac_keys(&config.marker.keys)?,
+                trust: config.signer.trust(config.certificate.ttl.0, now)?,
             },
             signer: Arc::new(signer),
             tls: tls.map_err(at_key("listen.tls"))?,
-            serving: ServingValidity::now(&serving.certificate, now)
+            validity: ServingValidity::from_pem(&key_pair.certificate, now)
                 .map_err(at_key("listen.tls.certificate"))?,
             webhooks: webhooks.transpose()?,
-            rules: rules(&from.audit)?,
-            mode: match from.revocation.mode {
+            rules: build_detection_rules(&config.audit)?,
+            mode: match config.revocation.mode {
                 file::Mode::BestEffort => Mode::BestEffort,
                 file::Mode::Strict => Mode::Strict,
             },
@@ -239,27 +238,27 @@ impl RuntimeConfig {
 }
 
 /// Returns only the certificates in a file, because the result is public and the file might also contain a private key.
-fn certificates(key: &str, file: Option<&File>) -> Result<Option<String>, InvalidSetting> {
+fn extract_certificates(field_path: &str, file: Option<&File>) -> Result<Option<String>, InvalidSetting> {
     let Some(file) = file else { return Ok(None) };
     let chain = Certificate::load_pem_chain(file.text.as_bytes()).unwrap_or_default();
     if chain.is_empty() {
         return Err(InvalidSetting::new(
-            key,
+            field_path,
             "expected PEM-encoded X.509 certificates",
         ));
     }
-    let pem: Result<String, _> = chain.iter().map(|one| one.to_pem(LineEnding::LF)).collect();
-    pem.map(Some).map_err(at_key(key))
+    let pem: Result<String, _> = chain.iter().map(|certificate| certificate.to_pem(LineEnding::LF)).collect();
+    pem.map(Some).map_err(at_key(field_path))
 }
 
 /// Returns the serving certificate for users' clients: the configured one, or a new one signed by `authority`.
-fn serving(from: &file::ListenTls, url: &str) -> Result<PemPair, InvalidSetting> {
-    let key = &from.key.text;
-    if let Some(certificate) = &from.certificate {
+fn serving_key_pair(tls: &file::ListenTls, url: &str) -> Result<PemPair, InvalidSetting> {
+    let key = &tls.key.text;
+    if let Some(certificate) = &tls.certificate {
         let (certificate, key) = (certificate.text.clone(), key.clone());
         return Ok(PemPair { certificate, key });
     }
-    let authority = from.authority.as_ref();
+    let authority = tls.authority.as_ref();
     let authority = authority.ok_or_else(|| {
         InvalidSetting::new(
             "listen.tls",
@@ -278,30 +277,30 @@ fn server_name(certificate: &str, url: &str) -> String {
     pki::other_dns_name(certificate, host).unwrap_or_else(|| host.to_owned())
 }
 
-fn listener(
-    from: &file::Listen,
-    serving: &PemPair,
-    clients: ClientAuthMode,
+fn build_listener(
+    listen: &file::Listen,
+    key_pair: &PemPair,
+    client_auth: ClientAuthMode,
 ) -> Result<Arc<ListenerConfig>, TlsError> {
-    let tls = |clients| server_config(&serving.certificate, &serving.key, from.tls.min_version, clients);
-    let terminating = from.terminating_proxy.as_ref().map(|proxy| {
-        tls(ClientAuthMode::Disabled).map(|tls| TerminatingProxies::new(proxy.trusted_proxies.clone(), tls))
+    let build_tls = |client_auth| server_config(&key_pair.certificate, &key_pair.key, listen.tls.min_version, client_auth);
+    let terminating = listen.terminating_proxy.as_ref().map(|proxy| {
+        build_tls(ClientAuthMode::Disabled).map(|tls| TerminatingProxies::new(proxy.trusted_proxies.clone(), tls))
     });
-    let proxy_protocol = from
+    let proxy_protocol = listen
         .proxy_protocol
         .as_ref()
         .map(|section| section.trusted_proxies.clone());
     Ok(Arc::new(ListenerConfig {
-        tls: tls(clients)?,
+        tls: build_tls(client_auth)?,
         proxy_protocol: proxy_protocol.unwrap_or_default(),
         terminating: terminating.transpose()?,
     }))
 }
 
-fn webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Result<Webhooks, InvalidSetting> {
-    let clients = ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
+fn build_webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Result<Webhooks, InvalidSetting> {
+    let client_ca = ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
     // Reject the CA that signs user certificates, because any logged-in user could then call the webhooks.
-    if clients.has_key(signer.ca().public_key()) {
+    if client_ca.has_key(signer.ca().public_key()) {
         return Err(InvalidSetting::new(
             "webhooks.clients.ca",
             "this CA also signs user certificates: use a separate CA for API servers",
@@ -313,24 +312,24 @@ fn webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Result<Webh
         &certificate.text,
         &key.text,
         TlsVersion::V1_3,
-        ClientAuthMode::SignedBy(clients),
+        ClientAuthMode::SignedBy(client_ca),
     );
     Ok(Webhooks {
         tls: ListenerConfig::without_proxies(tls.map_err(at_key("webhooks.tls"))?),
-        serving: ServingValidity::now(&certificate.text, now).map_err(at_key("webhooks.tls.certificate"))?,
-        names: webhooks.clients.names.clone().into(),
+        validity: ServingValidity::from_pem(&certificate.text, now).map_err(at_key("webhooks.tls.certificate"))?,
+        client_names: webhooks.clients.names.clone().into(),
     })
 }
 
-fn markers(files: &[File]) -> Result<MarkerKeys, InvalidSetting> {
-    let key = |file: &File| {
+fn load_hmac_keys(files: &[File]) -> Result<MarkerKeys, InvalidSetting> {
+    let decode_key = |file: &File| {
         let bytes = BASE64
             .decode(file.text.trim_end().as_bytes())
             .map(Zeroizing::new)
             .ok()?;
         MarkerKey::new(&bytes)
     };
-    let keys: Option<Vec<MarkerKey>> = files.iter().map(key).collect();
+    let keys: Option<Vec<MarkerKey>> = files.iter().map(decode_key).collect();
     keys.and_then(MarkerKeys::new).ok_or_else(|| {
         InvalidSetting::new(
             "marker.keys",
@@ -342,27 +341,27 @@ fn markers(files: &[File]) -> Result<MarkerKeys, InvalidSetting> {
     })
 }
 
-fn rules(audit: &file::Audit) -> Result<DetectionRules, InvalidSetting> {
-    let patterns = |key: &str, strings: &[String]| -> Result<Patterns, InvalidSetting> {
-        let pattern = |text: &String| {
+fn build_detection_rules(audit: &file::Audit) -> Result<DetectionRules, InvalidSetting> {
+    let compile_all = |key: &str, strings: &[String]| -> Result<Patterns, InvalidSetting> {
+        let compile = |text: &String| {
             Pattern::new(text).map_err(|error| InvalidSetting::new(key, format!("{text:?}: {error}")))
         };
         Ok(Patterns::new(
-            strings.iter().map(pattern).collect::<Result<_, _>>()?,
+            strings.iter().map(compile).collect::<Result<_, _>>()?,
         ))
     };
-    let allowed = |(position, allowed): (usize, &file::Allowed)| {
+    let build_allowed_user = |(position, allowed): (usize, &file::Allowed)| {
         let key = format!("audit.allowed[{position}]");
         Ok(AllowedUser {
             username: Pattern::new(&allowed.username).map_err(at_key(format!("{key}.username")))?,
-            groups: patterns(&format!("{key}.groups"), &allowed.groups)?,
+            groups: compile_all(&format!("{key}.groups"), &allowed.groups)?,
         })
     };
     let Expected { usernames, groups } = &audit.expected;
-    let expected = |key, strings: &Option<Vec<String>>| {
+    let compile_optional = |key, strings: &Option<Vec<String>>| {
         strings
             .as_deref()
-            .map(|strings| patterns(key, strings))
+            .map(|strings| compile_all(key, strings))
             .transpose()
     };
     Ok(DetectionRules::new(
@@ -370,10 +369,10 @@ fn rules(audit: &file::Audit) -> Result<DetectionRules, InvalidSetting> {
             .allowed
             .iter()
             .enumerate()
-            .map(allowed)
+            .map(build_allowed_user)
             .collect::<Result<_, InvalidSetting>>()?,
-        expected("audit.expected.usernames", usernames)?,
-        expected("audit.expected.groups", groups)?,
+        compile_optional("audit.expected.usernames", usernames)?,
+        compile_optional("audit.expected.groups", groups)?,
     ))
 }
 
@@ -383,32 +382,32 @@ pub struct ServingValidity(exchange::Validity);
 
 impl ServingValidity {
     /// Reads the validity period of the first certificate. Fails if it is not valid at `now`.
-    fn now(pem: &str, now: i64) -> Result<Self, String> {
+    fn from_pem(pem: &str, now: i64) -> Result<Self, String> {
         let chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
         let leaf = chain.first().ok_or("expected a PEM-encoded X.509 certificate")?;
-        let this = Self(pki::validity(leaf));
-        this.check(now).map(|()| this)
+        let validity = Self(pki::validity(leaf));
+        validity.check(now).map(|()| validity)
     }
 
     /// Checks that the certificate is valid at `now`.
     pub fn check(&self, now: i64) -> Result<(), String> {
-        let Self(valid) = self;
-        if now < valid.not_before {
+        let Self(period) = self;
+        if now < period.not_before {
             return Err(format!(
                 "the certificate is not valid before {}",
-                rfc3339(valid.not_before)
+                rfc3339(period.not_before)
             ));
         }
-        if now > valid.not_after {
-            return Err(format!("the certificate expired at {}", rfc3339(valid.not_after)));
+        if now > period.not_after {
+            return Err(format!("the certificate expired at {}", rfc3339(period.not_after)));
         }
         Ok(())
     }
 
     /// Returns the expiry time if at most a tenth of the lifetime remains. The certificate should have been renewed by then.
-    pub fn expires_soon(&self, now: i64) -> Option<String> {
-        let Self(valid) = self;
-        let lifetime = valid.not_after - valid.not_before;
-        (now >= valid.not_after - lifetime / 10).then(|| rfc3339(valid.not_after))
+    pub fn upcoming_expiry(&self, now: i64) -> Option<String> {
+        let Self(period) = self;
+        let lifetime = period.not_after - period.not_before;
+        (now >= period.not_after - lifetime / 10).then(|| rfc3339(period.not_after))
     }
 }

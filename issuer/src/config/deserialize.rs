@@ -6,15 +6,15 @@ use serde_path_to_error::{Error, Path, Segment, deserialize};
 
 use super::InvalidSetting;
 
-/// Never converts a number or boolean to a string, because the YAML parser has already lost the original text of values such as `1.10`,
-/// `007` and `on`.
+/// Deserializes `document`. Never converts a number or boolean to a string, because the YAML parser has already lost the original text of
+/// values such as `1.10`, `007` and `on`.
 pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, InvalidSetting> {
     let error = match deserialize(&document) {
         Ok(typed) => return Ok(typed),
         Err(error) => error,
     };
     let path = error.path().to_string();
-    let Some(value) = find(&mut document, error.path()) else {
+    let Some(value) = value_at(&mut document, error.path()) else {
         return Err(error.into());
     };
     let kind = match value {
@@ -24,19 +24,19 @@ pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, 
     };
     // Retry with the value as a string, and recommend quotes only if that fixes the error.
     *value = value.to_string().into();
-    let is_here = |other: &Error<_>| other.path().to_string() == path;
-    Err(match deserialize::<_, T>(&document).err().filter(is_here) {
+    let has_same_path = |other: &Error<_>| other.path().to_string() == path;
+    Err(match deserialize::<_, T>(&document).err().filter(has_same_path) {
         None => InvalidSetting::new(
             &path,
             format!("YAML reads this value as {kind}; put it in quotes"),
         ),
         // For an enum, report the error from the retry, because only that error lists the allowed values.
-        Some(quoted) if error.to_string().ends_with("expected string or map") => quoted.into(),
+        Some(retry_error) if error.to_string().ends_with("expected string or map") => retry_error.into(),
         Some(_) => error.into(),
     })
 }
 
-fn find<'a>(document: &'a mut Value, path: &Path) -> Option<&'a mut Value> {
+fn value_at<'a>(document: &'a mut Value, path: &Path) -> Option<&'a mut Value> {
     path.iter().try_fold(document, |value, segment| match segment {
         Segment::Seq { index } => value.get_mut(index),
         Segment::Map { key } | Segment::Enum { variant: key } => value.get_mut(key),

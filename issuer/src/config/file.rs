@@ -305,11 +305,11 @@ pub struct IdentityProvider {
     pub clients: Option<Vec<Client>>,
     /// The maximum age of an ID token, from 1m to 24h. Defaults to 10m. After a user is removed from a group at the provider, an earlier
     /// token with that group is accepted for up to this long.
-    #[serde(default = "max_token_age")]
+    #[serde(default = "default_max_token_age")]
     pub max_token_age: BoundedDuration<MINUTE, DAY>,
 }
 
-fn max_token_age() -> BoundedDuration<MINUTE, DAY> {
+fn default_max_token_age() -> BoundedDuration<MINUTE, DAY> {
     BoundedDuration(Duration::from_mins(10))
 }
 
@@ -457,7 +457,7 @@ pub struct Client {
     #[serde(default, deserialize_with = "values::port")]
     pub redirect_port: Option<u16>,
     /// The allowed login flows. Defaults to `[browser]`. `workload` cannot be combined with other flows.
-    #[serde(default = "flows")]
+    #[serde(default = "default_flows")]
     pub flows: Vec<Flow>,
     /// Whether ID tokens must be bound to the client's key. Defaults to `required`. `off` is allowed only with `flows: [workload]`.
     #[serde(default, deserialize_with = "values::or_off")]
@@ -472,13 +472,13 @@ impl Client {
             scopes: None,
             parameters: BTreeMap::new(),
             redirect_port: None,
-            flows: flows(),
+            flows: default_flows(),
             binding: Binding::Required,
         }
     }
 }
 
-fn flows() -> Vec<Flow> {
+fn default_flows() -> Vec<Flow> {
     vec![Flow::Browser]
 }
 
@@ -636,13 +636,13 @@ impl Configuration {
     /// Reads a configuration and all files that it names.
     pub fn read(file: &Path) -> Result<Self, ConfigError> {
         let read = || {
-            let mut own = File::from(file.to_owned());
+            let mut config_file = File::from(file.to_owned());
             // The surrounding error already names the file.
-            own.read(Path::new(""), FileKind::Text).map_err(|mut error| {
+            config_file.read(Path::new(""), FileKind::Text).map_err(|mut error| {
                 error.name = "the file".into();
                 InvalidSetting::without_key(error)
             })?;
-            Self::parse(&own.text, file)
+            Self::parse(&config_file.text, file)
         };
         read().map_err(|problem| ConfigError::new(file, redact_pem(problem)))
     }
@@ -653,8 +653,8 @@ impl Configuration {
         file.clone_into(&mut configuration.file);
         let is_in_pod = configuration.revocation.kubeconfig.is_none() && Path::new(POD_CA_FILE).exists();
         if let Some(server) = configuration.cluster.api_server.as_mut().filter(|_| is_in_pod) {
-            let authority = || PathBuf::from(POD_CA_FILE).into();
-            server.certificate_authority.get_or_insert_with(authority);
+            let pod_ca = || PathBuf::from(POD_CA_FILE).into();
+            server.certificate_authority.get_or_insert_with(pod_ca);
         }
         configuration.read_files()?;
         Ok(configuration)
@@ -737,23 +737,23 @@ impl Configuration {
     /// Returns the `gateway` section that is in effect after an issuer that started with this configuration reloads `new`. Only
     /// `bearerTokens` can change without a restart.
     pub(crate) fn gateway_after_reload(&self, new: &Self) -> Option<Gateway> {
-        self.gateway.map(|started| Gateway {
+        self.gateway.map(|startup| Gateway {
             bearer_tokens: new.gateway.unwrap_or_default().bearer_tokens,
-            ..started
+            ..startup
         })
     }
 
     /// Returns the changed keys whose new values take effect only after a restart, because they configure sockets, files and clients that
     /// are set up once.
     pub fn needs_restart(&self, new: &Self) -> Vec<&'static str> {
-        let webhooks = |of: &Self| of.webhooks.as_ref().map(|webhooks| webhooks.address);
+        let webhook_address = |config: &Self| config.webhooks.as_ref().map(|webhooks| webhooks.address);
         [
             ("listen.address", self.listen.address != new.listen.address),
             (
                 "listen.healthAddress",
                 self.listen.health_address != new.listen.health_address,
             ),
-            ("webhooks.address", webhooks(self) != webhooks(new)),
+            ("webhooks.address", webhook_address(self) != webhook_address(new)),
             ("gateway", self.gateway_after_reload(new) != new.gateway),
             ("revocation", self.revocation != new.revocation),
             ("audit.file", self.audit.file != new.audit.file),
@@ -773,7 +773,7 @@ pub(super) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
     // Search the whole message, because the pasted PEM may also be part of the key path.
     match problem.to_string().split_once(BEGIN) {
         Some((before, pem)) => {
-            let expected = pem.rfind(", expected ").map_or("", |at| &pem[at..]);
+            let expected = pem.rfind(", expected ").map_or("", |start| &pem[start..]);
             InvalidSetting::without_key(format!("{before}{BEGIN}…{expected}"))
         }
         None => problem,
@@ -782,14 +782,15 @@ pub(super) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
 
 /// Removes keys without a value, such as a section whose lines are all commented out.
 fn without_nulls(value: Value) -> Value {
-    // These keys default to the least secure option, so keep their empty values for validation to reject instead of selecting the default.
-    const STRICTER: [&str; 4] = ["acr", "approval", "certificateAuthority", "mode"];
+    // These keys default to the least secure option, so an empty value must not select the default. Keep it, and
+    // validation will reject it.
+    const KEEP_IF_NULL: [&str; 4] = ["acr", "approval", "certificateAuthority", "mode"];
     match value {
         Value::Object(members) => {
-            let present = members
+            let kept_members = members
                 .into_iter()
-                .filter(|(key, value)| !value.is_null() || STRICTER.contains(&key.as_str()));
-            present.map(|(key, value)| (key, without_nulls(value))).collect()
+                .filter(|(key, value)| !value.is_null() || KEEP_IF_NULL.contains(&key.as_str()));
+            kept_members.map(|(key, value)| (key, without_nulls(value))).collect()
         }
         Value::Array(list) => list.into_iter().map(without_nulls).collect(),
         other => other,

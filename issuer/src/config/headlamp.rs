@@ -10,7 +10,7 @@ use axum::body::Bytes;
 use data_encoding::BASE64;
 
 /// The placeholder in `index.html` that Headlamp's own server also replaces.
-const BASE: &str = "headlampBaseUrl = __baseUrl__";
+const BASE_URL_PLACEHOLDER: &str = "headlampBaseUrl = __baseUrl__";
 
 /// A directory that contains the frontend.
 #[derive(Debug)]
@@ -27,20 +27,20 @@ impl Headlamp {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         // Normalize line endings, because browsers do so before they hash an inline script for the Content-Security-Policy.
         let page = fs::read_to_string(directory.join("index.html"))?.replace("\r\n", "\n");
-        if !page.contains(BASE) {
+        if !page.contains(BASE_URL_PLACEHOLDER) {
             return Err(io::Error::other(
                 "index.html is not from a supported Headlamp version",
             ));
         }
         let page = page
-            .replace(BASE, "headlampBaseUrl = '/ui'")
+            .replace(BASE_URL_PLACEHOLDER, "headlampBaseUrl = '/ui'")
             .replace("./", "/ui/")
             .replace("url(", "url(/ui/");
-        let inline = page
+        let inline_scripts = page
             .split("<script>")
             .skip(1)
             .filter_map(|rest| rest.split("</script>").next());
-        let hashes: String = inline
+        let hashes: String = inline_scripts
             .map(|script| {
                 format!(
                     " 'sha256-{}'",
@@ -57,22 +57,22 @@ impl Headlamp {
             policy,
             files: HashMap::new(),
         };
-        headlamp.add(directory, "/ui")?;
+        headlamp.index_files(directory, "/ui")?;
         Ok(headlamp)
     }
 
     /// Does not follow symlinks: the files come from a third-party image, and a symlink could point to the issuer's keys.
-    fn add(&mut self, directory: &Path, at: &str) -> io::Result<()> {
+    fn index_files(&mut self, directory: &Path, url_prefix: &str) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            let (kind, name) = (
+            let (kind, url_path) = (
                 entry.file_type()?,
-                format!("{at}/{}", entry.file_name().display()),
+                format!("{url_prefix}/{}", entry.file_name().display()),
             );
             if kind.is_dir() {
-                self.add(&entry.path(), &name)?;
+                self.index_files(&entry.path(), &url_path)?;
             } else if kind.is_file() {
-                self.files.insert(name, (entry.path(), OnceLock::new()));
+                self.files.insert(url_path, (entry.path(), OnceLock::new()));
             }
         }
         Ok(())
@@ -110,18 +110,18 @@ mod tests {
     #[test]
     fn serves_no_file_outside_directory() {
         let dir = tempfile::tempdir().unwrap();
-        let at = |path: &str| dir.path().join(path);
-        fs::create_dir_all(at("frontend/assets")).unwrap();
+        let in_dir = |path: &str| dir.path().join(path);
+        fs::create_dir_all(in_dir("frontend/assets")).unwrap();
         for (path, text) in [
             ("key", "secret"),
-            ("frontend/index.html", BASE),
+            ("frontend/index.html", BASE_URL_PLACEHOLDER),
             ("frontend/assets/a.js", "a"),
         ] {
-            fs::write(at(path), text).unwrap();
+            fs::write(in_dir(path), text).unwrap();
         }
-        std::os::unix::fs::symlink(at("key"), at("frontend/b.js")).unwrap();
-        let headlamp = Headlamp::open(&at("frontend")).unwrap();
-        let found = ["/ui/assets/a.js", "/ui/b.js", "/ui/../key"].map(|path| headlamp.file(path));
-        assert_eq!(found, [Some("a".into()), None, None]);
+        std::os::unix::fs::symlink(in_dir("key"), in_dir("frontend/b.js")).unwrap();
+        let headlamp = Headlamp::open(&in_dir("frontend")).unwrap();
+        let contents = ["/ui/assets/a.js", "/ui/b.js", "/ui/../key"].map(|path| headlamp.file(path));
+        assert_eq!(contents, [Some("a".into()), None, None]);
     }
 }

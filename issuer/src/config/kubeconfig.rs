@@ -10,30 +10,30 @@ use x509_cert::Certificate;
 use x509_cert::der::{DecodePem as _, Encode as _};
 
 /// Renders the kubeconfig as YAML. Returns `None` if no API server is configured.
-pub fn kubeconfig(cluster: &Cluster) -> Option<String> {
+pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
     let server = cluster.api_server.as_ref()?;
-    let mut issuer = json!({"issuer": cluster.url});
-    set(&mut issuer, "certificateAuthorityData", &cluster.issuer_ca);
-    let mut entry = json!({"server": server.url, "extensions": [{"name": EXTENSION, "extension": issuer}]});
-    set(
+    let mut extension = json!({"issuer": cluster.url});
+    set_base64(&mut extension, "certificateAuthorityData", &cluster.issuer_ca);
+    let mut entry = json!({"server": server.url, "extensions": [{"name": EXTENSION, "extension": extension}]});
+    set_base64(
         &mut entry,
         "certificate-authority-data",
         &server.certificate_authority,
     );
-    let mut file = entries_with_issuer(&cluster.name, &entry, "kubectl-gatepass", &cluster.url);
-    file["current-context"] = cluster.name.as_str().into();
-    let place = cluster.download_url.as_deref().unwrap_or("your platform team");
-    let exec = &mut file["users"][0]["user"]["exec"];
+    let mut document = entries_with_issuer(&cluster.name, &entry, "kubectl-gatepass", &cluster.url);
+    document["current-context"] = cluster.name.as_str().into();
+    let download_source = cluster.download_url.as_deref().unwrap_or("your platform team");
+    let exec = &mut document["users"][0]["user"]["exec"];
     if server.url == cluster.url {
         // Select gateway mode with an environment variable, because an older plugin would reject an unknown flag.
         exec["env"] = json!([{"name": GATEWAY_VARIABLE, "value": "true"}]);
     }
     // kubectl shows this if it does not find the plugin.
     exec["installHint"] =
-        format!("Get kubectl-gatepass from {place} and put it in a directory on your PATH.").into();
+        format!("Get kubectl-gatepass from {download_source} and put it in a directory on your PATH.").into();
     // By default, the serializer writes long strings as YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
-    Some(serde_saphyr::to_string_with_options(&file, options).expect("JSON can be written as YAML"))
+    Some(serde_saphyr::to_string_with_options(&document, options).expect("JSON can be written as YAML"))
 }
 
 /// Builds the setup command that each user runs once. It pins the issuer's private CA by hash.
@@ -53,7 +53,7 @@ pub fn ca_hash(pem: &str) -> Option<String> {
     ))
 }
 
-fn set(entry: &mut Value, key: &str, pem: &Option<String>) {
+fn set_base64(entry: &mut Value, key: &str, pem: &Option<String>) {
     if let Some(pem) = pem {
         entry[key] = BASE64.encode(pem.as_bytes()).into();
     }

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before the second read that confirms a change.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The error for a configuration that causes a panic. The panic is caught so that one bad file cannot crash every replica.
-const PANICKED: &str = "panicked while loading the configuration: this is a bug, please report it";
+const PANIC_MESSAGE: &str = "panicked while loading the configuration: this is a bug, please report it";
 
 /// How the active configuration differs from the one on disk, for `/readyz`. Error details are only logged, because they may quote
 /// sensitive parts of the file.
@@ -52,9 +52,9 @@ pub struct ReloadTargets {
     /// The source of the current time.
     pub clock: Clock,
     /// The configuration at startup. Some of its keys stay in effect until a restart.
-    pub started: Configuration,
+    pub startup: Configuration,
     /// The validity periods of the serving certificates.
-    pub serving: Vec<ServingValidity>,
+    pub validities: Vec<ServingValidity>,
     /// The active configuration, which every request reads.
     pub config: SharedConfig,
     /// TLS settings for new connections from users' clients.
@@ -67,45 +67,45 @@ pub struct ReloadTargets {
 
 /// Reloads the configuration and refreshes the identity providers' keys.
 pub struct Reloader {
-    running: ReloadTargets,
+    targets: ReloadTargets,
     active: Configuration,
     /// The `signer` section that is in effect.
     signer: SignerConfig,
     /// The result of the last read.
-    seen: Result<Configuration, ConfigError>,
-    /// Whether the configuration in `seen` was rejected.
-    refused: bool,
+    last_read: Result<Configuration, ConfigError>,
+    /// Whether the configuration in `last_read` was rejected.
+    is_rejected: bool,
     /// The last warning about a serving certificate, so that it is logged once.
     warning: Option<String>,
     /// The task that refreshes the identity providers' signing keys. It is aborted when this set is dropped.
-    fetching: JoinSet<()>,
+    jwks_refresh: JoinSet<()>,
 }
 
 impl Reloader {
     /// Spawns the key refresh task, so it must be called in a Tokio runtime.
-    pub fn new(running: ReloadTargets) -> Self {
+    pub fn new(targets: ReloadTargets) -> Self {
         let mut reloader = Self {
-            active: running.started.clone(),
-            signer: running.started.signer.clone(),
-            seen: Ok(running.started.clone()),
-            running,
-            refused: false,
+            active: targets.startup.clone(),
+            signer: targets.startup.signer.clone(),
+            last_read: Ok(targets.startup.clone()),
+            targets,
+            is_rejected: false,
             warning: None,
-            fetching: JoinSet::new(),
+            jwks_refresh: JoinSet::new(),
         };
-        reloader.keep_keys_fresh();
+        reloader.restart_jwks_refresh();
         reloader
     }
 
     /// Polls the configuration forever.
     pub async fn run(mut self, mut hangup: Signal) {
-        let mut wait = Duration::ZERO;
+        let mut delay = Duration::ZERO;
         loop {
             let is_sighup = tokio::select! {
                 Some(()) = hangup.recv() => true,
-                () = tokio::time::sleep(wait) => false,
+                () = tokio::time::sleep(delay) => false,
             };
-            wait = self.read_once(is_sighup).await;
+            delay = self.read_once(is_sighup).await;
         }
     }
 
@@ -113,32 +113,32 @@ impl Reloader {
     async fn read_once(&mut self, is_sighup: bool) -> Duration {
         let file = self.active.file.clone();
         // Read on a blocking thread, because the files may be on a slow disk.
-        let read = tokio::task::spawn_blocking(move || Configuration::read(&file)).await;
-        let read = read.unwrap_or_else(|_| {
+        let read_result = tokio::task::spawn_blocking(move || Configuration::read(&file)).await;
+        let read_result = read_result.unwrap_or_else(|_| {
             Err(ConfigError::new(
                 &self.active.file,
-                InvalidSetting::without_key(PANICKED),
+                InvalidSetting::without_key(PANIC_MESSAGE),
             ))
         });
-        let is_settled = is_sighup || read == self.seen;
-        self.refused &= read == self.seen;
-        self.seen = read.clone();
+        let is_settled = is_sighup || read_result == self.last_read;
+        self.is_rejected &= read_result == self.last_read;
+        self.last_read = read_result.clone();
         if !is_settled {
             return SETTLE_INTERVAL;
         }
-        let now = (self.running.clock)();
+        let now = (self.targets.clock)();
         // A rejection is logged once, and again on each SIGHUP. The configuration is retried every time, because a certificate may have
         // become valid since.
-        let is_logged = self.refused && !is_sighup;
-        let activated = read.and_then(|new| self.activate(new, is_sighup, now));
-        self.refused = activated.is_err();
-        if let Err(error) = activated
-            && !is_logged
+        let is_already_logged = self.is_rejected && !is_sighup;
+        let result = read_result.and_then(|new| self.activate(new, is_sighup, now));
+        self.is_rejected = result.is_err();
+        if let Err(error) = result
+            && !is_already_logged
         {
             self.update_status(|status| status.refused = true);
             tracing::error!(%error, "reload failed: the previous configuration stays active");
         }
-        self.watch_serving_certificates(now);
+        self.check_serving_certificates(now);
         POLL_INTERVAL
     }
 
@@ -151,10 +151,10 @@ impl Reloader {
             }
             return Ok(());
         }
-        let refuse = |problem| ConfigError::new(&new.file, problem);
+        let reject = |problem| ConfigError::new(&new.file, problem);
         if new.cluster.id != self.active.cluster.id {
             let (old, new) = (&self.active.cluster.id, &new.cluster.id);
-            return Err(refuse(InvalidSetting::new(
+            return Err(reject(InvalidSetting::new(
                 "cluster.id",
                 format!(
                     "cannot change to {new:?} on reload: this issuer serves {old:?} until it is restarted"
@@ -164,23 +164,23 @@ impl Reloader {
         if self.active.group_prefix_conflict().is_none()
             && let Some(problem) = new.group_prefix_conflict()
         {
-            return Err(refuse(problem));
+            return Err(reject(problem));
         }
         // Whether the router has a gateway is fixed at startup. The TLS settings and the advertised API server address must match it.
         let mut effective = new.clone();
-        effective.gateway = self.running.started.gateway_after_reload(&new);
+        effective.gateway = self.targets.startup.gateway_after_reload(&new);
         // Switching to another key service requires a restart, so keep signing with the current key. Reload only the CA certificates, so
         // that this replica accepts gateway tokens from replicas that have already switched.
         if !new.signer.has_same_service(&self.signer) {
-            effective.signer = self.signer.reload_certificates().map_err(refuse)?;
+            effective.signer = self.signer.reload_certificates().map_err(reject)?;
         }
         let config = std::panic::catch_unwind(|| RuntimeConfig::new(&effective, now))
-            .unwrap_or_else(|_| Err(refuse(InvalidSetting::without_key(PANICKED))))?;
-        let keys = JwksSources::reusing(config.cluster.idps(), &self.running.config.load().jwks)
-            .map_err(|error| refuse(InvalidSetting::new("authentication.jwt", error)))?;
-        self.apply(config, keys);
+            .unwrap_or_else(|_| Err(reject(InvalidSetting::without_key(PANIC_MESSAGE))))?;
+        let jwks = JwksSources::reusing(config.cluster.idps(), &self.targets.config.load().jwks)
+            .map_err(|error| reject(InvalidSetting::new("authentication.jwt", error)))?;
+        self.apply(config, jwks);
         self.signer = effective.signer;
-        let needs_restart = self.running.started.needs_restart(&new);
+        let needs_restart = self.targets.startup.needs_restart(&new);
         let keys = needs_restart.join(", ");
         self.active = new;
         // Update the status before logging, so that `/readyz` is current by the time the log line appears.
@@ -204,55 +204,55 @@ impl Reloader {
         Ok(())
     }
 
-    fn apply(&mut self, config: RuntimeConfig, keys: JwksSources) {
-        let running = &mut self.running;
-        running.serving = vec![config.serving];
-        running.tls.store(config.tls);
+    fn apply(&mut self, config: RuntimeConfig, jwks: JwksSources) {
+        let targets = &mut self.targets;
+        targets.validities = vec![config.validity];
+        targets.tls.store(config.tls);
         // If the `webhooks` section was removed, the listener runs until a restart and must keep accepting the API servers. Rejecting them
         // would lock out every user whose requests depend on the authorization webhook.
-        let mut webhook_clients = Arc::clone(&running.config.load().webhook_clients);
+        let mut webhook_clients = Arc::clone(&targets.config.load().webhook_clients);
         if let Some(webhooks) = config.webhooks {
-            running.serving.push(webhooks.serving);
-            if let Some(tls) = &running.webhook_tls {
+            targets.validities.push(webhooks.validity);
+            if let Some(tls) = &targets.webhook_tls {
                 tls.store(webhooks.tls);
             }
-            webhook_clients = webhooks.names;
+            webhook_clients = webhooks.client_names;
         }
-        running.config.store(Arc::new(ActiveConfig {
+        targets.config.store(Arc::new(ActiveConfig {
             cluster: Arc::new(config.cluster),
             signer: config.signer,
             web: Arc::new(config.web),
             recording: config.recording,
             notifications: config.notifications,
-            jwks: Arc::new(keys),
+            jwks: Arc::new(jwks),
             webhook_clients,
             rules: Arc::new(config.rules),
         }));
-        self.keep_keys_fresh();
+        self.restart_jwks_refresh();
     }
 
     fn update_status(&self, change: impl FnOnce(&mut ConfigurationStatus)) {
-        let mut status = ConfigurationStatus::clone(&self.running.status.load());
+        let mut status = ConfigurationStatus::clone(&self.targets.status.load());
         change(&mut status);
-        self.running.status.store(Arc::new(status));
+        self.targets.status.store(Arc::new(status));
     }
 
     /// Restarts the key refresh task. Providers that were just queried are not queried again.
-    fn keep_keys_fresh(&mut self) {
-        let keys = Arc::clone(&self.running.config.load().jwks);
-        self.fetching = JoinSet::new();
-        self.fetching.spawn(keys.refresh_forever());
+    fn restart_jwks_refresh(&mut self) {
+        let jwks = Arc::clone(&self.targets.config.load().jwks);
+        self.jwks_refresh = JoinSet::new();
+        self.jwks_refresh.spawn(jwks.refresh_forever());
     }
 
     /// Logs one warning before a serving certificate expires, and another after it has expired.
-    fn watch_serving_certificates(&mut self, now: i64) {
-        let serving = &self.running.serving;
-        let invalid = serving.iter().find_map(|one| one.check(now).err());
-        if invalid.is_some() {
+    fn check_serving_certificates(&mut self, now: i64) {
+        let validities = &self.targets.validities;
+        let validity_error = validities.iter().find_map(|validity| validity.check(now).err());
+        if validity_error.is_some() {
             self.update_status(|status| status.refused = true);
         }
-        let expiry = || serving.iter().find_map(|one| one.expires_soon(now));
-        let warning = invalid.or_else(|| expiry().map(|end| format!("the certificate expires at {end}")));
+        let expiry = || validities.iter().find_map(|validity| validity.upcoming_expiry(now));
+        let warning = validity_error.or_else(|| expiry().map(|end| format!("the certificate expires at {end}")));
         if warning != self.warning {
             self.warning = warning;
             if let Some(warning) = &self.warning {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use gatepass_core::cluster::Cluster;
 
-use super::{CheckResult, kubeconfig};
+use super::{CheckResult, kubeconfig_path};
 use crate::config::Configuration;
 use crate::kubernetes::{api_server, store};
 
@@ -20,20 +20,20 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
     if keys.is_empty() {
         return Vec::new();
     }
-    let Ok(config) = store::client_config(kubeconfig(configuration)).await else {
+    let Ok(config) = store::client_config(kubeconfig_path(configuration)).await else {
         return Vec::new();
     };
     if impersonate(&config, None).await.is_err() {
         return Vec::new();
     }
-    let finding = async |key| match impersonate(&config, Some(key)).await {
+    let check_key = async |key| match impersonate(&config, Some(key)).await {
         Ok(()) => CheckResult::Passed(format!("extra {key}: the API server accepts it")),
         Err(error) => CheckResult::Failed(format!(
             "extra {key}: the API server refuses requests with this key ({error}). The key must begin with a valid DNS name, and the \
              issuer's ClusterRole must allow it to impersonate userextras/{key}: add that resource to the role's rule for userextras"
         )),
     };
-    join_all(keys.into_iter().map(finding)).await
+    join_all(keys.into_iter().map(check_key)).await
 }
 
 async fn impersonate(config: &kube::Config, key: Option<&str>) -> Result<(), kube::Error> {

@@ -17,7 +17,7 @@ use super::{CheckOutcome, check_result};
 use crate::oidc::jwks::{Fetcher, supported_scopes};
 
 /// The configuration key for browser logins.
-const WEB: &str = "web";
+const WEB_KEY: &str = "web";
 /// The port in the redirect URI if the client has no `redirectPort`. The check does not listen on this port.
 const ANY_PORT: u16 = 49152;
 /// Replaces the random values in a probe login, which is never completed. It has the length of a PKCE challenge.
@@ -42,13 +42,13 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             ))];
         }
     };
-    let usable = match keys.is_empty() {
+    let keys_outcome = match keys.is_empty() {
         true => Err("it publishes no signing key that the issuer can use".into()),
         false => Ok("its metadata and signing keys can be read"),
     };
-    let mut findings = vec![check_result(name, usable)];
+    let mut results = vec![check_result(name, keys_outcome)];
     if authenticator.mapping.uses_unverified_email() {
-        findings.push(Failed(format!(
+        results.push(Failed(format!(
             "claim email: Entra ID does not verify email addresses, so all logins will be rejected. Set \
              {key}.claimMappings.username.claim to another claim, such as `preferred_username`"
         )));
@@ -61,7 +61,7 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
         let key = format!("{key}.clients[{position}]");
         let scopes = authenticator.scopes(client, supported_scopes(&metadata).as_deref());
         let login = LoginProbe {
-            redirect: format!(
+            redirect_uri: format!(
                 "http://127.0.0.1:{}/callback",
                 client.redirect_port.unwrap_or(ANY_PORT)
             ),
@@ -72,39 +72,39 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             metadata: &metadata,
             http: &http,
         };
-        findings.push(check_result(
+        results.push(check_result(
             format!("login with client ID {}", client.id),
             login.check().await,
         ));
     }
-    let listed = metadata.get("claims_supported").and_then(Value::as_array);
-    let listed: Option<Vec<&str>> = listed.map(|listed| listed.iter().filter_map(Value::as_str).collect());
-    findings.extend(listed.iter().flat_map(|listed| {
+    let supported_claims = metadata.get("claims_supported").and_then(Value::as_array);
+    let supported_claims: Option<Vec<&str>> = supported_claims.map(|claims| claims.iter().filter_map(Value::as_str).collect());
+    results.extend(supported_claims.iter().flat_map(|supported_claims| {
         authenticator
             .mapping
             .claims()
-            .filter_map(|claim| unlisted(claim, listed))
+            .filter_map(|claim| check_claim(claim, supported_claims))
     }));
-    findings
+    results
 }
 
-/// Checks the web login, whose redirect URI is `redirect`.
-pub(super) async fn check_browsers(
-    browsers: &BrowserAuth,
+/// Checks the web login, which redirects to `redirect_uri`.
+pub(super) async fn check_web_login(
+    browser_auth: &BrowserAuth,
     secret: Option<&str>,
-    redirect: String,
+    redirect_uri: String,
 ) -> CheckResult {
-    let (idp, client) = (&browsers.authenticator.idp, browsers.client());
+    let (idp, client) = (&browser_auth.authenticator.idp, browser_auth.client());
     let outcome = async {
         let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
         let metadata = &fetcher.metadata().await?;
-        let scopes = browsers.scopes(supported_scopes(metadata).as_deref()).join(" ");
+        let scopes = browser_auth.scopes(supported_scopes(metadata).as_deref()).join(" ");
         let login = LoginProbe {
-            key: WEB,
+            key: WEB_KEY,
             client,
             secret,
             scopes,
-            redirect,
+            redirect_uri,
             metadata,
             http: &fetcher.client,
         };
@@ -118,12 +118,12 @@ pub(super) async fn check_browsers(
 
 /// Reports a claim that is missing from `claims_supported`. Many providers omit custom claims there, so only a likely typo is a
 /// warning.
-fn unlisted(claim: &str, listed: &[&str]) -> Option<CheckResult> {
-    if listed.contains(&claim) {
+fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
+    if supported_claims.contains(&claim) {
         return None;
     }
     let is_similar = |other: &&&str| claim.len() > 4 && (1..=2).contains(&osa_distance(claim, other));
-    Some(match listed.iter().chain(&["groups"]).find(is_similar) {
+    Some(match supported_claims.iter().chain(&["groups"]).find(is_similar) {
         Some(similar) => Warning(format!(
             "claim {claim}: the provider does not list it in `claims_supported`. Did you mean `{similar}`?"
         )),
@@ -136,11 +136,12 @@ fn unlisted(claim: &str, listed: &[&str]) -> Option<CheckResult> {
 
 /// Sends the same login requests as the plugin, but never completes the login.
 struct LoginProbe<'a> {
+    /// The path of the client's configuration key, for error messages.
     key: &'a str,
     client: &'a Client,
     secret: Option<&'a str>,
     scopes: String,
-    redirect: String,
+    redirect_uri: String,
     metadata: &'a Map<String, Value>,
     http: &'a reqwest::Client,
 }
@@ -150,43 +151,43 @@ impl LoginProbe<'_> {
         let Self {
             key,
             scopes,
-            redirect,
+            redirect_uri,
             ..
         } = self;
         // With `prompt=none`, the provider reports errors immediately instead of showing a page.
-        let mut page = self.page(Some("none"))?;
-        let mut response = self.http.get(page.clone()).send().await?;
-        let is_refused = |status: reqwest::StatusCode| status.is_client_error() || status.is_server_error();
-        if is_refused(response.status()) {
+        let mut request_url = self.authorization_url(Some("none"))?;
+        let mut response = self.http.get(request_url.clone()).send().await?;
+        let is_error = |status: reqwest::StatusCode| status.is_client_error() || status.is_server_error();
+        if is_error(response.status()) {
             // Retry without `prompt=none`, because some providers fail on it.
-            page = self.page(None)?;
-            response = self.http.get(page.clone()).send().await?;
+            request_url = self.authorization_url(None)?;
+            response = self.http.get(request_url.clone()).send().await?;
         }
-        if is_refused(response.status()) {
-            let port = if *key == WEB {
+        if is_error(response.status()) {
+            let port_hint = if *key == WEB_KEY {
                 ""
             } else {
                 " (for any port, or for the one in `redirectPort`)"
             };
             Err(format!(
-                "the provider returned {}: it does not recognize the client ID or the redirect URI {redirect}. Fix `clientId` in {key}, \
-                 or register the redirect URI at the provider{port}",
+                "the provider returned {}: it does not recognize the client ID or the redirect URI {redirect_uri}. Fix `clientId` in \
+                 {key}, or register the redirect URI at the provider{port_hint}",
                 response.status()
             ))?;
         }
         let location = response.headers().get(LOCATION).and_then(|url| url.to_str().ok());
-        let location = location.and_then(|url| page.join(url).ok()).unwrap_or(page);
+        let location = location.and_then(|url| request_url.join(url).ok()).unwrap_or(request_url);
         // The provider may also redirect to its own error page, with the error in the query string.
-        let reply: HashMap<_, _> = location.query_pairs().collect();
-        let part = |name: &str| reply.get(name).map_or("", |value| value);
-        let next = match part("error") {
+        let query: HashMap<_, _> = location.query_pairs().collect();
+        let parameter = |name: &str| query.get(name).map_or("", |value| value);
+        let advice = match parameter("error") {
             ""
             | "login_required"
             | "interaction_required"
             | "consent_required"
             | "account_selection_required" => {
-                self.redeem().await?;
-                return Ok(match location.as_str().starts_with(redirect) {
+                self.check_client_auth().await?;
+                return Ok(match location.as_str().starts_with(redirect_uri) {
                     true => "the provider accepts the client ID, redirect URI and scopes",
                     false => {
                         "the provider shows a page instead of redirecting, so the client ID, redirect URI and scopes could not be \
@@ -202,12 +203,12 @@ impl LoginProbe<'_> {
                  code flow and PKCE"
             ),
         };
-        let (error, description) = (part("error"), part("error_description"));
-        Err(format!("the provider rejected the login request ({error}: {description}). {next}").into())
+        let (error, description) = (parameter("error"), parameter("error_description"));
+        Err(format!("the provider rejected the login request ({error}: {description}). {advice}").into())
     }
 
     /// Builds the authorization request URL.
-    fn page(&self, prompt: Option<&str>) -> Result<Url, Box<dyn Error>> {
+    fn authorization_url(&self, prompt: Option<&str>) -> Result<Url, Box<dyn Error>> {
         let mut url = self.endpoint("authorization_endpoint")?;
         let parameters = self
             .client
@@ -218,7 +219,7 @@ impl LoginProbe<'_> {
             .extend_pairs([
                 ("response_type", "code"),
                 ("client_id", &self.client.id),
-                ("redirect_uri", &self.redirect),
+                ("redirect_uri", &self.redirect_uri),
                 ("scope", &self.scopes),
                 ("state", PLACEHOLDER),
                 ("nonce", PLACEHOLDER),
@@ -231,11 +232,11 @@ impl LoginProbe<'_> {
     }
 
     /// Redeems a made-up authorization code. The provider's error reveals whether it requires a client secret.
-    async fn redeem(&self) -> Result<(), Box<dyn Error>> {
+    async fn check_client_auth(&self) -> Result<(), Box<dyn Error>> {
         let form = [
             ("grant_type", "authorization_code"),
             ("client_id", &self.client.id),
-            ("redirect_uri", &self.redirect),
+            ("redirect_uri", &self.redirect_uri),
             ("code", PLACEHOLDER),
             ("code_verifier", PLACEHOLDER),
         ];
@@ -245,19 +246,19 @@ impl LoginProbe<'_> {
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Serializer::new(String::new()).extend_pairs(form).finish());
         // RFC 6749, section 2.3.1, requires form encoding of the client ID and secret.
-        let encoded = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
+        let encode = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
         let request = match self.secret {
-            Some(secret) => request.basic_auth(encoded(&self.client.id), Some(encoded(secret))),
+            Some(secret) => request.basic_auth(encode(&self.client.id), Some(encode(secret))),
             None => request,
         };
-        let reply = request.send().await?.text().await?;
-        let error: Value = serde_json::from_str(&reply).unwrap_or_default();
-        let wants_secret = error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
+        let body = request.send().await?.text().await?;
+        let error: Value = serde_json::from_str(&body).unwrap_or_default();
+        let requires_secret = error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
         // Google uses neither error code, but its error message mentions `client_secret`.
-        if wants_secret || reply.contains("client_secret") {
+        if requires_secret || body.contains("client_secret") {
             if self.secret.is_some() {
                 Err("the provider rejected the client secret")?;
-            } else if self.key == WEB {
+            } else if self.key == WEB_KEY {
                 Err(
                     "the provider requires a client secret: set web.clientSecretFile, or the chart value web.clientSecret",
                 )?;

@@ -27,9 +27,9 @@ impl Addresses {
             .and_then(Url::port_or_known_default)
             .unwrap_or(8443);
         let listen = options.listen.unwrap_or((ip, port).into());
-        let local = || Url::parse(&format!("https://localhost:{}", listen.port())).expect("a URL");
+        let localhost_url = || Url::parse(&format!("https://localhost:{}", listen.port())).expect("a URL");
         Self {
-            url: options.url.clone().unwrap_or_else(local),
+            url: options.url.clone().unwrap_or_else(localhost_url),
             listen,
             webhooks: options.webhook_listen.unwrap_or((ip, 8444).into()),
             health: (ip, 8081).into(),
@@ -42,7 +42,7 @@ impl Addresses {
     }
 
     /// The host and port at which API servers reach the webhooks.
-    pub(super) fn for_api_servers(&self) -> String {
+    pub(super) fn webhook_host_port(&self) -> String {
         let host = self.url.host_str().unwrap_or_default();
         format!("{host}:{}", self.webhooks.port())
     }

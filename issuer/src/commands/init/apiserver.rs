@@ -19,8 +19,8 @@ const DEFAULT_DIRECTORY: &str = "/etc/kubernetes/gatepass";
 pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Vec<OutputFile> {
     let authorization = |is_before_1_34: bool| {
         let lines = AUTHORIZATION.split_inclusive('\n');
-        let known = lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
-        let text = known.collect::<String>();
+        let supported_lines = lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
+        let text = supported_lines.collect::<String>();
         let text = text.replace(DEFAULT_DIRECTORY, &options.apiserver_dir.display().to_string());
         if options.strict {
             // Only the first authorizer, which handles users with Gatepass certificates, fails closed. The authorizer for all other users
@@ -36,8 +36,8 @@ pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Ve
         OutputFile::public("apiserver/audit-policy.yaml", AUDIT_POLICY.to_owned()),
     ];
     if cluster.is_none() {
-        let older = authorization(true);
-        files.push(OutputFile::public("apiserver/authorization-1.32.yaml", older));
+        let legacy_config = authorization(true);
+        files.push(OutputFile::public("apiserver/authorization-1.32.yaml", legacy_config));
     }
     files
 }

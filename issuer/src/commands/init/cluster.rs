@@ -24,13 +24,13 @@ use crate::cli::InitArgs;
 use crate::https::error_chain;
 use crate::kubernetes::{api_server, store};
 
-const REVOCATIONS: &str = include_str!("../../../../deploy/chart/crds/revocations.yaml");
-const REQUESTS: &str = include_str!("../../../../deploy/chart/crds/sudorequests.yaml");
+const REVOCATION_CRD: &str = include_str!("../../../../deploy/chart/crds/revocations.yaml");
+const SUDO_REQUEST_CRD: &str = include_str!("../../../../deploy/chart/crds/sudorequests.yaml");
 const RULES: &str = include_str!("../../../../deploy/chart/rules.yaml");
 const BREAK_GLASS_BINDING: &str = include_str!("../../../../deploy/break-glass/binding.yaml");
 const NAMESPACE: &str = "gatepass";
 /// The name of the service account, and the field manager for the objects that `init` applies.
-const ISSUER: &str = "gatepass-issuer";
+const ISSUER_NAME: &str = "gatepass-issuer";
 const DAY: i64 = 24 * 3600;
 /// The token lifetime that `init` requests. It matches the lifetime of the CA that signs user certificates.
 const TOKEN_LIFETIME: i64 = 3650 * DAY;
@@ -54,7 +54,7 @@ pub enum ClusterError {
         "--kubeconfig: the cluster sets insecure-skip-tls-verify, so an attacker could pose as the API server and hide revocations: set \
          certificate-authority instead"
     )]
-    Unverified,
+    InsecureTls,
     /// The kubeconfig's CA file cannot be read.
     #[error("--kubeconfig: failed to read the cluster's CA file: {0}")]
     CaFile(io::Error),
@@ -64,13 +64,13 @@ pub enum ClusterError {
          -extfile`), or use another administrator's kubeconfig",
         .0.display()
     )]
-    OldCertificate(PathBuf),
+    V1Certificate(PathBuf),
     /// The API server rejected a request, for example because the administrator lacks a permission.
     #[error("failed to prepare the cluster: {}", store::error_message(.0))]
     Api(#[from] kube::Error),
     /// The API server does not serve the new CRD yet.
     #[error("the API server does not serve the Revocation CRD yet: try again later")]
-    NotServed,
+    CrdNotServed,
     /// The TokenRequest response contains no token.
     #[error("the API server returned no token for the service account")]
     NoToken,
@@ -80,7 +80,7 @@ pub enum ClusterError {
          issuer in the cluster, where its token is renewed automatically (see docs/quick-start.md)",
         .0 / 3600
     )]
-    ShortToken(i64),
+    ShortTokenLifetime(i64),
 }
 
 /// A cluster that is ready for an external issuer.
@@ -93,14 +93,13 @@ pub(super) struct PreparedCluster {
     pub(super) is_before_1_34: bool,
 }
 
-/// Prepares the current cluster of the `administrator` kubeconfig. Repeating the call only issues another token; earlier tokens stay
-/// valid.
+/// Prepares the current cluster of `admin_kubeconfig`. Repeating the call only issues another token; earlier tokens stay valid.
 pub(super) async fn prepare(
-    administrator: &Path,
+    admin_kubeconfig: &Path,
     options: &InitArgs,
     now: i64,
 ) -> Result<PreparedCluster, ClusterError> {
-    let kubeconfig = Kubeconfig::read_from(administrator)?;
+    let kubeconfig = Kubeconfig::read_from(admin_kubeconfig)?;
     let cluster = current_cluster(&kubeconfig)?;
     let ca = cluster.certificate_authority_data.as_deref().unwrap_or_default();
     let ca = BASE64.decode(ca.as_bytes()).unwrap_or_default();
@@ -111,7 +110,7 @@ pub(super) async fn prepare(
     let config = api_server::config_from_kubeconfig(kubeconfig).await?;
     let client = api_server::client(&config).map_err(|error| {
         match error_chain(&error).contains("UnsupportedCertVersion") {
-            true => ClusterError::OldCertificate(administrator.to_owned()),
+            true => ClusterError::V1Certificate(admin_kubeconfig.to_owned()),
             false => error.into(),
         }
     })?;
@@ -119,24 +118,24 @@ pub(super) async fn prepare(
     // Keep existing impersonation permissions, because another issuer that shares this service account may be the cluster's gateway.
     let is_gateway = options.gateway || can_impersonate(&client).await?;
     let is_constrained = options.constrained_impersonation.unwrap_or(minor >= 36);
-    let gateway = is_gateway.then_some(if is_constrained {
+    let gateway_rule_set = is_gateway.then_some(if is_constrained {
         "gateway"
     } else {
         "gatewayBefore136"
     });
-    for object in objects(gateway) {
+    for object in manifests(gateway_rule_set) {
         apply(&client, object).await?;
     }
     if is_gateway {
         bind_break_glass(&client).await?;
     }
-    wait_until_served(&client).await?;
-    let token = token(client, now).await?;
+    wait_for_crd(&client).await?;
+    let token = request_token(client, now).await?;
     let kubeconfig = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": ISSUER,
+        "apiVersion": "v1", "kind": "Config", "current-context": ISSUER_NAME,
         "clusters": [{"name": "cluster", "cluster": cluster}],
-        "users": [{"name": ISSUER, "user": {"token": *token}}],
-        "contexts": [{"name": ISSUER, "context": {"cluster": "cluster", "user": ISSUER}}],
+        "users": [{"name": ISSUER_NAME, "user": {"token": *token}}],
+        "contexts": [{"name": ISSUER_NAME, "context": {"cluster": "cluster", "user": ISSUER_NAME}}],
     });
     Ok(PreparedCluster {
         kubeconfig: Zeroizing::new(format!("{kubeconfig:#}\n")),
@@ -151,7 +150,7 @@ fn current_cluster(kubeconfig: &Kubeconfig) -> Result<Cluster, ClusterError> {
         .cloned()
         .ok_or(ClusterError::NoCluster)?;
     if cluster.insecure_skip_tls_verify == Some(true) {
-        return Err(ClusterError::Unverified);
+        return Err(ClusterError::InsecureTls);
     }
     if let Some(file) = cluster.certificate_authority.take() {
         let pem = std::fs::read(file).map_err(ClusterError::CaFile)?;
@@ -165,18 +164,18 @@ fn current_cluster(kubeconfig: &Kubeconfig) -> Result<Cluster, ClusterError> {
 /// Whether an earlier `init --gateway` granted the service account impersonation permissions.
 async fn can_impersonate(client: &Client) -> Result<bool, kube::Error> {
     let roles: Api<ClusterRole> = Api::all(client.clone());
-    let role = roles.get_opt(ISSUER).await?.unwrap_or_default();
+    let role = roles.get_opt(ISSUER_NAME).await?.unwrap_or_default();
     let mut verbs = role.rules.iter().flatten().flat_map(|rule| &rule.verbs);
     Ok(verbs.any(|verb| verb.starts_with("impersonate")))
 }
 
-/// Builds the CRDs, the service account and the RBAC objects. `gateway` selects an additional rule set from `rules.yaml`.
-fn objects(gateway: Option<&str>) -> Vec<Value> {
-    let yaml = |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
-    let (rules, rbac) = (yaml(RULES), "rbac.authorization.k8s.io");
+/// Builds the CRDs, the service account and the RBAC objects. `gateway_rule_set` selects an additional rule set from `rules.yaml`.
+fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
+    let parse_yaml = |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
+    let (rules, rbac) = (parse_yaml(RULES), "rbac.authorization.k8s.io");
     let rules_of = |name: &str| rules[name].as_array().cloned().unwrap_or_default();
-    let rule_sets = ["issuer", "notifications"].into_iter().chain(gateway);
-    let issuer = rule_sets.flat_map(rules_of).collect();
+    let rule_sets = ["issuer", "notifications"].into_iter().chain(gateway_rule_set);
+    let issuer_rules = rule_sets.flat_map(rules_of).collect();
     let role = |name: &str, rules: Vec<Value>| {
         json!({
             "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRole", "metadata": {"name": name}, "rules": rules,
@@ -187,20 +186,20 @@ fn objects(gateway: Option<&str>) -> Vec<Value> {
             "apiVersion": "v1", "kind": "Namespace",
             "metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}},
         }),
-        yaml(REVOCATIONS),
+        parse_yaml(REVOCATION_CRD),
         json!({
-            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ISSUER, "namespace": NAMESPACE},
+            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ISSUER_NAME, "namespace": NAMESPACE},
             "automountServiceAccountToken": false,
         }),
-        role(ISSUER, issuer),
+        role(ISSUER_NAME, issuer_rules),
         json!({
-            "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": ISSUER},
-            "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": ISSUER},
-            "subjects": [{"kind": "ServiceAccount", "name": ISSUER, "namespace": NAMESPACE}],
+            "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": ISSUER_NAME},
+            "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": ISSUER_NAME},
+            "subjects": [{"kind": "ServiceAccount", "name": ISSUER_NAME, "namespace": NAMESPACE}],
         }),
         role("gatepass-revoker", rules_of("revoker")),
     ];
-    if gateway.is_some() {
+    if gateway_rule_set.is_some() {
         // Binds the example sudo role in issuer.yaml. No user gets this group while the role is commented out.
         let group = "gatepass:sudo:cluster-admin";
         let binding = json!({
@@ -208,7 +207,7 @@ fn objects(gateway: Option<&str>) -> Vec<Value> {
             "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": "cluster-admin"},
             "subjects": [{"apiGroup": rbac, "kind": "Group", "name": group}],
         });
-        objects.extend([yaml(REQUESTS), binding]);
+        objects.extend([parse_yaml(SUDO_REQUEST_CRD), binding]);
     }
     objects
 }
@@ -242,15 +241,15 @@ async fn apply(client: &Client, object: Value) -> Result<(), ClusterError> {
     };
     let name = object.metadata.name.clone().expect("the manifest has a name");
     // Force the server-side apply, to take ownership of fields that an earlier `kubectl apply` set.
-    let ours = PatchParams::apply(ISSUER).force();
-    api.patch(&name, &ours, &Patch::Apply(object)).await?;
+    let params = PatchParams::apply(ISSUER_NAME).force();
+    api.patch(&name, &params, &Patch::Apply(object)).await?;
     Ok(())
 }
 
 /// Waits for the CRD, which the API server starts serving shortly after it is created.
-async fn wait_until_served(client: &Client) -> Result<(), ClusterError> {
+async fn wait_for_crd(client: &Client) -> Result<(), ClusterError> {
     let revocations = store::ResourceClient::gatepass(client.clone(), KIND).api;
-    let served = async {
+    let poll = async {
         loop {
             match revocations.list(&ListParams::default().limit(1)).await {
                 // Compare only the status code: until the API group exists, the response is plain text, not a Status.
@@ -261,11 +260,11 @@ async fn wait_until_served(client: &Client) -> Result<(), ClusterError> {
             }
         }
     };
-    let served = tokio::time::timeout(CRD_TIMEOUT, served).await;
-    Ok(served.map_err(|_| ClusterError::NotServed)??)
+    let result = tokio::time::timeout(CRD_TIMEOUT, poll).await;
+    Ok(result.map_err(|_| ClusterError::CrdNotServed)??)
 }
 
-async fn token(client: Client, now: i64) -> Result<Zeroizing<String>, ClusterError> {
+async fn request_token(client: Client, now: i64) -> Result<Zeroizing<String>, ClusterError> {
     let accounts: Api<ServiceAccount> = Api::namespaced(client, NAMESPACE);
     let request = TokenRequest {
         spec: TokenRequestSpec {
@@ -275,12 +274,12 @@ async fn token(client: Client, now: i64) -> Result<Zeroizing<String>, ClusterErr
         ..TokenRequest::default()
     };
     let response = accounts
-        .create_token_request(ISSUER, &PostParams::default(), &request)
+        .create_token_request(ISSUER_NAME, &PostParams::default(), &request)
         .await?;
     let status = response.status.ok_or(ClusterError::NoToken)?;
     let lifetime = status.expiration_timestamp.0.as_second() - now;
     if lifetime < MIN_TOKEN_LIFETIME {
-        return Err(ClusterError::ShortToken(lifetime));
+        return Err(ClusterError::ShortTokenLifetime(lifetime));
     }
     Ok(Zeroizing::new(status.token))
 }

@@ -10,8 +10,8 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-pub(super) fn render(options: &InitArgs, found: &Discovered) -> String {
-    let api_server = match &found.api_server {
+pub(super) fn render(options: &InitArgs, discovered: &Discovered) -> String {
+    let api_server = match &discovered.api_server {
         None => {
             "# apiServer: {url: https://…, certificateAuthority: FILE} # defaults to the gateway, if enabled"
                 .into()
@@ -99,17 +99,17 @@ audit:
   # allowed:
   # - {{username: kubernetes-admin, groups: ["kubeadm:cluster-admins"]}}
 "#,
-        id = quoted(&found.cluster_id),
+        id = quoted(&discovered.cluster_id),
         name = quoted(&options.cluster),
-        url = quoted(found.addresses.url()),
-        listen = quoted(&found.addresses.listen.to_string()),
-        health = quoted(&found.addresses.health.to_string()),
+        url = quoted(discovered.addresses.url()),
+        listen = quoted(&discovered.addresses.listen.to_string()),
+        health = quoted(&discovered.addresses.health.to_string()),
         access = if options.gateway {
-            gateway(&options.groups_prefix)
+            gateway_sections(&options.groups_prefix)
         } else {
-            webhooks(&found.addresses.webhooks.to_string())
+            webhooks_section(&discovered.addresses.webhooks.to_string())
         },
-        providers = provider(options, found).unwrap_or_else(|| NO_PROVIDER.to_owned()),
+        providers = jwt_section(options, discovered).unwrap_or_else(|| NO_PROVIDER.to_owned()),
         mode = if options.strict { "strict" } else { "best-effort" },
         usernames = prefix_pattern(&options.username_prefix),
         groups = if options.groups_prefix.is_empty() {
@@ -126,9 +126,9 @@ fn prefix_pattern(prefix: &str) -> String {
 }
 
 /// Renders the `jwt` section, or returns `None` if no identity provider was specified.
-fn provider(options: &InitArgs, found: &Discovered) -> Option<String> {
+fn jwt_section(options: &InitArgs, discovered: &Discovered) -> Option<String> {
     let client = quoted(options.client_id.as_ref()?);
-    let ca = found.idp_ca.as_ref().map_or(String::new(), |pem| {
+    let ca = discovered.idp_ca.as_ref().map_or(String::new(), |pem| {
         let lines: String = pem.lines().map(|line| format!("\n        {line}")).collect();
         format!(
             "\n      # The only CAs that are trusted for this provider.\n      certificateAuthority: |{lines}"
@@ -162,7 +162,7 @@ fn provider(options: &InitArgs, found: &Discovered) -> Option<String> {
     ))
 }
 
-fn gateway(groups_prefix: &str) -> String {
+fn gateway_sections(groups_prefix: &str) -> String {
     let [requesters, approvers] = ["dev", "oncall"].map(|group| quoted(&format!("{groups_prefix}{group}")));
     format!(
         r"# Users reach the API server through the issuer's gateway.
@@ -186,7 +186,7 @@ gateway: {{}}
     )
 }
 
-fn webhooks(address: &str) -> String {
+fn webhooks_section(address: &str) -> String {
     format!(
         r#"# The authorization and audit webhooks for API servers. The apiserver/ directory contains the files for kube-apiserver.
 webhooks:
@@ -206,15 +206,15 @@ const NO_PROVIDER: &str = "  # Users cannot log in until you add an identity pro
   jwt: []
 ";
 
-pub(super) fn next_steps(options: &InitArgs, found: &Discovered, setup_line: &str) -> String {
-    let (dir, target) = (options.dir.display(), options.apiserver_dir.display());
-    let configuration = argument(&options.dir.join("issuer.yaml").to_string_lossy(), "FILE");
-    let quoted_dir = argument(&options.apiserver_dir.to_string_lossy(), "DIRECTORY");
+pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line: &str) -> String {
+    let (dir, apiserver_dir) = (options.dir.display(), options.apiserver_dir.display());
+    let config_arg = argument(&options.dir.join("issuer.yaml").to_string_lossy(), "FILE");
+    let apiserver_dir_arg = argument(&options.apiserver_dir.to_string_lossy(), "DIRECTORY");
     let missing = [
         ("authentication.jwt", options.idp.is_none()),
         (
             "cluster.apiServer",
-            found.api_server.is_none() && !options.gateway,
+            discovered.api_server.is_none() && !options.gateway,
         ),
         ("revocation.kubeconfig", options.kubeconfig.is_none()),
     ];
@@ -222,7 +222,7 @@ pub(super) fn next_steps(options: &InitArgs, found: &Discovered, setup_line: &st
         .into_iter()
         .filter_map(|(key, is_missing)| is_missing.then_some(key))
         .collect();
-    let complete = if missing.is_empty() {
+    let fill_in_step = if missing.is_empty() {
         String::new()
     } else {
         format!(
@@ -231,34 +231,34 @@ pub(super) fn next_steps(options: &InitArgs, found: &Discovered, setup_line: &st
         )
     };
     // Without a kubeconfig, `init` does not know the cluster's version and writes both variants of the authorization configuration.
-    let older = match options.kubeconfig {
+    let version_note = match options.kubeconfig {
         Some(_) => "",
         None => "   (before Kubernetes 1.34: authorization-1.32.yaml)",
     };
-    let api_server = format!(
-        "2. Copy {dir}/apiserver to {target} on each control plane machine. With kubeadm, mount it into the\n   \
+    let api_server_step = format!(
+        "2. Copy {dir}/apiserver to {apiserver_dir} on each control plane machine. With kubeadm, mount it into the\n   \
             API server's pod, too. On each machine, combine the current --client-ca-file with Gatepass's CA:\n     \
-              cd {quoted_dir}\n     \
+              cd {apiserver_dir_arg}\n     \
               cp /etc/kubernetes/pki/ca.crt client-ca.crt && cat gatepass-ca.crt >>client-ca.crt\n   \
             Then set these kube-apiserver flags, and remove --authorization-mode:\n     \
-              --client-ca-file={target}/client-ca.crt\n     \
-              --authorization-config={target}/authorization.yaml{older}\n     \
-              --audit-policy-file={target}/audit-policy.yaml\n     \
-              --audit-webhook-config-file={target}/audit.kubeconfig\n   \
+              --client-ca-file={apiserver_dir}/client-ca.crt\n     \
+              --authorization-config={apiserver_dir}/authorization.yaml{version_note}\n     \
+              --audit-policy-file={apiserver_dir}/audit-policy.yaml\n     \
+              --audit-webhook-config-file={apiserver_dir}/audit.kubeconfig\n   \
             Then check"
     );
-    let then = if options.gateway { "2. Check" } else { &api_server };
+    let second_step = if options.gateway { "2. Check" } else { &api_server_step };
     format!(
-        "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret} can act as any user in the cluster.\n\
+        "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret_files} can act as any user in the cluster.\n\
          \n\
-         {complete}\
+         {fill_in_step}\
          1. Start the issuer:\n     \
-              gatepass-issuer serve --config {configuration}\n\
-         {then} that all services are reachable:\n     \
-              gatepass-issuer check --online --config {configuration}\n\
+              gatepass-issuer serve --config {config_arg}\n\
+         {second_step} that all services are reachable:\n     \
+              gatepass-issuer check --online --config {config_arg}\n\
          3. Bind your groups to RBAC roles, and send your users this command:\n     \
               {setup_line}\n",
-        secret = if options.gateway {
+        secret_files = if options.gateway {
             "marker.key or issuer.kubeconfig"
         } else {
             "ca.key"

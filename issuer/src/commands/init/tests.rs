@@ -9,20 +9,20 @@ use crate::cli::{Cli, Command};
 
 const NOW: i64 = 1_790_000_000;
 
-fn options(dir: &Path, more: &[&str]) -> InitArgs {
+fn parse_args(dir: &Path, flags: &[&str]) -> InitArgs {
     let arguments = ["gatepass-issuer", "init", "--dir", dir.to_str().unwrap()];
-    let arguments = arguments.into_iter().chain(more.iter().copied());
+    let arguments = arguments.into_iter().chain(flags.iter().copied());
     let Command::Init(options) = <Cli as clap::Parser>::try_parse_from(arguments).unwrap().command else {
         panic!()
     };
     *options
 }
 
-fn run(dir: &Path, more: &[&str]) -> Result<String, InitError> {
-    init(&options(dir, more), NOW, &SystemRandom::new())
+fn run_init(dir: &Path, flags: &[&str]) -> Result<String, InitError> {
+    init(&parse_args(dir, flags), NOW, &SystemRandom::new())
 }
 
-fn parsed(dir: &Path, name: &str) -> Value {
+fn read_yaml(dir: &Path, name: &str) -> Value {
     serde_saphyr::from_str(&fs::read_to_string(dir.join(name)).unwrap()).unwrap()
 }
 
@@ -30,7 +30,7 @@ fn parsed(dir: &Path, name: &str) -> Value {
 fn restricts_secret_files_to_owner() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("new/issuer");
-    run(&dir, &[]).unwrap();
+    run_init(&dir, &[]).unwrap();
     for (name, mode) in [
         ("issuer.yaml", 0o644),
         ("ca.crt", 0o644),
@@ -47,57 +47,57 @@ fn restricts_secret_files_to_owner() {
 }
 
 #[test]
-fn url_option_makes_issuer_reachable() {
+fn url_option_sets_addresses_and_setup_command() {
     let dir = tempfile::tempdir().unwrap();
     for (name, url) in [
         ("name", "https://gatepass.example.com/"),
         ("address", "https://[2001:db8::1]:9443"),
     ] {
         let dir = dir.path().join(name);
-        let next = run(&dir, &["--url", url]).unwrap();
-        let config = parsed(&dir, "issuer.yaml");
+        let next_steps = run_init(&dir, &["--url", url]).unwrap();
+        let config = read_yaml(&dir, "issuer.yaml");
         assert_eq!(config["cluster"]["url"], url.trim_end_matches('/'));
         assert_eq!(config["webhooks"]["address"], "0.0.0.0:8444");
 
-        let cluster = &parsed(&dir, "apiserver/authorize.kubeconfig")["clusters"][0]["cluster"];
+        let cluster = &read_yaml(&dir, "apiserver/authorize.kubeconfig")["clusters"][0]["cluster"];
         let origin = url.trim_end_matches('/').trim_end_matches(":9443");
         assert_eq!(cluster["server"], format!("{origin}:8444/v1/authorize"));
         let authorization = fs::read_to_string(dir.join("apiserver/authorization.yaml")).unwrap();
         assert!(authorization.contains("kubeConfigFile: /etc/kubernetes/gatepass/authorize.kubeconfig\n"));
 
-        let loaded = RuntimeConfig::load(&dir.join("issuer.yaml"), NOW)
+        let runtime_cluster = RuntimeConfig::load(&dir.join("issuer.yaml"), NOW)
             .unwrap()
             .cluster;
-        let line = setup_line(&loaded.url, loaded.issuer_ca.as_deref());
+        let line = setup_line(&runtime_cluster.url, runtime_cluster.issuer_ca.as_deref());
         assert!(
-            line.contains(" --ca-hash sha256:") && next.ends_with(&format!("{line}\n")),
-            "{next}"
+            line.contains(" --ca-hash sha256:") && next_steps.ends_with(&format!("{line}\n")),
+            "{next_steps}"
         );
     }
 }
 
 #[test]
 fn listens_on_url_port() {
-    let listen = |more: &[&str]| Addresses::new(&options(Path::new("d"), more)).listen.to_string();
+    let listen = |flags: &[&str]| Addresses::new(&parse_args(Path::new("d"), flags)).listen.to_string();
     assert_eq!(listen(&["--url", "https://h:9443"]), "0.0.0.0:9443");
     assert_eq!(listen(&["--url", "https://h"]), "0.0.0.0:443");
-    let other = ["--url", "https://h", "--listen", "192.0.2.1:8443"];
-    assert_eq!(listen(&other), "192.0.2.1:8443");
+    let explicit_listen = ["--url", "https://h", "--listen", "192.0.2.1:8443"];
+    assert_eq!(listen(&explicit_listen), "192.0.2.1:8443");
     assert_eq!(listen(&[]), "127.0.0.1:8443");
 }
 
 #[test]
 fn strict_also_sets_webhook_failure_policy() {
     let dir = tempfile::tempdir().unwrap();
-    for (name, more, mode, policy) in [
-        ("usual", &[][..], "best-effort", "NoOpinion"),
+    for (name, flags, mode, policy) in [
+        ("default", &[][..], "best-effort", "NoOpinion"),
         ("strict", &["--strict"], "strict", "Deny"),
     ] {
         let dir = dir.path().join(name);
-        run(&dir, more).unwrap();
-        assert_eq!(parsed(&dir, "issuer.yaml")["revocation"]["mode"], mode);
+        run_init(&dir, flags).unwrap();
+        assert_eq!(read_yaml(&dir, "issuer.yaml")["revocation"]["mode"], mode);
         for file in ["authorization.yaml", "authorization-1.32.yaml"] {
-            let authorizers = parsed(&dir.join("apiserver"), file)["authorizers"].take();
+            let authorizers = read_yaml(&dir.join("apiserver"), file)["authorizers"].take();
             let policies = [0, 1].map(|n| authorizers[n]["webhook"]["failurePolicy"].clone());
             assert_eq!(policies, [policy, "NoOpinion"], "{name}");
         }
@@ -108,7 +108,7 @@ fn strict_also_sets_webhook_failure_policy() {
 fn api_server_option_needs_no_ca() {
     let dir = tempfile::tempdir().unwrap();
     let url = "https://api.example.com:6443";
-    run(dir.path(), &["--api-server", url]).unwrap();
+    run_init(dir.path(), &["--api-server", url]).unwrap();
     let server = RuntimeConfig::load(&dir.path().join("issuer.yaml"), NOW)
         .unwrap()
         .cluster
@@ -120,13 +120,13 @@ fn api_server_option_needs_no_ca() {
 fn writes_nothing_if_cluster_setup_fails() {
     drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
     let dir = tempfile::tempdir().unwrap();
-    let new = dir.path().join("new");
+    let output_dir = dir.path().join("new");
     let kubeconfig = dir.path().join("admin");
     let error_for = |text: &str| {
         fs::write(&kubeconfig, text).unwrap();
-        let error = run(&new, &["--kubeconfig", kubeconfig.to_str().unwrap()]).unwrap_err();
+        let error = run_init(&output_dir, &["--kubeconfig", kubeconfig.to_str().unwrap()]).unwrap_err();
         assert!(error.to_string().starts_with("--kubeconfig: "), "{error}");
-        assert!(!new.exists());
+        assert!(!output_dir.exists());
         error
     };
     let error = error_for("apiVersion: v1\nkind: Config\n");
@@ -144,7 +144,7 @@ fn writes_nothing_if_cluster_setup_fails() {
          \"https://c.test\", insecure-skip-tls-verify: true}}]}",
     );
     assert!(
-        matches!(error, InitError::Cluster(ClusterError::Unverified)),
+        matches!(error, InitError::Cluster(ClusterError::InsecureTls)),
         "{error}"
     );
 }
@@ -152,19 +152,19 @@ fn writes_nothing_if_cluster_setup_fails() {
 #[test]
 fn never_overwrites_files() {
     let dir = tempfile::tempdir().unwrap();
-    run(dir.path(), &[]).unwrap();
+    run_init(dir.path(), &[]).unwrap();
     let before = fs::read(dir.path().join("ca.key")).unwrap();
-    assert!(matches!(run(dir.path(), &[]), Err(InitError::NotEmpty(_))));
+    assert!(matches!(run_init(dir.path(), &[]), Err(InitError::NotEmpty(_))));
     assert_eq!(fs::read(dir.path().join("ca.key")).unwrap(), before);
 }
 
 #[test]
 fn removes_only_own_files_on_invalid_options() {
     let dir = tempfile::tempdir().unwrap();
-    let (there, link) = (dir.path().join("there"), dir.path().join("link"));
-    fs::create_dir(&there).unwrap();
-    std::os::unix::fs::symlink(&there, &link).unwrap();
-    let error = run(&link, &["--url", "http://x"]).unwrap_err();
+    let (target, link) = (dir.path().join("target"), dir.path().join("link"));
+    fs::create_dir(&target).unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    let error = run_init(&link, &["--url", "http://x"]).unwrap_err();
     assert!(
         matches!(&error, InitError::Options(setting) if setting.key.as_deref() == Some("cluster.url")),
         "{error}"
@@ -175,10 +175,10 @@ fn removes_only_own_files_on_invalid_options() {
 #[test]
 fn escapes_provider_options_in_yaml() {
     let dir = tempfile::tempdir().unwrap();
-    run(&dir.path().join("a"), &[]).unwrap();
+    run_init(&dir.path().join("a"), &[]).unwrap();
     let ca = dir.path().join("a/serving-ca.crt");
     let id = "x\"}\n- clientId: y # '";
-    let more = [
+    let flags = [
         "--idp",
         "https://idp.test/realms/a",
         "--client-id",
@@ -190,7 +190,7 @@ fn escapes_provider_options_in_yaml() {
         "--username-prefix",
         "a\"b:",
     ];
-    run(&dir.path().join("b"), &more).unwrap();
+    run_init(&dir.path().join("b"), &flags).unwrap();
     let config = RuntimeConfig::load(&dir.path().join("b/issuer.yaml"), NOW).unwrap();
     let JwtAuthenticator { idp, mapping } = &config.cluster.authenticators[0];
     assert_eq!(idp.clients.len(), 1);
@@ -205,21 +205,21 @@ fn escapes_provider_options_in_yaml() {
 #[test]
 fn generates_unique_cluster_ids() {
     let dir = tempfile::tempdir().unwrap();
-    let id = |name: &str| {
-        run(&dir.path().join(name), &["--cluster", "prod"]).unwrap();
+    let generate_id = |name: &str| {
+        run_init(&dir.path().join(name), &["--cluster", "prod"]).unwrap();
         RuntimeConfig::load(&dir.path().join(name).join("issuer.yaml"), NOW)
             .unwrap()
             .cluster
             .id
     };
-    let (one, two) = (id("one"), id("two"));
-    assert!(one.starts_with("prod-") && two.starts_with("prod-"));
-    assert_ne!(one, two);
+    let (first, second) = (generate_id("one"), generate_id("two"));
+    assert!(first.starts_with("prod-") && second.starts_with("prod-"));
+    assert_ne!(first, second);
 }
 
 #[test]
 fn rejects_incomplete_provider_options() {
-    for more in [
+    for flags in [
         &["--client-id", "x"][..],
         &["--idp", "https://i"],
         &["--idp-ca", "f"],
@@ -227,10 +227,10 @@ fn rejects_incomplete_provider_options() {
     ] {
         let arguments = ["gatepass-issuer", "init", "--dir", "d"]
             .into_iter()
-            .chain(more.iter().copied());
+            .chain(flags.iter().copied());
         assert!(
             <Cli as clap::Parser>::try_parse_from(arguments).is_err(),
-            "{more:?}"
+            "{flags:?}"
         );
     }
 }
@@ -238,8 +238,8 @@ fn rejects_incomplete_provider_options() {
 #[test]
 fn audit_policy_exempts_no_user_or_group() {
     let dir = tempfile::tempdir().unwrap();
-    run(dir.path(), &[]).unwrap();
-    let policy = parsed(dir.path(), "apiserver/audit-policy.yaml");
+    run_init(dir.path(), &[]).unwrap();
+    let policy = read_yaml(dir.path(), "apiserver/audit-policy.yaml");
     for rule in policy["rules"].as_array().unwrap() {
         assert!(rule["users"].is_null() && rule["userGroups"].is_null(), "{rule}");
     }

@@ -29,10 +29,10 @@ pub enum Damage {
     Storage(StorageError),
     #[error("has no hash in the audit log, so it is forged or the audit log is incomplete")]
     NotAudited,
-    #[error("differs from its hash in the audit log, so it was changed after it was written")]
+    #[error("does not match its hash in the audit log, so it was changed after it was written")]
     Altered,
     #[error("cannot be decrypted with any of the --identity keys")]
-    OtherKey,
+    NoMatchingKey,
     #[error("is damaged, or is not part of this recording")]
     Invalid,
 }
@@ -90,44 +90,44 @@ impl Archive {
         segments: Segments,
         conditions: &Conditions,
     ) -> Result<Option<Summary>, RecordingsError> {
-        let header = self.header(&id, None).await?;
-        if !conditions.match_start(&header) {
+        let header = self.read_header(&id, None).await?;
+        if !conditions.matches_header(&header) {
             return Ok(None);
         }
         // Use the last readable segment, so that a session is listed even if its last segment is damaged.
         let mut last_event = None;
         for number in segments.numbers.range(1..).rev() {
-            last_event = self.events(&id, *number, None).await.unwrap_or_default().pop();
+            last_event = self.read_events(&id, *number, None).await.unwrap_or_default().pop();
             if last_event.is_some() {
                 break;
             }
         }
         let summary = Summary::new(id, header, last_event);
-        Ok(conditions.match_end(summary.last_activity).then_some(summary))
+        Ok(conditions.matches_end_time(summary.last_activity).then_some(summary))
     }
 
-    pub(super) async fn play(
+    pub(super) async fn into_playback(
         self,
         id: RecordingId,
         audit_log: Option<&Path>,
     ) -> Result<Playback, RecordingsError> {
-        let hashes = audit_log.map(|path| audited_hashes(path, &id).map_err(file_error(path)));
+        let hashes = audit_log.map(|path| read_audited_hashes(path, &id).map_err(file_error(path)));
         let hashes = hashes.transpose()?;
-        let mut unread = self
+        let mut unread_segments = self
             .storage
             .segments(&id)
             .await?
             .ok_or(RecordingsError::NotFound)?
             .numbers;
-        unread.extend(hashes.iter().flat_map(Hashes::keys));
-        unread.remove(&0);
+        unread_segments.extend(hashes.iter().flat_map(Hashes::keys));
+        unread_segments.remove(&0);
         Ok(Playback {
-            header: self.header(&id, hashes.as_ref()).await?,
+            header: self.read_header(&id, hashes.as_ref()).await?,
             archive: self,
             id,
             hashes,
-            unread,
-            last_read: 0,
+            unread_segments,
+            last_segment: 0,
             events: VecDeque::new(),
             time: 0.0,
             has_ended: false,
@@ -135,8 +135,8 @@ impl Archive {
         })
     }
 
-    async fn header(&self, id: &RecordingId, hashes: Option<&Hashes>) -> Result<Header, RecordingsError> {
-        let header = self.plaintext(id, 0, hashes).await.and_then(|line| {
+    async fn read_header(&self, id: &RecordingId, hashes: Option<&Hashes>) -> Result<Header, RecordingsError> {
+        let header = self.read_segment(id, 0, hashes).await.and_then(|line| {
             let header = serde_json::from_slice::<Header>(&line).ok();
             header
                 .filter(|header| header.metadata.id == id.as_str())
@@ -145,18 +145,18 @@ impl Archive {
         header.map_err(|damage| RecordingsError::Header(id.clone(), damage))
     }
 
-    async fn events(
+    async fn read_events(
         &self,
         id: &RecordingId,
         number: u32,
         hashes: Option<&Hashes>,
     ) -> Result<Vec<Event>, Damage> {
-        let lines = self.plaintext(id, number, hashes).await?;
+        let lines = self.read_segment(id, number, hashes).await?;
         let events: Result<_, _> = serde_json::Deserializer::from_slice(&lines).into_iter().collect();
         events.map_err(|_| Damage::Invalid)
     }
 
-    async fn plaintext(
+    async fn read_segment(
         &self,
         id: &RecordingId,
         number: u32,
@@ -172,7 +172,7 @@ impl Archive {
             return Err(Damage::Altered);
         }
         self.identities.decrypt(&segment).map_err(|error| match error {
-            age::DecryptError::NoMatchingKeys => Damage::OtherKey,
+            age::DecryptError::NoMatchingKeys => Damage::NoMatchingKey,
             _ => Damage::Invalid,
         })
     }
@@ -184,8 +184,8 @@ pub(super) struct Playback {
     archive: Archive,
     id: RecordingId,
     hashes: Option<Hashes>,
-    unread: BTreeSet<u32>,
-    last_read: u32,
+    unread_segments: BTreeSet<u32>,
+    last_segment: u32,
     events: VecDeque<Event>,
     /// The time of the last event that was returned.
     time: f64,
@@ -195,39 +195,39 @@ pub(super) struct Playback {
 
 impl Playback {
     pub(super) async fn next(&mut self) -> Option<Event> {
-        self.fill().await;
+        self.refill_events().await;
         let event = self.events.pop_front()?;
         (self.time, self.has_ended) = (event.0, event.1 == Kind::End);
         Some(event)
     }
 
     /// The terminal size that the client reported at the start, as columns and rows.
-    pub(super) async fn first_size(&mut self) -> Option<(u16, u16)> {
-        self.fill().await;
+    pub(super) async fn initial_size(&mut self) -> Option<(u16, u16)> {
+        self.refill_events().await;
         let resize = self.events.iter().find(|event| event.1 == Kind::Resize)?;
         let (columns, rows) = resize.2.split_once('x')?;
         let size: (u16, u16) = (columns.parse().ok()?, rows.parse().ok()?);
         (size.0 > 0 && size.1 > 0).then_some(size)
     }
 
-    async fn fill(&mut self) {
+    async fn refill_events(&mut self) {
         while self.events.is_empty()
-            && let Some(number) = self.unread.pop_first()
+            && let Some(number) = self.unread_segments.pop_first()
         {
-            match (self.last_read + 1, number - 1) {
-                (first, last) if first == last => self.mark(format!("segment {first} is missing")),
-                (first, last) if first < last => self.mark(format!("segments {first} to {last} are missing")),
+            match (self.last_segment + 1, number - 1) {
+                (first, last) if first == last => self.record_gap(format!("segment {first} is missing")),
+                (first, last) if first < last => self.record_gap(format!("segments {first} to {last} are missing")),
                 _ => {}
             }
-            self.last_read = number;
-            match self.archive.events(&self.id, number, self.hashes.as_ref()).await {
+            self.last_segment = number;
+            match self.archive.read_events(&self.id, number, self.hashes.as_ref()).await {
                 Ok(events) => self.events.extend(events),
-                Err(damage) => self.mark(format!("segment {number} {damage}")),
+                Err(damage) => self.record_gap(format!("segment {number} {damage}")),
             }
         }
     }
 
-    fn mark(&mut self, problem: String) {
+    fn record_gap(&mut self, problem: String) {
         self.events
             .push_back(Event(self.time, Kind::Marker, format!("gap: {problem}")));
         self.problems.push(problem);
@@ -253,7 +253,7 @@ impl Playback {
 
 /// Reads the recording's segment hashes from the `recording.segment` records in an audit log. Ignores other lines, and any text before a
 /// record, such as the prefix that `kubectl logs --prefix` adds.
-fn audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
+fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
     let mut hashes = Hashes::new();
     for line in BufReader::new(File::open(path)?).split(b'\n') {
         let line = line?;

@@ -13,7 +13,7 @@ use crate::recordings::cast::{Event, Header, Kind};
 pub(super) struct Exporter<'a> {
     format: ExportFormat,
     out: &'a mut dyn Write,
-    text: Sanitizer,
+    sanitizer: Sanitizer,
     /// The content of the preceding [`Kind::Bytes`] event, which holds the exact bytes of the event that follows it.
     exact_bytes: Option<Vec<u8>>,
     has_events: bool,
@@ -33,7 +33,7 @@ impl<'a> Exporter<'a> {
         Ok(Self {
             format,
             out,
-            text: Sanitizer::for_text(),
+            sanitizer: Sanitizer::for_text(),
             exact_bytes: None,
             has_events: false,
         })
@@ -54,9 +54,9 @@ impl<'a> Exporter<'a> {
         let separator = if self.has_events { "," } else { "" };
         self.has_events = true;
         match (self.format, kind) {
-            (ExportFormat::Text, Kind::Output) => self.out.write_all(self.text.filter(data).as_bytes()),
+            (ExportFormat::Text, Kind::Output) => self.out.write_all(self.sanitizer.filter(data).as_bytes()),
             (ExportFormat::Text, _) => match note(*kind, data) {
-                Some(note) => write!(self.out, "{}{note}", self.text.end_line()),
+                Some(note) => write!(self.out, "{}{note}", self.sanitizer.end_line()),
                 None => Ok(()),
             },
             (ExportFormat::Asciicast, _) => writeln!(self.out, "{}", json(&event)),
@@ -70,7 +70,7 @@ impl<'a> Exporter<'a> {
 
     pub(super) fn finish(mut self) -> io::Result<()> {
         match self.format {
-            ExportFormat::Text => write!(self.out, "{}", self.text.end_line()),
+            ExportFormat::Text => write!(self.out, "{}", self.sanitizer.end_line()),
             ExportFormat::Json => writeln!(self.out, "\n]}}"),
             _ => Ok(()),
         }

@@ -20,59 +20,59 @@ pub(super) struct Conditions {
 
 impl Conditions {
     pub(super) fn new(filter: Filter, now: i64) -> Result<Self, RecordingsError> {
-        let time = |flag, text: &Option<String>, time_of_day, default| match text {
+        let parse_bound = |flag, text: &Option<String>, time_of_day, default| match text {
             Some(text) => parse_time(text, time_of_day, now).ok_or(RecordingsError::Time(flag)),
             None => Ok(default),
         };
         Ok(Self {
-            since: time("--since", &filter.since, "00:00:00", i64::MIN)?,
-            until: time("--until", &filter.until, "23:59:59", i64::MAX)?,
+            since: parse_bound("--since", &filter.since, "00:00:00", i64::MIN)?,
+            until: parse_bound("--until", &filter.until, "23:59:59", i64::MAX)?,
             filter,
         })
     }
 
     /// Whether a session that began on this day could match. `day` is the start of the day, in Unix seconds.
     pub(super) fn may_match_day(&self, day: i64) -> bool {
-        day <= self.until && self.match_end(day + DAY + MAX_SESSION_AGE)
+        day <= self.until && self.matches_end_time(day + DAY + MAX_SESSION_AGE)
     }
 
     /// Whether a session whose last segment was stored at `modified` could match. Allows one day of clock skew, because `modified` comes
     /// from the storage's clock.
     pub(super) fn may_match_modified(&self, modified: i64) -> bool {
-        self.match_end(modified.saturating_add(DAY))
+        self.matches_end_time(modified.saturating_add(DAY))
     }
 
-    pub(super) fn match_start(&self, header: &Header) -> bool {
+    pub(super) fn matches_header(&self, header: &Header) -> bool {
         let (filter, session) = (&self.filter, &header.metadata);
-        let is_user = |name: &String| session.username == *name || session.acting_as.as_ref() == Some(name);
-        let is_pod = |pattern: &String| {
+        let matches_user = |name: &String| session.username == *name || session.acting_as.as_ref() == Some(name);
+        let matches_pod = |pattern: &String| {
             let (namespace, name) = pattern.split_once('/').unwrap_or((&session.namespace, pattern));
             let prefix = name.strip_suffix('*');
             namespace == session.namespace
                 && prefix.map_or(session.pod == name, |prefix| session.pod.starts_with(prefix))
         };
         header.timestamp <= self.until
-            && filter.user.as_ref().is_none_or(is_user)
-            && filter.pod.as_ref().is_none_or(is_pod)
+            && filter.user.as_ref().is_none_or(matches_user)
+            && filter.pod.as_ref().is_none_or(matches_pod)
             && filter
                 .namespace
                 .as_ref()
                 .is_none_or(|name| *name == session.namespace)
     }
 
-    pub(super) fn match_end(&self, end: i64) -> bool {
+    pub(super) fn matches_end_time(&self, end: i64) -> bool {
         end >= self.since
     }
 }
 
 fn parse_time(text: &str, time_of_day: &str, now: i64) -> Option<i64> {
-    let ago = || {
+    let parse_relative = || {
         let duration = text
             .parse::<Span>()
             .ok()?
             .to_duration(SpanRelativeTo::days_are_24_hours());
         now.checked_sub(duration.ok()?.as_secs().abs())
     };
-    let date = || parse_rfc3339(&format!("{text}T{time_of_day}Z"));
-    parse_rfc3339(text).or_else(date).or_else(ago)
+    let parse_date = || parse_rfc3339(&format!("{text}T{time_of_day}Z"));
+    parse_rfc3339(text).or_else(parse_date).or_else(parse_relative)
 }

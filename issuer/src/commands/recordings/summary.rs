@@ -62,23 +62,23 @@ impl Summary {
         let cells = [
             self.id.to_string(),
             format!("{:#}", SignedDuration::from_secs(self.seconds.into())).replace(' ', ""),
-            user(session),
+            user_label(session),
             format!("{}/{}", session.namespace, session.pod),
             result,
-            role(session).unwrap_or("-").to_owned(),
+            role_label(session).unwrap_or("-").to_owned(),
             session.sudo.as_ref().map_or("-", |sudo| &sudo.reason).to_owned(),
-            command(session),
+            command_label(session),
         ];
         cells.map(|cell| sanitize(&cell, MAX_CELL_LEN).into_owned())
     }
 }
 
 pub(super) fn table(sessions: &[Summary]) -> String {
-    let titles = [
+    let headings = [
         "ID", "DURATION", "USER", "POD", "RESULT", "ROLE", "REASON", "COMMAND",
     ]
     .map(str::to_owned);
-    let rows: Vec<_> = [titles]
+    let rows: Vec<_> = [headings]
         .into_iter()
         .chain(sessions.iter().map(Summary::row))
         .collect();
@@ -89,14 +89,14 @@ pub(super) fn table(sessions: &[Summary]) -> String {
             .unwrap_or(0)
     };
     let widths: [usize; 8] = std::array::from_fn(width);
-    let line = |row: &[String; 8]| {
+    let format_row = |row: &[String; 8]| {
         let cells = row
             .iter()
             .zip(widths)
             .map(|(cell, width)| format!("{cell:width$}"));
         format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
     };
-    rows.iter().map(line).collect()
+    rows.iter().map(format_row).collect()
 }
 
 /// Formats the session details that are printed before a replay or a text export.
@@ -109,9 +109,9 @@ pub(super) fn details(header: &Header) -> String {
         ("Started:", Some(&*rfc3339(header.timestamp))),
         (
             "User:",
-            Some(&*format!("{}, from {}", user(session), session.remote)),
+            Some(&*format!("{}, from {}", user_label(session), session.remote)),
         ),
-        ("Role:", role(session)),
+        ("Role:", role_label(session)),
         ("Reason:", sudo.map(|sudo| &*sudo.reason)),
         (
             "Approvers:",
@@ -119,7 +119,7 @@ pub(super) fn details(header: &Header) -> String {
         ),
         ("Pod:", Some(&*format!("{}/{}", session.namespace, session.pod))),
         ("Container:", session.container.as_deref()),
-        ("Command:", Some(&*command(session))),
+        ("Command:", Some(&*command_label(session))),
     ] {
         if let Some(value) = value {
             writeln!(text, "{name:11}{}", escape(value)).expect("writing to a String cannot fail");
@@ -157,19 +157,19 @@ pub(super) fn end_label(data: &str) -> String {
     }
 }
 
-fn user(session: &Metadata) -> String {
+fn user_label(session: &Metadata) -> String {
     match &session.acting_as {
-        Some(other) => format!("{} as {other}", session.username),
+        Some(impersonated_user) => format!("{} as {impersonated_user}", session.username),
         None => session.username.clone(),
     }
 }
 
-fn role(session: &Metadata) -> Option<&str> {
+fn role_label(session: &Metadata) -> Option<&str> {
     let role = session.sudo.as_ref().map(|sudo| &*sudo.role);
     role.or(session.break_glass.then_some("(break-glass)"))
 }
 
-fn command(session: &Metadata) -> String {
+fn command_label(session: &Metadata) -> String {
     let Some(command) = &session.command else {
         return "(attach)".to_owned();
     };

@@ -14,9 +14,9 @@ use serde::Serialize;
 pub(super) const RESET: &str = "\x1b[0m\x1b(B\x1b[?25h\x1b[?7h\x1b[?1047l\x1b7\x1b[r\x1b8";
 
 /// The final bytes of the control sequences that move the cursor, erase, insert, scroll and set colors.
-const DRAWING: &[u8] = b"@ABCDEFGHKLMPSXbdfmr";
+const DRAWING_FINAL_BYTES: &[u8] = b"@ABCDEFGHKLMPSXbdfmr";
 /// The private modes for wrapping, the cursor's visibility and the alternate screen.
-const MODES: [u16; 5] = [7, 25, 47, 1047, 1049];
+const ALLOWED_MODES: [u16; 5] = [7, 25, 47, 1047, 1049];
 /// The largest numeric parameter of a control sequence. No screen has more rows or columns than this, and a larger repeat count could flood
 /// the terminal.
 const MAX_PARAMETER: u16 = 1000;
@@ -26,24 +26,24 @@ const CANCEL: u8 = 0x18;
 pub(super) struct Sanitizer {
     parser: Parser,
     screen: Screen,
-    /// Whether the next printable byte selects the type of an escape sequence.
+    /// Whether ESC was seen and no printable byte or newline has followed it yet.
     is_after_escape: bool,
 }
 
 #[derive(Default)]
 struct Screen {
     /// Whether to keep the escape sequences that draw on the screen. If false, printed text is never erased or overwritten.
-    draws: bool,
-    is_in_line: bool,
+    allows_drawing: bool,
+    is_mid_line: bool,
     /// Whether the next character would overwrite the current line.
-    has_returned: bool,
+    has_pending_carriage_return: bool,
     output: String,
 }
 
 impl Sanitizer {
     pub(super) fn for_terminal() -> Self {
         let mut sanitizer = Self::for_text();
-        sanitizer.screen.draws = true;
+        sanitizer.screen.allows_drawing = true;
         sanitizer
     }
 
@@ -63,7 +63,7 @@ impl Sanitizer {
                 self.parser.advance(&mut self.screen, CANCEL);
             }
             // In a text export, print the body of a string sequence (such as OSC or DCS), because a user could hide a command in it.
-            if self.is_after_escape && !self.screen.draws && b"]PX^_".contains(&byte) {
+            if self.is_after_escape && !self.screen.allows_drawing && b"]PX^_".contains(&byte) {
                 self.parser.advance(&mut self.screen, CANCEL);
                 self.screen.print('␛');
             }
@@ -83,8 +83,8 @@ impl Sanitizer {
 
 impl Screen {
     fn end_line(&mut self) {
-        self.has_returned = false;
-        if take(&mut self.is_in_line) {
+        self.has_pending_carriage_return = false;
+        if take(&mut self.is_mid_line) {
             self.output.push('\n');
         }
     }
@@ -92,29 +92,29 @@ impl Screen {
 
 impl Perform for Screen {
     fn print(&mut self, c: char) {
-        if self.has_returned {
+        if self.has_pending_carriage_return {
             self.end_line();
         }
         push_escaped(&mut self.output, c);
-        self.is_in_line = true;
+        self.is_mid_line = true;
     }
 
     fn execute(&mut self, byte: u8) {
         match byte {
-            b'\n' | b'\r' | b'\t' | 0x08 if self.draws => self.output.push(byte.into()),
+            b'\n' | b'\r' | b'\t' | 0x08 if self.allows_drawing => self.output.push(byte.into()),
             b'\n' => {
-                (self.is_in_line, self.has_returned) = (false, false);
+                (self.is_mid_line, self.has_pending_carriage_return) = (false, false);
                 self.output.push('\n');
             }
             b'\t' => self.print('\t'),
-            b'\r' => self.has_returned = true,
+            b'\r' => self.has_pending_carriage_return = true,
             0x08 => self.print('␈'),
             _ => {}
         }
     }
 
     fn csi_dispatch(&mut self, params: &Params, intermediates: &[u8], _is_truncated: bool, action: u8) {
-        if !self.draws {
+        if !self.allows_drawing {
             if b"ABEFHdf".contains(&action) {
                 self.end_line();
             }
@@ -122,10 +122,10 @@ impl Perform for Screen {
         }
         let params: Vec<&[u16]> = params.iter().collect();
         let prefix = match (intermediates, action, &params[..]) {
-            ([], _, _) if DRAWING.contains(&action) => "",
+            ([], _, _) if DRAWING_FINAL_BYTES.contains(&action) => "",
             // Exclude `CSI 3 J`, which erases the scrollback, and `CSI T` with several parameters, which starts mouse tracking.
             ([], b'J', [[0..=2]]) | ([], b'T', [[_]]) => "",
-            (b"?", b'h' | b'l', [[mode]]) if MODES.contains(mode) => "?",
+            (b"?", b'h' | b'l', [[mode]]) if ALLOWED_MODES.contains(mode) => "?",
             _ => return,
         };
         let limit = if prefix.is_empty() {
@@ -146,7 +146,7 @@ impl Perform for Screen {
 
     fn esc_dispatch(&mut self, intermediates: &[u8], _is_truncated: bool, byte: u8) {
         // Keep only the sequences that save or restore the cursor, scroll, or select line-drawing characters.
-        if self.draws
+        if self.allows_drawing
             && matches!(
                 (intermediates, byte),
                 ([], b'7' | b'8' | b'D' | b'E' | b'M') | (b"(", b'0' | b'B')
@@ -223,8 +223,8 @@ mod tests {
             "\x05\x07\x0e",
         ] {
             let (mut sanitizer, text) = (Sanitizer::for_terminal(), format!("a{sequence}b"));
-            let shown: String = text.chars().map(|c| sanitizer.filter(&c.to_string())).collect();
-            assert_eq!(shown, "ab", "{sequence:?}");
+            let output: String = text.chars().map(|c| sanitizer.filter(&c.to_string())).collect();
+            assert_eq!(output, "ab", "{sequence:?}");
             assert!(!Sanitizer::for_text().filter(&text).contains(is_control));
         }
         assert_eq!(Sanitizer::for_terminal().filter("x\x1b[65535b"), "x\x1b[1000b");
@@ -255,13 +255,13 @@ mod tests {
     proptest! {
         #[test]
         fn only_drawing_sequences_remain(pieces in vec("[\x1b\x1b\\[\\]P?>(;:0-9a-zA-Z\x00-\x1f\x7f-\u{9f}]{0,3}|\x1b\\[\\??[0-9]{0,2}[@-~]", 0..32)) {
-            static DRAWS: std::sync::LazyLock<Regex> = std::sync::LazyLock::new(|| {
+            static DRAWING_SEQUENCE: std::sync::LazyLock<Regex> = std::sync::LazyLock::new(|| {
                 Regex::new(r"\x1b(\[[0-9;:]*[@A-MPSTXbdfmr]|\[\?(7|25|47|104[79])[hl]|[78DEM]|\([0B])|[\r\x08]").unwrap()
             });
             let (mut terminal, mut text) = (Sanitizer::for_terminal(), Sanitizer::for_text());
             for piece in &pieces {
-                let shown = DRAWS.replace_all(&terminal.filter(piece), "").into_owned() + &text.filter(piece);
-                prop_assert!(!shown.contains(|c| is_control(c) && !"\n\t".contains(c)), "{shown:?}");
+                let output = DRAWING_SEQUENCE.replace_all(&terminal.filter(piece), "").into_owned() + &text.filter(piece);
+                prop_assert!(!output.contains(|c| is_control(c) && !"\n\t".contains(c)), "{output:?}");
             }
         }
     }

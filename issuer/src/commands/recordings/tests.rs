@@ -14,7 +14,7 @@ const DAY: i64 = 86_400;
 
 /// Runs `recordings` with `--storage DIR/store --identity DIR/key`, where DIR is `dir`. Returns the result, standard output and standard
 /// error.
-async fn recordings(dir: &Path, arguments: &str) -> (Result<(), RecordingsError>, Vec<u8>, String) {
+async fn run_recordings(dir: &Path, arguments: &str) -> (Result<(), RecordingsError>, Vec<u8>, String) {
     let line = format!("gatepass-issuer recordings {arguments} --storage DIR/store --identity DIR/key");
     let words = line
         .split(' ')
@@ -32,13 +32,13 @@ async fn recordings(dir: &Path, arguments: &str) -> (Result<(), RecordingsError>
     (result, out, String::from_utf8(err).unwrap())
 }
 
-async fn output(dir: &Path, arguments: &str) -> String {
-    let (result, out, _) = recordings(dir, arguments).await;
+async fn stdout_of(dir: &Path, arguments: &str) -> String {
+    let (result, out, _) = run_recordings(dir, arguments).await;
     result.unwrap();
     String::from_utf8(out).unwrap()
 }
 
-/// A directory for [`recordings`], with an audit log.
+/// A directory for [`run_recordings`], with an audit log.
 struct Fixture {
     dir: tempfile::TempDir,
     recipient: String,
@@ -53,7 +53,7 @@ impl Fixture {
     }
 
     /// Stores a recording with one segment per event.
-    fn add(&self, started: i64, mut metadata: Value, events: &[Value]) -> RecordingId {
+    fn add_recording(&self, started: i64, mut metadata: Value, events: &[Value]) -> RecordingId {
         let id = RecordingId::new(started);
         metadata["id"] = id.as_str().into();
         let header =
@@ -65,7 +65,7 @@ impl Fixture {
             .unwrap();
         for (number, line) in [&header].into_iter().chain(events).enumerate() {
             let segment =
-                json!({"recording": id.as_str(), "number": number, "sha256": self.write(&id, number, line)});
+                json!({"recording": id.as_str(), "number": number, "sha256": self.write_segment(&id, number, line)});
             writeln!(
                 log,
                 "[pod/a] {}",
@@ -77,18 +77,18 @@ impl Fixture {
     }
 
     /// Stores a segment and returns its hash.
-    fn write(&self, id: &RecordingId, number: usize, line: &Value) -> String {
+    fn write_segment(&self, id: &RecordingId, number: usize, line: &Value) -> String {
         let recipients = [Recipient::parse(&self.recipient).unwrap()];
         let (segment, path) = (
             encrypt(&recipients, format!("{line}\n").as_bytes(), Vec::new()).unwrap(),
-            self.path(id, number),
+            self.segment_path(id, number),
         );
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, &segment).unwrap();
         hash(&segment)
     }
 
-    fn path(&self, id: &RecordingId, number: usize) -> PathBuf {
+    fn segment_path(&self, id: &RecordingId, number: usize) -> PathBuf {
         self.dir
             .path()
             .join(format!("store/{}/{id}/{number:08}.age", &id.as_str()[..10]))
@@ -105,7 +105,7 @@ async fn filters_by_user_pod_and_time() {
         (NOON + DAY - 60, 30, "dee", None, "shop", "payments-2"),
     ] {
         let metadata = json!({"username": user, "actingAs": acting_as, "namespace": namespace, "pod": pod});
-        fixture.add(started, metadata, &[json!([seconds, "e", "{}"])]);
+        fixture.add_recording(started, metadata, &[json!([seconds, "e", "{}"])]);
     }
     for (filter, expected) in [
         ("--user ann", "ann cem"),
@@ -118,40 +118,40 @@ async fn filters_by_user_pod_and_time() {
         ("--since 1h", "dee"),
         ("--since 2d --user ann", "cem"),
     ] {
-        let listed = output(fixture.dir.path(), &format!("list -o json {filter}")).await;
-        let listed: Vec<Value> = serde_json::from_str(&listed).unwrap();
-        let users: Vec<_> = listed
+        let sessions = stdout_of(fixture.dir.path(), &format!("list -o json {filter}")).await;
+        let sessions: Vec<Value> = serde_json::from_str(&sessions).unwrap();
+        let users: Vec<_> = sessions
             .iter()
             .map(|session| session["username"].as_str().unwrap())
             .collect();
         assert_eq!(users.join(" "), expected, "{filter}");
     }
-    let result = async |arguments| recordings(fixture.dir.path(), arguments).await.0;
-    assert!(matches!(result("play --user bob").await, Ok(())));
+    let result_of = async |arguments| run_recordings(fixture.dir.path(), arguments).await.0;
+    assert!(matches!(result_of("play --user bob").await, Ok(())));
     assert!(matches!(
-        result("play --user ann").await,
+        result_of("play --user ann").await,
         Err(RecordingsError::Ambiguous(2))
     ));
     assert!(matches!(
-        result("export --user eve").await,
+        result_of("export --user eve").await,
         Err(RecordingsError::NotFound)
     ));
     assert!(matches!(
-        result("list --since Tuesday").await,
+        result_of("list --since Tuesday").await,
         Err(RecordingsError::Time(_))
     ));
 }
 
 #[tokio::test]
 async fn hostile_recording_sends_no_escape_sequence() {
-    let (fixture, evil) = (Fixture::new(), "\x1b]52;c;ZXZpbA==\x07\u{9b}6n\u{202e}");
+    let (fixture, payload) = (Fixture::new(), "\x1b]52;c;ZXZpbA==\x07\u{9b}6n\u{202e}");
     let metadata = json!({
-        "username": evil, "remote": evil, "namespace": evil, "pod": evil, "container": evil, "command": [evil],
-        "sudo": {"role": evil, "reason": evil, "approvedBy": [evil]},
+        "username": payload, "remote": payload, "namespace": payload, "pod": payload, "container": payload, "command": [payload],
+        "sudo": {"role": payload, "reason": payload, "approvedBy": [payload]},
     });
-    let mut events = Vec::from(["o", "i", "r", "m", "b", "future"].map(|kind| json!([-1e300, kind, evil])));
-    events.push(json!([1e300, "e", json!({"error": evil}).to_string()]));
-    fixture.add(NOON, metadata, &events);
+    let mut events = Vec::from(["o", "i", "r", "m", "b", "future"].map(|kind| json!([-1e300, kind, payload])));
+    events.push(json!([1e300, "e", json!({"error": payload}).to_string()]));
+    fixture.add_recording(NOON, metadata, &events);
     for arguments in [
         "list",
         "list -o json",
@@ -160,12 +160,12 @@ async fn hostile_recording_sends_no_escape_sequence() {
         "export -o json",
         "export -o asciicast",
     ] {
-        let (result, out, err) = recordings(fixture.dir.path(), arguments).await;
+        let (result, out, err) = run_recordings(fixture.dir.path(), arguments).await;
         result.unwrap();
-        let shown = String::from_utf8(out).unwrap() + &err;
+        let output = String::from_utf8(out).unwrap() + &err;
         assert!(
-            !shown.contains(|c| c != '\n' && gatepass_escape::is_control(c)),
-            "{arguments}: {shown:?}"
+            !output.contains(|c| c != '\n' && gatepass_escape::is_control(c)),
+            "{arguments}: {output:?}"
         );
     }
 }
@@ -191,24 +191,24 @@ async fn refuses_raw_bytes_on_a_terminal() {
 async fn reports_forged_and_missing_segments() {
     let fixture = Fixture::new();
     let events = ["a", "b", "c", "d"].map(|text| json!([1, "o", text]));
-    let id = fixture.add(NOON, json!({}), &events);
-    let export = async |more: &str| {
+    let id = fixture.add_recording(NOON, json!({}), &events);
+    let export = async |flags: &str| {
         let (result, out, err) =
-            recordings(fixture.dir.path(), &format!("export {id} -o raw-output{more}")).await;
+            run_recordings(fixture.dir.path(), &format!("export {id} -o raw-output{flags}")).await;
         (result.is_ok(), String::from_utf8(out).unwrap(), err)
     };
     let (is_ok, out, err) = export(" --audit-log DIR/audit").await;
     assert!(is_ok && out == "abcd" && err.contains("has no end"), "{err}");
 
-    fixture.write(&id, 1, &json!([1, "o", "X"]));
-    fixture.write(&id, 6, &json!([1, "o", "Y"]));
-    std::fs::remove_file(fixture.path(&id, 4)).unwrap();
+    fixture.write_segment(&id, 1, &json!([1, "o", "X"]));
+    fixture.write_segment(&id, 6, &json!([1, "o", "Y"]));
+    std::fs::remove_file(fixture.segment_path(&id, 4)).unwrap();
     let (is_ok, out, _) = export("").await;
     assert_eq!((is_ok, &*out), (false, "XbcY"));
     let (is_ok, out, err) = export(" --audit-log DIR/audit").await;
     assert_eq!((is_ok, &*out), (false, "bc"));
     insta::assert_snapshot!(err, @r"
-    warning: segment 1 differs from its hash in the audit log, so it was changed after it was written
+    warning: segment 1 does not match its hash in the audit log, so it was changed after it was written
     warning: segment 4 is missing
     warning: segment 5 is missing
     warning: segment 6 has no hash in the audit log, so it is forged or the audit log is incomplete
@@ -219,11 +219,11 @@ async fn reports_forged_and_missing_segments() {
 #[tokio::test]
 async fn lists_others_if_one_recording_is_unreadable() {
     let fixture = Fixture::new();
-    let [kept, replaced] = ["ann", "bob"].map(|user| fixture.add(NOON, json!({"username": user}), &[]));
-    std::fs::copy(fixture.path(&kept, 0), fixture.path(&replaced, 0)).unwrap();
-    let (result, out, err) = recordings(fixture.dir.path(), "list").await;
+    let [intact_id, replaced_id] = ["ann", "bob"].map(|user| fixture.add_recording(NOON, json!({"username": user}), &[]));
+    std::fs::copy(fixture.segment_path(&intact_id, 0), fixture.segment_path(&replaced_id, 0)).unwrap();
+    let (result, out, err) = run_recordings(fixture.dir.path(), "list").await;
     assert!(matches!(result, Err(RecordingsError::Unreadable(1))));
-    assert!(err.contains(replaced.as_str()) && String::from_utf8(out).unwrap().contains(kept.as_str()));
+    assert!(err.contains(replaced_id.as_str()) && String::from_utf8(out).unwrap().contains(intact_id.as_str()));
 }
 
 /// The sample is a `kubectl exec -it` under `sudo`, stored in the first version of the format. Never regenerate it: auditors keep
@@ -231,11 +231,11 @@ async fn lists_others_if_one_recording_is_unreadable() {
 #[tokio::test]
 async fn reads_stored_sample() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample");
-    insta::assert_snapshot!(output(&sample, "list").await, @r#"
+    insta::assert_snapshot!(stdout_of(&sample, "list").await, @r#"
     ID                               DURATION  USER  POD               RESULT  ROLE   REASON  COMMAND
     2026-12-28T082931Z-f8cd9df056cd  2s        rosa  default/recorded  exit 7  debug  INC-42  sh -c "printf '\\\\342\\\\202'; sleep 0.2; printf '\\\\254\\\\n'; echo resize no…
     "#);
-    let cast = output(&sample, "export -o asciicast --audit-log DIR/audit").await;
+    let cast = stdout_of(&sample, "export -o asciicast --audit-log DIR/audit").await;
     let (header, events) = cast.split_once('\n').unwrap();
     assert!(header.starts_with(r#"{"version":2,"width":100,"height":50,"timestamp":1798446571,"#));
     insta::assert_snapshot!(events, @r#"
@@ -247,11 +247,11 @@ async fn reads_stored_sample() {
     [2.140855,"o","7 characters\r\n"]
     [2.339507,"m","end: exit code 7"]
     "#);
-    let text = output(&sample, "export").await;
+    let text = stdout_of(&sample, "export").await;
     assert!(
         text.contains("\nReason:    INC-42\n")
             && text.ends_with("Password: 7 characters\n[end: exit code 7]\n")
     );
-    let exported: Value = serde_json::from_str(&output(&sample, "export -o json").await).unwrap();
+    let exported: Value = serde_json::from_str(&stdout_of(&sample, "export -o json").await).unwrap();
     assert_eq!(exported["events"].as_array().unwrap().len(), 7);
 }

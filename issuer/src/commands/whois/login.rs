@@ -31,17 +31,17 @@ pub(crate) async fn log_in(
     authenticators: &[JwtAuthenticator],
     issuer: Option<&str>,
 ) -> Result<Map<String, Value>, WhoisError> {
-    let failed = |problem: &dyn ToString| WhoisError::Login(problem.to_string());
+    let login_error = |problem: &dyn ToString| WhoisError::Login(problem.to_string());
     let authenticator = authenticator_for(authenticators, issuer).ok_or_else(|| {
-        failed(&"pass --idp with the URL of one of the identity providers in authentication.jwt")
+        login_error(&"pass --idp with the URL of one of the identity providers in authentication.jwt")
     })?;
-    let token = id_token(authenticator)
+    let token = obtain_id_token(authenticator)
         .await
-        .map_err(|error| failed(&https::error_chain(&*error)))?;
+        .map_err(|error| login_error(&https::error_chain(&*error)))?;
     Ok(unverified_claims(token.expose())?)
 }
 
-async fn id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<dyn Error>> {
+async fn obtain_id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<dyn Error>> {
     let idp = &authenticator.idp;
     let client = idp
         .clients
@@ -58,8 +58,8 @@ async fn id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<dyn Err
         redirect: format!("http://127.0.0.1:{}/callback", listener.local_addr()?.port()),
     };
     let scopes = authenticator.scopes(client, supported_scopes(&flow.metadata).as_deref());
-    let (page, flow_state) = flow.begin(scopes, &client.parameters, None)?;
-    eprintln!("Open this URL in your browser:\n\n  {page}\n");
+    let (authorization_url, flow_state) = flow.begin(scopes, &client.parameters, None)?;
+    eprintln!("Open this URL in your browser:\n\n  {authorization_url}\n");
 
     let (sender, mut receiver) = mpsc::channel(1);
     let callback = get(move |Query(query): Query<CallbackQuery>| async move {
@@ -67,7 +67,7 @@ async fn id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<dyn Err
         "You can close this page and return to the terminal."
     });
     let server = axum::serve(listener, Router::new().route("/callback", callback));
-    let query = async {
+    let wait_for_callback = async {
         // Ignore callbacks with the wrong state: any website can redirect the browser here.
         loop {
             match receiver.recv().await {
@@ -77,8 +77,8 @@ async fn id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<dyn Err
         }
     };
     let query = tokio::select! {
-        query = query => query,
-        ended = server => return Err(ended.map_or_else(Into::into, |()| "the callback listener stopped".into())),
+        query = wait_for_callback => query,
+        result = server => return Err(result.map_or_else(Into::into, |()| "the callback listener stopped".into())),
     };
     let code = query.code.ok_or_else(|| {
         let error = query.error.unwrap_or_default();

@@ -3,8 +3,8 @@ use serde_json::{Value, json};
 use super::*;
 
 /// Builds authenticators from `jwt` entries with these members and a default `issuer`, or returns the error message.
-fn read(providers: &[Value]) -> Result<Vec<JwtAuthenticator>, String> {
-    let section = |(position, own): (usize, &Value)| {
+fn build(providers: &[Value]) -> Result<Vec<JwtAuthenticator>, String> {
+    let section = |(position, members): (usize, &Value)| {
         let mut section = json!({
             "issuer": {"url": format!("https://idp{position}.test"), "audiences": ["gatepass"]},
             "claimMappings": {"username": {"expression": "claims.sub"}},
@@ -12,54 +12,54 @@ fn read(providers: &[Value]) -> Result<Vec<JwtAuthenticator>, String> {
         section
             .as_object_mut()
             .unwrap()
-            .extend(own.as_object().unwrap().clone());
+            .extend(members.as_object().unwrap().clone());
         section
     };
     let sections: Vec<_> = providers.iter().enumerate().map(section).collect();
-    let read: Vec<file::IdentityProvider> =
+    let parsed: Vec<file::IdentityProvider> =
         serde_path_to_error::deserialize(json!(sections)).map_err(|error| error.to_string())?;
-    build_authenticators(&read).map_err(|error| error.to_string())
+    build_authenticators(&parsed).map_err(|error| error.to_string())
 }
 
-fn mapping(mappings: Value) -> Value {
+fn provider_with_mappings(mappings: Value) -> Value {
     json!({"claimMappings": mappings})
 }
 
 #[test]
-fn rejects_sections_invalid_for_api_server() {
+fn rejects_sections_that_api_server_would_reject() {
     let sub = json!({"expression": "claims.sub"});
     for (section, problem) in [
         (
-            mapping(json!({"username": {}})),
+            provider_with_mappings(json!({"username": {}})),
             "[0].claimMappings.username: missing field: set either `claim` or `expression`",
         ),
         (
-            mapping(json!({"username": {"claim": "sub"}})),
+            provider_with_mappings(json!({"username": {"claim": "sub"}})),
             "[0].claimMappings.username: missing field `prefix`",
         ),
         (
-            mapping(json!({"username": {"claim": "sub", "prefix": "", "expression": "claims.sub"}})),
+            provider_with_mappings(json!({"username": {"claim": "sub", "prefix": "", "expression": "claims.sub"}})),
             "[0].claimMappings.username: `expression` cannot be combined",
         ),
         (
-            mapping(json!({"username": {"prefix": "", "expression": "claims.sub"}})),
+            provider_with_mappings(json!({"username": {"prefix": "", "expression": "claims.sub"}})),
             "[0].claimMappings.username: `expression` cannot be combined",
         ),
         (
-            mapping(json!({"username": {"expression": "claims.email"}})),
+            provider_with_mappings(json!({"username": {"expression": "claims.email"}})),
             "[0].claimMappings.username.expression: uses `claims.email`, so this expression or a validation rule must check \
              `claims.email_verified`",
         ),
         (
-            mapping(json!({"username": {"expression": "claims.sub.foo()"}})),
+            provider_with_mappings(json!({"username": {"expression": "claims.sub.foo()"}})),
             "[0].claimMappings.username.expression: \"claims.sub.foo()\" is not a valid expression here",
         ),
         (
-            mapping(json!({"username": sub, "extra": [{"key": "tenant", "valueExpression": "claims.t"}]})),
+            provider_with_mappings(json!({"username": sub, "extra": [{"key": "tenant", "valueExpression": "claims.t"}]})),
             "[0].claimMappings.extra[0].key: invalid value",
         ),
         (
-            mapping(
+            provider_with_mappings(
                 json!({"username": sub, "extra": [{"key": "x.k8s.io/t", "valueExpression": "claims.t"}]}),
             ),
             "[0].claimMappings.extra[0].key: invalid value",
@@ -73,29 +73,29 @@ fn rejects_sections_invalid_for_api_server() {
             "[0].userValidationRules[0].expression: \"claims.hd == 'x'\" is not a valid expression here",
         ),
     ] {
-        let found = read(std::slice::from_ref(&section)).map(drop).unwrap_err();
-        assert!(found.contains(problem), "{section}: {found}");
+        let error = build(std::slice::from_ref(&section)).map(drop).unwrap_err();
+        assert!(error.contains(problem), "{section}: {error}");
     }
-    let verified = json!({
+    let verified_email = json!({
         "claimMappings": {"username": {"expression": "claims.email"}},
         "claimValidationRules": [{"expression": "claims.?email_verified.orValue(true) == true"}],
     });
-    assert!(read(&[verified]).is_ok());
+    assert!(build(&[verified_email]).is_ok());
 }
 
 #[test]
 fn rejects_colliding_username_expressions() {
-    let username = |expression: &str| mapping(json!({"username": {"expression": expression}}));
-    let problem = read(&[username("claims.sub"), username("claims.upn")]).unwrap_err();
+    let username = |expression: &str| provider_with_mappings(json!({"username": {"expression": expression}}));
+    let problem = build(&[username("claims.sub"), username("claims.upn")]).unwrap_err();
     assert!(
         problem.contains("each identity provider needs its own prefix"),
         "{problem}"
     );
-    let both = read(&[username("claims.sub"), username("'okta:' + claims.upn")]).unwrap();
+    let authenticators = build(&[username("claims.sub"), username("'okta:' + claims.upn")]).unwrap();
     // A user of the first provider cannot obtain a username with the second provider's prefix.
-    let alice = both[0].identity(json!({"sub": "okta:alice"}).as_object().unwrap());
+    let result = authenticators[0].identity(json!({"sub": "okta:alice"}).as_object().unwrap());
     assert!(
-        alice
+        result
             .unwrap_err()
             .to_string()
             .contains("prefix of another identity provider")
@@ -104,7 +104,7 @@ fn rejects_colliding_username_expressions() {
 
 #[test]
 fn rejects_mismatched_example() {
-    let with = |example: Value| {
+    let provider_with = |example: Value| {
         json!({
             "claimMappings": {
                 "username": {"expression": "claims.email.split('@')[0]"},
@@ -115,8 +115,8 @@ fn rejects_mismatched_example() {
         })
     };
     let claims = json!({"email": "alice@example.com", "email_verified": true, "hd": "example.com"});
-    let good = json!({"claims": claims, "username": "alice", "groups": ["staff"]});
-    assert!(read(&[with(good.clone())]).is_ok());
+    let valid_example = json!({"claims": claims, "username": "alice", "groups": ["staff"]});
+    assert!(build(&[provider_with(valid_example.clone())]).is_ok());
     for (member, value, expected) in [
         (
             "username",
@@ -134,24 +134,24 @@ fn rejects_mismatched_example() {
             "map to no user (the login is rejected: verify your address (from claimValidationRules[0]",
         ),
     ] {
-        let mut example = good.clone();
+        let mut example = valid_example.clone();
         example[member] = value;
-        let problem = read(&[with(example)]).unwrap_err();
+        let problem = build(&[provider_with(example)]).unwrap_err();
         assert!(problem.contains(expected), "{problem}");
     }
     // An example without a username expects the login to be rejected.
-    assert!(read(&[with(json!({"claims": {"email": "a@b", "email_verified": false}}))]).is_ok());
+    assert!(build(&[provider_with(json!({"claims": {"email": "a@b", "email_verified": false}}))]).is_ok());
 }
 
 #[test]
-fn loads_manual_example() {
-    let readme = include_str!("../../../../docs/configuration.md");
-    let example = readme
+fn loads_documented_example() {
+    let docs = include_str!("../../../../docs/configuration.md");
+    let example = docs
         .split("```")
         .find(|block| block.contains("examples:"))
         .expect("an example");
     let yaml = example.strip_prefix("yaml\n").expect("it is YAML");
     let section: Value = serde_saphyr::from_str(yaml).unwrap();
     assert_eq!(section["examples"].as_array().map(Vec::len), Some(2));
-    read(&[section]).unwrap();
+    build(&[section]).unwrap();
 }

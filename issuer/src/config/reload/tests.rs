@@ -18,13 +18,13 @@ struct Fixture {
     reloader: Reloader,
 }
 
-fn write_init(dir: &Path) {
+fn run_init(dir: &Path) {
     let dir = dir.to_str().unwrap();
     let arguments = ["gatepass-issuer", "init", "--cluster", "c", "--dir", dir];
     let idp = ["--idp", "https://idp.test", "--client-id", "gatepass"];
     let claim = ["--username-claim", "sub"];
-    let all = [&arguments[..], &idp, &claim].concat();
-    let Command::Init(options) = Cli::parse_from(all).command else {
+    let command_line = [&arguments[..], &idp, &claim].concat();
+    let Command::Init(options) = Cli::parse_from(command_line).command else {
         panic!()
     };
     init::init(&options, NOW, &aws_lc_rs::rand::SystemRandom::new()).unwrap();
@@ -33,21 +33,21 @@ fn write_init(dir: &Path) {
 impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        write_init(dir.path());
-        Self::of(dir, "issuer.yaml")
+        run_init(dir.path());
+        Self::load(dir, "issuer.yaml")
     }
 
-    fn of(dir: tempfile::TempDir, file: &str) -> Self {
+    fn load(dir: tempfile::TempDir, file: &str) -> Self {
         drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
         let configuration = Configuration::read(&dir.path().join(file)).unwrap();
         let config = RuntimeConfig::new(&configuration, NOW).unwrap();
         let clock = Arc::new(AtomicI64::new(NOW));
         let now = Arc::clone(&clock);
-        let keys = Arc::new(JwksSources::new(config.cluster.idps()).unwrap());
+        let jwks = Arc::new(JwksSources::new(config.cluster.idps()).unwrap());
         let reloader = Reloader::new(ReloadTargets {
             clock: Arc::new(move || now.load(Ordering::Relaxed)),
-            started: configuration,
-            serving: vec![config.serving],
+            startup: configuration,
+            validities: vec![config.validity],
             webhook_tls: None,
             config: Arc::new(ArcSwap::from_pointee(ActiveConfig {
                 cluster: Arc::new(config.cluster),
@@ -55,8 +55,8 @@ impl Fixture {
                 web: Arc::new(config.web),
                 recording: config.recording,
                 notifications: config.notifications,
-                jwks: keys,
-                webhook_clients: config.webhooks.map(|webhooks| webhooks.names).unwrap_or_default(),
+                jwks,
+                webhook_clients: config.webhooks.map(|webhooks| webhooks.client_names).unwrap_or_default(),
                 rules: Arc::new(config.rules),
             })),
             tls: Arc::new(ArcSwap::new(config.tls)),
@@ -76,18 +76,18 @@ impl Fixture {
     fn replace(&self, old: &str, new: &str) {
         let path = self.path("issuer.yaml");
         let yaml = std::fs::read_to_string(&path).unwrap();
-        assert!(yaml.contains(old), "{old:?} is in the file");
+        assert!(yaml.contains(old), "{old:?} is not in the file");
         std::fs::write(path, yaml.replacen(old, new, 1)).unwrap();
     }
 
     /// Runs `init` in another directory to get different keys and certificates.
-    fn other_files(&self) -> tempfile::TempDir {
+    fn generate_other_keys(&self) -> tempfile::TempDir {
         let other = tempfile::tempdir().unwrap();
-        write_init(other.path());
+        run_init(other.path());
         other
     }
 
-    fn take(&self, other: &tempfile::TempDir, name: &str) {
+    fn copy_from(&self, other: &tempfile::TempDir, name: &str) {
         std::fs::copy(other.path().join(name), self.path(name)).unwrap();
     }
 
@@ -97,12 +97,12 @@ impl Fixture {
     }
 
     fn ttl(&self) -> u64 {
-        let active = self.reloader.running.config.load();
+        let active = self.reloader.targets.config.load();
         active.cluster.lifetimes.certificate.as_secs()
     }
 
     fn status(&self) -> ConfigurationStatus {
-        ConfigurationStatus::clone(&self.reloader.running.status.load())
+        ConfigurationStatus::clone(&self.reloader.targets.status.load())
     }
 }
 
@@ -140,13 +140,13 @@ async fn applies_change_immediately_on_sighup() {
 #[tokio::test]
 async fn ignores_unchanged_files() {
     let mut fixture = Fixture::new();
-    let before = fixture.reloader.running.config.load_full();
+    let before = fixture.reloader.targets.config.load_full();
     for is_sighup in [false, true] {
         // Simulates an editor that saves the file unchanged.
         fixture.replace("ttl: 10m", "ttl: 10m");
         assert_eq!(fixture.reloader.read_once(is_sighup).await, POLL_INTERVAL);
     }
-    assert!(Arc::ptr_eq(&before, &fixture.reloader.running.config.load()));
+    assert!(Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
 }
 
 #[tokio::test]
@@ -166,7 +166,7 @@ async fn rejects_invalid_config_until_fixed() {
 /// Older versions accepted conflicting group prefixes, so a conflict that is already active must not block reloads.
 #[tokio::test]
 async fn rejects_only_new_group_prefix_conflicts() {
-    let second = "  - issuer: {url: https://other.test, audiences: [gatepass]}\n    claimMappings:\n      \
+    let second_provider = "  - issuer: {url: https://other.test, audiences: [gatepass]}\n    claimMappings:\n      \
                   username: {claim: sub, prefix: 'other:'}\n      groups: {claim: groups, prefix: ''}\n\n# Signs client";
     let mut fixture = Fixture::new();
     fixture.replace(
@@ -174,11 +174,11 @@ async fn rejects_only_new_group_prefix_conflicts() {
         "groups: {claim: groups, prefix: ''}\n      username: {",
     );
     fixture.settle().await;
-    fixture.replace("\n# Signs client", second);
+    fixture.replace("\n# Signs client", second_provider);
     fixture.replace("ttl: 10m", "ttl: 5m");
     fixture.settle().await;
     assert_eq!((fixture.ttl(), fixture.status().refused), (600, true));
-    let mut restarted = Fixture::of(fixture.dir, "issuer.yaml");
+    let mut restarted = Fixture::load(fixture.dir, "issuer.yaml");
     restarted.replace("ttl: 5m", "ttl: 4m");
     restarted.settle().await;
     assert_eq!((restarted.ttl(), restarted.status().refused), (240, false));
@@ -200,19 +200,19 @@ async fn reports_rejection_once_per_change_or_sighup() {
     let mut fixture = Fixture::new();
     fixture.replace("ttl: 10m", "ttl: 2h");
     fixture.settle().await;
-    let was_reported = |fixture: &mut Fixture| {
+    let take_refused_flag = |fixture: &mut Fixture| {
         let was_reported = fixture.status().refused;
         fixture.reloader.update_status(|status| status.refused = false);
         was_reported
     };
-    assert!(was_reported(&mut fixture));
+    assert!(take_refused_flag(&mut fixture));
     fixture.settle().await;
-    assert!(!was_reported(&mut fixture));
+    assert!(!take_refused_flag(&mut fixture));
     fixture.reloader.read_once(true).await;
-    assert!(was_reported(&mut fixture));
+    assert!(take_refused_flag(&mut fixture));
     fixture.replace("ttl: 2h", "ttl: 3h");
     fixture.settle().await;
-    assert!(was_reported(&mut fixture));
+    assert!(take_refused_flag(&mut fixture));
 }
 
 /// The system that renews a certificate may have a clock that is ahead of the issuer's.
@@ -243,54 +243,54 @@ async fn prefetches_keys_of_new_provider() {
         &format!("{url}\n      certificateAuthority: |{ca}"),
     );
     assert_eq!(fixture.reloader.read_once(true).await, POLL_INTERVAL);
-    let keys = Arc::clone(&fixture.reloader.running.config.load().jwks);
-    let known = async {
-        while !keys.without_keys().is_empty() {
+    let jwks = Arc::clone(&fixture.reloader.targets.config.load().jwks);
+    let keys_fetched = async {
+        while !jwks.without_keys().is_empty() {
             tokio::task::yield_now().await;
         }
     };
-    let in_time = tokio::time::timeout(Duration::from_secs(30), known).await;
-    assert!(in_time.is_ok() && !fixture.status().refused);
+    let result = tokio::time::timeout(Duration::from_secs(30), keys_fetched).await;
+    assert!(result.is_ok() && !fixture.status().refused);
 }
 
 #[tokio::test]
 async fn waits_for_matching_key_pair() {
     for (first, second) in [("serving-ca.crt", "serving-ca.key"), ("ca.key", "ca.crt")] {
         let mut fixture = Fixture::new();
-        let (before, other) = (fixture.reloader.running.config.load_full(), fixture.other_files());
-        let tls = fixture.reloader.running.tls.load_full();
-        fixture.take(&other, first);
+        let (before, other) = (fixture.reloader.targets.config.load_full(), fixture.generate_other_keys());
+        let tls = fixture.reloader.targets.tls.load_full();
+        fixture.copy_from(&other, first);
         fixture.settle().await;
         assert!(fixture.status().refused, "{first}");
-        assert!(Arc::ptr_eq(&before, &fixture.reloader.running.config.load()));
-        assert!(Arc::ptr_eq(&tls, &fixture.reloader.running.tls.load()));
-        fixture.take(&other, second);
+        assert!(Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+        assert!(Arc::ptr_eq(&tls, &fixture.reloader.targets.tls.load()));
+        fixture.copy_from(&other, second);
         fixture.settle().await;
         assert!(!fixture.status().refused);
-        assert!(!Arc::ptr_eq(&before, &fixture.reloader.running.config.load()));
-        assert!(!Arc::ptr_eq(&tls, &fixture.reloader.running.tls.load()));
+        assert!(!Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+        assert!(!Arc::ptr_eq(&tls, &fixture.reloader.targets.tls.load()));
     }
 }
 
 #[tokio::test]
-async fn reloads_marker_key_only_if_valid() {
+async fn reloads_hmac_key_only_if_valid() {
     let mut fixture = Fixture::new();
-    let before = fixture.reloader.running.config.load_full();
+    let before = fixture.reloader.targets.config.load_full();
     std::fs::write(fixture.path("marker.key"), "c2hvcnQ=\n").unwrap();
     fixture.settle().await;
     assert!(fixture.status().refused);
-    assert!(Arc::ptr_eq(&before, &fixture.reloader.running.config.load()));
-    let other = fixture.other_files();
-    fixture.take(&other, "marker.key");
+    assert!(Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+    let other = fixture.generate_other_keys();
+    fixture.copy_from(&other, "marker.key");
     fixture.settle().await;
     assert!(!fixture.status().refused);
-    assert!(!Arc::ptr_eq(&before, &fixture.reloader.running.config.load()));
+    assert!(!Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
 }
 
 #[tokio::test]
 async fn rejects_changed_cluster_id() {
     let mut fixture = Fixture::new();
-    let id = fixture.reloader.running.config.load().cluster.id.clone();
+    let id = fixture.reloader.targets.config.load().cluster.id.clone();
     fixture.replace(&id, "another");
     fixture.replace("ttl: 10m", "ttl: 5m");
     assert_eq!(
@@ -298,7 +298,7 @@ async fn rejects_changed_cluster_id() {
         (POLL_INTERVAL, 600)
     );
     assert!(fixture.status().refused);
-    assert_eq!(fixture.reloader.running.config.load().cluster.id, id);
+    assert_eq!(fixture.reloader.targets.config.load().cluster.id, id);
 }
 
 #[tokio::test]
@@ -312,8 +312,8 @@ async fn reports_keys_that_need_restart() {
     fixture.replace("apiVersion:", limits);
     fixture.settle().await;
     assert_eq!(fixture.ttl(), 300);
-    let all = ["listen.address", "listen.healthAddress", "audit.file", "limits"];
-    assert_eq!(fixture.status().needs_restart, all);
+    let restart_keys = ["listen.address", "listen.healthAddress", "audit.file", "limits"];
+    assert_eq!(fixture.status().needs_restart, restart_keys);
     fixture.replace(limits, "limits: {shutdownTimeout: 3s}\napiVersion:");
     fixture.replace("127.0.0.1:8444", "127.0.0.1:8443");
     fixture.settle().await;
@@ -326,11 +326,11 @@ async fn reports_keys_that_need_restart() {
 #[tokio::test]
 async fn reports_expired_certificate_still_in_use() {
     let mut fixture = Fixture::new();
-    let tls = fixture.reloader.running.tls.load_full();
+    let tls = fixture.reloader.targets.tls.load_full();
     fixture.clock.store(NOW + 3651 * DAY, Ordering::Relaxed);
     fixture.settle().await;
     assert!(fixture.status().refused);
-    assert!(Arc::ptr_eq(&tls, &fixture.reloader.running.tls.load()));
+    assert!(Arc::ptr_eq(&tls, &fixture.reloader.targets.tls.load()));
 }
 
 #[tokio::test]
@@ -348,42 +348,42 @@ async fn warns_before_serving_certificate_expires() {
 #[tokio::test]
 async fn detects_swapped_volume_mount() {
     use std::os::unix::fs::symlink;
-    let (dir, version) = (tempfile::tempdir().unwrap(), |dir: &Path, n: u8| {
+    let (dir, version_dir) = (tempfile::tempdir().unwrap(), |dir: &Path, n: u8| {
         dir.join(format!("..{n}"))
     });
     for n in [1, 2] {
-        let volume = version(dir.path(), n);
+        let volume = version_dir(dir.path(), n);
         std::fs::create_dir(&volume).unwrap();
-        write_init(&volume);
+        run_init(&volume);
     }
     // The same cluster with two different CAs.
-    let [old, new] = [1, 2].map(|n| version(dir.path(), n).join("issuer.yaml"));
+    let [old, new] = [1, 2].map(|n| version_dir(dir.path(), n).join("issuer.yaml"));
     std::fs::copy(old, new).unwrap();
     symlink("..1", dir.path().join("..data")).unwrap();
-    for entry in std::fs::read_dir(version(dir.path(), 1)).unwrap() {
+    for entry in std::fs::read_dir(version_dir(dir.path(), 1)).unwrap() {
         let name = entry.unwrap().file_name();
         symlink(Path::new("..data").join(&name), dir.path().join(&name)).unwrap();
     }
-    let mut fixture = Fixture::of(dir, "issuer.yaml");
-    let before = fixture.reloader.running.config.load_full();
+    let mut fixture = Fixture::load(dir, "issuer.yaml");
+    let before = fixture.reloader.targets.config.load_full();
     symlink("..2", fixture.path("..data_tmp")).unwrap();
     std::fs::rename(fixture.path("..data_tmp"), fixture.path("..data")).unwrap();
     fixture.settle().await;
-    assert!(!Arc::ptr_eq(&before, &fixture.reloader.running.config.load()));
+    assert!(!Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
     assert!(!fixture.status().refused);
 }
 
 #[tokio::test]
 async fn reloads_detection_rules() {
     let mut fixture = Fixture::new();
-    let open = |fixture: &Fixture| fixture.reloader.running.config.load().rules.unset_keys().len();
-    assert_eq!(open(&fixture), 2);
+    let unset_key_count = |fixture: &Fixture| fixture.reloader.targets.config.load().rules.unset_keys().len();
+    assert_eq!(unset_key_count(&fixture), 2);
     fixture.replace(
         "  # expected:\n",
         "  expected: {usernames: [alice], groups: [sre]}\n",
     );
     fixture.settle().await;
-    assert_eq!(open(&fixture), 0);
+    assert_eq!(unset_key_count(&fixture), 0);
     assert!(fixture.status().needs_restart.is_empty());
 }
 
@@ -397,7 +397,7 @@ async fn keeps_webhook_clients_until_restart() {
     std::fs::write(fixture.path("issuer.yaml"), format!("{before}\n{after}")).unwrap();
     fixture.settle().await;
     assert_eq!(fixture.status().needs_restart, ["webhooks.address"]);
-    let active = fixture.reloader.running.config.load_full();
+    let active = fixture.reloader.targets.config.load_full();
     assert_eq!(*active.webhook_clients, ["kube-apiserver".to_owned()]);
 }
 
@@ -407,7 +407,7 @@ async fn enabling_gateway_requires_restart() {
     fixture.replace("apiVersion:", "gateway: {}\napiVersion:");
     fixture.settle().await;
     assert_eq!(fixture.status().needs_restart, ["gateway"]);
-    assert!(!fixture.reloader.running.config.load().cluster.has_gateway);
+    assert!(!fixture.reloader.targets.config.load().cluster.has_gateway);
 }
 
 #[tokio::test]
@@ -416,7 +416,7 @@ async fn bearer_token_mode_changes_without_a_restart() {
 
     let fixture = Fixture::new();
     fixture.replace("apiVersion:", "gateway: {bearerTokens: off}\napiVersion:");
-    let mut fixture = Fixture::of(fixture.dir, "issuer.yaml");
+    let mut fixture = Fixture::load(fixture.dir, "issuer.yaml");
     for (old, new, mode, needs_restart) in [
         ("bearerTokens: off", "bearerTokens: always", Always, &[][..]),
         ("gateway: {bearerTokens: always}\n", "", Off, &["gateway"]),
@@ -424,6 +424,6 @@ async fn bearer_token_mode_changes_without_a_restart() {
         fixture.replace(old, new);
         fixture.settle().await;
         assert_eq!(fixture.status().needs_restart, needs_restart);
-        assert_eq!(fixture.reloader.running.config.load().cluster.bearer_tokens, mode);
+        assert_eq!(fixture.reloader.targets.config.load().cluster.bearer_tokens, mode);
     }
 }

@@ -39,12 +39,12 @@ enum KitError {
 }
 
 /// Verifies the kits. `url` is the issuer's own URL.
-pub(in crate::config) fn kits(
-    from: &[BreakGlassKit],
+pub(in crate::config) fn verify_kits(
+    entries: &[BreakGlassKit],
     url: &str,
     has_gateway: bool,
 ) -> Result<Vec<Kit>, InvalidSetting> {
-    if !from.is_empty() && !has_gateway {
+    if !entries.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "breakGlass",
             "requires `gateway`. Without the gateway, remove this key and append the output of `kubectl gatepass break-glass verify --ca` \
@@ -56,7 +56,7 @@ pub(in crate::config) fn kits(
             .verify(url)
             .map_err(at_key(format!("breakGlass[{position}]")))
     };
-    from.iter().enumerate().map(verify).collect()
+    entries.iter().enumerate().map(verify).collect()
 }
 
 impl BreakGlassKit {
@@ -66,10 +66,10 @@ impl BreakGlassKit {
         let kit = Kit::parse(&self.kit.text)
             .map_err(|error| KitError::Invalid(self.kit.path.clone(), error.to_string()))?;
         let payload = kit.payload();
-        let is_here = |named: &str| Url::parse(named).is_ok_and(|named| Url::parse(url) == Ok(named));
+        let is_own_url = |candidate: &str| Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate));
         match payload.issuer.as_ref().or(self.issuer.as_ref()) {
-            Some(issuer) if is_here(issuer) => Ok(kit),
-            None if is_here(&payload.server) => Ok(kit),
+            Some(issuer) if is_own_url(issuer) => Ok(kit),
+            None if is_own_url(&payload.server) => Ok(kit),
             Some(issuer) => Err(KitError::OtherIssuer {
                 issuer: issuer.clone(),
                 url: url.to_owned(),
@@ -89,13 +89,13 @@ mod tests {
     use super::*;
 
     const THIS_ISSUER: &str = "https://gatepass.example.com";
-    const OTHER: &str = "https://other.example.com";
+    const OTHER_ISSUER: &str = "https://other.example.com";
     const API_SERVER: &str = "https://api.example.com:6443";
 
-    fn entry(server: &str, issuer: Option<&str>, confirmed: Option<&str>) -> BreakGlassKit {
+    fn entry(server: &str, issuer: Option<&str>, confirmed_issuer: Option<&str>) -> BreakGlassKit {
         let mut kit = File::from(PathBuf::from("prod.kit"));
         *kit.text = Quorum::new(server, issuer).kit.write();
-        let issuer = confirmed.map(Into::into);
+        let issuer = confirmed_issuer.map(Into::into);
         BreakGlassKit { kit, issuer }
     }
 
@@ -107,9 +107,9 @@ mod tests {
             entry(API_SERVER, Some(THIS_ISSUER), None),
             entry(API_SERVER, None, Some(THIS_ISSUER)),
         ];
-        assert_eq!(kits(&entries, THIS_ISSUER, true).unwrap().len(), 4);
+        assert_eq!(verify_kits(&entries, THIS_ISSUER, true).unwrap().len(), 4);
         assert_eq!(
-            kits(&entries, THIS_ISSUER, false).unwrap_err().key.unwrap(),
+            verify_kits(&entries, THIS_ISSUER, false).unwrap_err().key.unwrap(),
             "breakGlass"
         );
     }
@@ -117,20 +117,20 @@ mod tests {
     #[test]
     fn rejects_kit_for_another_issuer() {
         for entry in [
-            entry(API_SERVER, Some(OTHER), None),
-            entry(API_SERVER, Some(OTHER), Some(THIS_ISSUER)),
-            entry(THIS_ISSUER, Some(OTHER), None),
-            entry(API_SERVER, None, Some(OTHER)),
+            entry(API_SERVER, Some(OTHER_ISSUER), None),
+            entry(API_SERVER, Some(OTHER_ISSUER), Some(THIS_ISSUER)),
+            entry(THIS_ISSUER, Some(OTHER_ISSUER), None),
+            entry(API_SERVER, None, Some(OTHER_ISSUER)),
         ] {
             assert!(
-                matches!(entry.verify(THIS_ISSUER), Err(KitError::OtherIssuer { issuer, .. }) if issuer == OTHER)
+                matches!(entry.verify(THIS_ISSUER), Err(KitError::OtherIssuer { issuer, .. }) if issuer == OTHER_ISSUER)
             );
             assert_eq!(
-                kits(&[entry], THIS_ISSUER, true).unwrap_err().key.unwrap(),
+                verify_kits(&[entry], THIS_ISSUER, true).unwrap_err().key.unwrap(),
                 "breakGlass[0]"
             );
         }
-        for server in [API_SERVER, OTHER, &format!("{THIS_ISSUER}:8443")] {
+        for server in [API_SERVER, OTHER_ISSUER, &format!("{THIS_ISSUER}:8443")] {
             assert!(
                 matches!(
                     entry(server, None, None).verify(THIS_ISSUER),
