@@ -38,39 +38,39 @@ const QUEUE_SIZE: usize = 256;
 pub struct Notifier {
     config: SharedConfig,
     metrics: Arc<Metrics>,
-    roles: mpsc::Sender<(Instant, Message)>,
+    role_queue: mpsc::Sender<(Instant, Message)>,
     /// Break-glass messages have a separate queue, so that a flood of role requests cannot displace them.
-    break_glass: mpsc::Sender<(Instant, Message)>,
+    break_glass_queue: mpsc::Sender<(Instant, Message)>,
 }
 
 impl Notifier {
     /// Messages are delivered once [`Outbox::run`] is called.
     pub fn new(config: SharedConfig, metrics: Arc<Metrics>) -> (Self, Outbox) {
-        let (roles, queued_roles) = mpsc::channel(QUEUE_SIZE);
-        let (break_glass, queued_break_glass) = mpsc::channel(QUEUE_SIZE);
+        let (role_queue, role_receiver) = mpsc::channel(QUEUE_SIZE);
+        let (break_glass_queue, break_glass_receiver) = mpsc::channel(QUEUE_SIZE);
         let outbox = Outbox {
             config: Arc::clone(&config),
             metrics: Arc::clone(&metrics),
-            roles: queued_roles,
-            break_glass: queued_break_glass,
+            role_queue: role_receiver,
+            break_glass_queue: break_glass_receiver,
         };
         let notifier = Self {
             config,
             metrics,
-            roles,
-            break_glass,
+            role_queue,
+            break_glass_queue,
         };
         (notifier, outbox)
     }
 
     /// Queues a notification for a role request that this replica has just stored as new, granted or denied. Other changes are ignored.
     pub(crate) fn role_request_stored(&self, request: &SudoRequest, now: i64) {
-        self.enqueue(&self.roles, |cluster| Message::for_role(request, cluster, now));
+        self.enqueue(&self.role_queue, |cluster| Message::for_role(request, cluster, now));
     }
 
     /// Reports the first use of a break-glass certificate that this replica has seen.
     pub(crate) fn break_glass_used(&self, event: &Event<'_>, credential_id: &str, now: i64) {
-        self.enqueue(&self.break_glass, |cluster| {
+        self.enqueue(&self.break_glass_queue, |cluster| {
             Some(Message::for_break_glass(event, credential_id, cluster, now))
         });
     }
@@ -78,11 +78,11 @@ impl Notifier {
     fn enqueue(
         &self,
         queue: &mpsc::Sender<(Instant, Message)>,
-        message: impl FnOnce(&Cluster) -> Option<Message>,
+        build_message: impl FnOnce(&Cluster) -> Option<Message>,
     ) {
         let active = self.config.load();
         if active.notifications.is_some()
-            && let Some(message) = message(&active.cluster)
+            && let Some(message) = build_message(&active.cluster)
             && let Err(error) = queue.try_send((Instant::now(), message))
         {
             let (_, message) = error.into_inner();

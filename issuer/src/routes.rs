@@ -36,24 +36,24 @@ pub use health::{Health, health_router};
 
 /// Builds the router for clients and identity providers. If there is a gateway, it forwards Kubernetes API requests to the API server.
 pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
-    let paths = Router::new()
-        .route("/", get(page::page))
-        .route(path::CLUSTER, get(cluster::cluster))
+    let routes = Router::new()
+        .route("/", get(page::landing_page))
+        .route(path::CLUSTER, get(cluster::discovery))
         .route(path::AUTHORITY, get(cluster::ca_certificate))
         .route(path::CERTIFICATES, post(certificates::issue))
         .route(path::SUDO, post(sudo::handle))
         .route(path::SUDO_WAIT, post(sudo::wait))
         .route(path::LOGOUT, post(logout::log_out))
         .route(path::BACKCHANNEL_LOGOUT, post(logout::log_out_subject));
-    let paths = match &gateway {
-        Some(gateway) => paths
+    let routes = match &gateway {
+        Some(gateway) => routes
             .route(gatepass_api::gateway::probe::PATH, get(probe::probe))
             .merge(web::paths().layer(Extension(Arc::clone(gateway)))),
-        None => paths,
+        None => routes,
     };
     let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, /v1/certificates, /v1/sudo, /v1/logout and \
                             /v1/backchannel-logout";
-    let issuer_routes = with_request_ids(with_fallbacks(paths, not_found_detail), app);
+    let issuer_routes = with_request_ids(with_fallbacks(routes, not_found_detail), app);
     let Some(gateway) = gateway else {
         return issuer_routes;
     };
@@ -69,18 +69,18 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
 /// Builds the router for API server webhooks, which have their own listener.
 pub fn webhooks_router(app: App) -> Router {
     let slots = Extension(audit_webhook::BodySlots::default());
-    let paths = Router::new()
+    let routes = Router::new()
         .route(path::AUTHORIZE, post(authorize_webhook::authorize))
         .route(path::AUDIT, post(audit_webhook::receive).layer(slots));
     let not_found_detail = "unknown path: this port serves only the API server webhooks /v1/authorize and /v1/audit; other clients must \
                             connect to the issuer's `listen.address`";
     let client_check = from_fn_with_state(app.clone(), authorize_webhook::require_allowed_client);
-    with_request_ids(with_fallbacks(paths, not_found_detail).layer(client_check), app)
+    with_request_ids(with_fallbacks(routes, not_found_detail).layer(client_check), app)
 }
 
 /// Adds error responses for unknown paths and methods.
-fn with_fallbacks(paths: Router<App>, not_found_detail: &'static str) -> Router<App> {
-    paths
+fn with_fallbacks(routes: Router<App>, not_found_detail: &'static str) -> Router<App> {
+    routes
         .fallback(async move || Problem::new(Code::NotFound, not_found_detail))
         .method_not_allowed_fallback(async || {
             Problem::new(
@@ -90,8 +90,8 @@ fn with_fallbacks(paths: Router<App>, not_found_detail: &'static str) -> Router<
         })
 }
 
-fn with_request_ids(paths: Router<App>, app: App) -> Router {
-    paths
+fn with_request_ids(routes: Router<App>, app: App) -> Router {
+    routes
         .layer(from_fn_with_state(app.clone(), problem::finish_response))
         .with_state(app)
 }

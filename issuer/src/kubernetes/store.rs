@@ -53,9 +53,9 @@ const WATCH_TIMEOUT: u32 = 2;
 /// limit spans at most two watches, so the cache is confirmed before it is 10 s old.
 const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to keep watching after the consistent read returns, so that all earlier events can arrive on the watch.
-const LAG: Duration = Duration::from_millis(500);
+const WATCH_LAG: Duration = Duration::from_millis(500);
 /// The read timeout. It is longer than [`WATCH_TIMEOUT`], because a watch may have no events.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum delay before a retry. It is short because a newly started API server rejects watches for a while, but already stores
 /// revocations and serves users. During that time, the issuer only sees new revocations by relisting.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ pub(crate) const MAX_WRITE_ATTEMPTS: usize = 5;
 const STATUS_QUEUE_SIZE: usize = 1024;
 /// The delay that staggers status updates across replicas. A replica that has issued a certificate for the revoked name writes immediately.
 /// A replica that has issued one for a similar name waits this long, and all others wait twice as long.
-const HEAD_START: Duration = Duration::from_secs(1);
+const STATUS_STAGGER: Duration = Duration::from_secs(1);
 
 /// Gatepass's objects in the cluster.
 pub struct Store {
@@ -85,7 +85,7 @@ pub struct Store {
     /// Revocations that this replica writes during a relist. `None` at other times.
     pending_writes: Mutex<Option<Vec<RevocationObject>>>,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one user take the same lock.
-    logouts: [tokio::sync::Mutex<()>; 32],
+    logout_locks: [tokio::sync::Mutex<()>; 32],
 }
 
 /// Errors from creating the API server client.
@@ -106,17 +106,17 @@ pub enum ConnectError {
 }
 
 /// The queue of revocations whose status may need an update, each with the time at which it was read.
-type Statuses = mpsc::Sender<(Instant, RevocationObject)>;
+type StatusQueue = mpsc::Sender<(Instant, RevocationObject)>;
 
 /// State that persists across reconnects to the API server.
 struct RetryState {
     /// The remedy for the current error, and when that error first occurred.
     error: Option<(&'static str, Instant)>,
     /// The last remedy that was logged, or `None` while healthy.
-    logged: Option<&'static str>,
-    pause: Duration,
+    logged_remedy: Option<&'static str>,
+    delay: Duration,
     /// The most recent resource version seen.
-    newest: u64,
+    newest_version: u64,
 }
 
 /// Loads the client configuration from the kubeconfig, or from the pod's service account if there is none.
@@ -135,11 +135,11 @@ impl Store {
         clock: Clock,
     ) -> Result<Self, ConnectError> {
         config.connect_timeout = Some(api_server::connect_timeout(&config));
-        config.read_timeout = Some(TIMEOUT);
-        Ok(Self::with(api_server::client(&config)?, revocations, clock))
+        config.read_timeout = Some(READ_TIMEOUT);
+        Ok(Self::with_client(api_server::client(&config)?, revocations, clock))
     }
 
-    fn with(client: Client, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+    fn with_client(client: Client, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
         Self {
             resource: ResourceClient::gatepass(client.clone(), KIND),
             requests: SudoRequests::new(client),
@@ -147,7 +147,7 @@ impl Store {
             names: IssuedNames::new(clock()),
             clock,
             pending_writes: Mutex::default(),
-            logouts: Default::default(),
+            logout_locks: Default::default(),
         }
     }
 
@@ -166,65 +166,65 @@ impl Store {
     /// Keeps the revocation cache up to date and deletes expired revocations. Never returns. The cached revocations stay in effect during a
     /// relist.
     pub async fn watch_forever(self: Arc<Self>) {
-        let (statuses, waiting) = mpsc::channel(STATUS_QUEUE_SIZE);
-        let follow = async {
+        let (status_queue, status_receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
+        let watch_loop = async {
             let mut retry = RetryState {
                 error: None,
-                logged: None,
-                pause: RETRY_INTERVAL,
-                newest: 0,
+                logged_remedy: None,
+                delay: RETRY_INTERVAL,
+                newest_version: 0,
             };
             loop {
-                if let Err(error) = self.list_and_watch(&statuses, &mut retry).await {
-                    self.revocations.mark_disconnected(cause(&error));
+                if let Err(error) = self.list_and_watch(&status_queue, &mut retry).await {
+                    self.revocations.mark_disconnected(user_message(&error));
                     retry.log_once(&error);
                     // Add jitter, because all replicas lose the API server at the same time.
                     let jitter = HasherRng::new().next_f64().midpoint(1.0);
-                    tokio::time::sleep(retry.pause.mul_f64(jitter)).await;
+                    tokio::time::sleep(retry.delay.mul_f64(jitter)).await;
                 }
             }
         };
-        tokio::join!(follow, self.write_statuses(waiting), self.sweep_forever());
+        tokio::join!(watch_loop, self.write_statuses(status_receiver), self.sweep_forever());
     }
 
     /// Lists, then watches. Returns `Ok` if an immediate relist is needed.
-    async fn list_and_watch(&self, statuses: &Statuses, retry: &mut RetryState) -> Result<(), kube::Error> {
-        let (mut version, mut ignored) = self.read_all(statuses).await?;
-        let read = number(&version);
-        if read < retry.newest {
+    async fn list_and_watch(&self, status_queue: &StatusQueue, retry: &mut RetryState) -> Result<(), kube::Error> {
+        let (mut version, mut invalid_names) = self.relist(status_queue).await?;
+        let list_version = parse_version(&version);
+        if list_version < retry.newest_version {
             tracing::error!(
                 next = "recreate the revocations that were made after the backup",
                 "etcd was restored from a backup: later revocations are lost, and the affected users have access again"
             );
         }
-        retry.newest = read;
+        retry.newest_version = list_version;
         if self.revocations.count() > LARGE_LIST {
-            retry.pause = LONG_RETRY_INTERVAL;
+            retry.delay = LONG_RETRY_INTERVAL;
         }
         loop {
-            let started = (self.clock)();
-            let mut reading = pin!(self.read_newest());
+            let started_at = (self.clock)();
+            let mut pending_read = pin!(self.consistent_read());
             // Only a watch that ends after the consistent read has all events up to that read. A slow read needs a second watch.
-            let read = loop {
-                let mut watch = pin!(self.watch(&mut version, &mut ignored, statuses));
+            let read_result = loop {
+                let mut watch = pin!(self.watch(&mut version, &mut invalid_names, status_queue));
                 tokio::select! {
-                    watched = &mut watch => watched?,
-                    read = &mut reading => {
+                    watch_result = &mut watch => watch_result?,
+                    read_result = &mut pending_read => {
                         watch.await?;
-                        break read;
+                        break read_result;
                     }
                 }
             };
-            match read {
+            match read_result {
                 // The resource version went backwards, as after an etcd restore. Relist, because the watch would miss all events until etcd
                 // reaches the old version again.
-                Ok(now) if now < retry.newest => return Ok(()),
-                Ok(now) => {
-                    retry.newest = now;
-                    retry.pause = RETRY_INTERVAL;
+                Ok(etcd_version) if etcd_version < retry.newest_version => return Ok(()),
+                Ok(etcd_version) => {
+                    retry.newest_version = etcd_version;
+                    retry.delay = RETRY_INTERVAL;
                     retry.error = None;
-                    self.revocations.mark_synced(started);
-                    if retry.logged.take().is_some() {
+                    self.revocations.mark_synced(started_at);
+                    if retry.logged_remedy.take().is_some() {
                         tracing::info!("the revocations can be read from the API server again");
                     }
                 }
@@ -234,37 +234,37 @@ impl Store {
     }
 
     /// Lists all revocations and replaces the cache's contents. Returns the resource version and the names of the invalid revocations.
-    async fn read_all(&self, statuses: &Statuses) -> Result<(String, HashSet<String>), kube::Error> {
-        let began = (self.clock)();
+    async fn relist(&self, status_queue: &StatusQueue) -> Result<(String, HashSet<String>), kube::Error> {
+        let started_at = (self.clock)();
         *self.pending_writes() = Some(Vec::new());
-        let (mut view, mut ignored) = (RevocationView::default(), HashSet::new());
-        let listed = self.resource.list(ListParams::default(), |object| {
-            let document = RevocationObject::new(object);
-            apply_to_view(&document, &mut view, &mut ignored);
-            queue_status(document, statuses);
+        let (mut view, mut invalid_names) = (RevocationView::default(), HashSet::new());
+        let listing = self.resource.list(ListParams::default(), |object| {
+            let revocation = RevocationObject::new(object);
+            apply_to_view(&revocation, &mut view, &mut invalid_names);
+            queue_status(revocation, status_queue);
         });
-        let version = listed.await?;
+        let version = listing.await?;
         // Writes also take this lock, so a concurrent write cannot be lost when the cache's contents are replaced.
         let mut pending = self.pending_writes();
-        for document in pending.take().unwrap_or_default() {
+        for revocation in pending.take().unwrap_or_default() {
             // Older writes are already in the list, unless they have since been deleted.
-            if number(&document.version) > number(&version) {
-                apply_to_view(&document, &mut view, &mut ignored);
+            if parse_version(&revocation.version) > parse_version(&version) {
+                apply_to_view(&revocation, &mut view, &mut invalid_names);
             }
         }
         // Swap instead of assigning, so that the old contents are dropped after the cache's lock is released.
         self.revocations.update(|old| std::mem::swap(old, &mut view));
-        self.revocations.set_invalid_count(ignored.len());
-        self.revocations.mark_synced(began);
-        Ok((version, ignored))
+        self.revocations.set_invalid_count(invalid_names.len());
+        self.revocations.mark_synced(started_at);
+        Ok((version, invalid_names))
     }
 
     /// Applies all changes after `version` until the API server closes the watch.
     async fn watch(
         &self,
         version: &mut String,
-        ignored: &mut HashSet<String>,
-        statuses: &Statuses,
+        invalid_names: &mut HashSet<String>,
+        status_queue: &StatusQueue,
     ) -> Result<(), kube::Error> {
         let parameters = WatchParams::default().timeout(WATCH_TIMEOUT);
         let mut changes = self.resource.watch(&parameters, version).await?;
@@ -272,28 +272,28 @@ impl Store {
             let (object, exists) = match change {
                 WatchChange::Applied(object) => (object, true),
                 WatchChange::Deleted(object) => (object, false),
-                WatchChange::Bookmark(up_to) => {
-                    *version = up_to;
+                WatchChange::Bookmark(bookmark_version) => {
+                    *version = bookmark_version;
                     continue;
                 }
             };
-            let document = RevocationObject::new(object);
-            document.version.clone_into(version);
+            let revocation = RevocationObject::new(object);
+            revocation.version.clone_into(version);
             if exists {
                 self.revocations
-                    .update(|view| apply_to_view(&document, view, ignored));
-                queue_status(document, statuses);
+                    .update(|view| apply_to_view(&revocation, view, invalid_names));
+                queue_status(revocation, status_queue);
             } else {
-                self.revocations.update(|view| remove_from_view(&document, view));
-                ignored.remove(&document.name);
+                self.revocations.update(|view| remove_from_view(&revocation, view));
+                invalid_names.remove(&revocation.name);
             }
-            self.revocations.set_invalid_count(ignored.len());
+            self.revocations.set_invalid_count(invalid_names.len());
         }
         Ok(())
     }
 
     /// Performs a consistent read from etcd and returns its resource version.
-    async fn read_newest(&self) -> Result<u64, kube::Error> {
+    async fn consistent_read(&self) -> Result<u64, kube::Error> {
         // No object can have this name.
         let no_objects = ListParams::default().fields("metadata.name=-");
         let timed_out =
@@ -301,36 +301,36 @@ impl Store {
         let response =
             tokio::time::timeout(CONSISTENT_READ_TIMEOUT, self.resource.api.list(&no_objects)).await;
         let version = response.map_err(timed_out)??.metadata.resource_version;
-        tokio::time::sleep(LAG).await;
-        Ok(number(&version.unwrap_or_default()))
+        tokio::time::sleep(WATCH_LAG).await;
+        Ok(parse_version(&version.unwrap_or_default()))
     }
 
     /// Updates the status of each queued revocation to show whether it is in effect and, if not, why. The watch does not wait for these
     /// updates.
-    async fn write_statuses(&self, mut waiting: mpsc::Receiver<(Instant, RevocationObject)>) {
-        let mut is_logged = false;
-        while let Some((read, document)) = waiting.recv().await {
-            let Some(patch) = document.status_patch(&self.names, (self.clock)()) else {
+    async fn write_statuses(&self, mut receiver: mpsc::Receiver<(Instant, RevocationObject)>) {
+        let mut is_error_logged = false;
+        while let Some((read_at, revocation)) = receiver.recv().await {
+            let Some(patch) = revocation.status_patch(&self.names, (self.clock)()) else {
                 continue;
             };
-            let name = &document.name;
-            if let Err(problem) = document.validate() {
+            let name = &revocation.name;
+            if let Err(problem) = revocation.validate() {
                 tracing::error!(name, %problem, "ignoring an invalid revocation");
             }
             // Let replicas that have issued a certificate for the target write first. If one does, this patch fails with a conflict.
-            let distance = document.target().map_or(0, |target| self.names.distance(target));
-            tokio::time::sleep_until(read + HEAD_START * distance).await;
-            let written = self
+            let distance = revocation.target().map_or(0, |target| self.names.distance(target));
+            tokio::time::sleep_until(read_at + STATUS_STAGGER * distance).await;
+            let result = self
                 .resource
                 .api
                 .patch_status(name, &PatchParams::default(), &Patch::Merge(patch))
                 .await;
-            match written {
-                Ok(_) => is_logged = false,
+            match result {
+                Ok(_) => is_error_logged = false,
                 // Another replica wrote the status first, or the object was changed or deleted.
                 Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
                 Err(error) => {
-                    if !std::mem::replace(&mut is_logged, true) {
+                    if !std::mem::replace(&mut is_error_logged, true) {
                         tracing::warn!(
                             error = error_message(&error),
                             "failed to update the status of revocations; they are still enforced"
@@ -343,31 +343,31 @@ impl Store {
 }
 
 /// Parses a resource version. Returns 0 if it is not a number.
-fn number(version: &str) -> u64 {
+fn parse_version(version: &str) -> u64 {
     version.parse().unwrap_or_default()
 }
 
-fn queue_status(document: RevocationObject, statuses: &Statuses) {
-    if !document.is_confirmed() {
-        let _full = statuses.try_send((Instant::now(), document));
+fn queue_status(revocation: RevocationObject, status_queue: &StatusQueue) {
+    if !revocation.is_confirmed() {
+        let _full = status_queue.try_send((Instant::now(), revocation));
     }
 }
 
-/// Adds a revocation to `view`, replacing any earlier version, or records its name in `ignored` if it is invalid. The earlier version is
-/// looked up by target, which is immutable.
-fn apply_to_view(document: &RevocationObject, view: &mut RevocationView, ignored: &mut HashSet<String>) {
-    if let Ok(checked) = document.validate() {
-        view.insert(&document.name, &checked);
-        ignored.remove(&document.name);
+/// Adds a revocation to `view`, replacing any earlier version, or records its name in `invalid_names` if it is invalid. The earlier
+/// version is looked up by target, which is immutable.
+fn apply_to_view(revocation: &RevocationObject, view: &mut RevocationView, invalid_names: &mut HashSet<String>) {
+    if let Ok(validated) = revocation.validate() {
+        view.insert(&revocation.name, &validated);
+        invalid_names.remove(&revocation.name);
     } else {
-        remove_from_view(document, view);
-        ignored.insert(document.name.clone());
+        remove_from_view(revocation, view);
+        invalid_names.insert(revocation.name.clone());
     }
 }
 
-fn remove_from_view(document: &RevocationObject, view: &mut RevocationView) {
-    if let Some(target) = document.target() {
-        view.remove(&document.name, target);
+fn remove_from_view(revocation: &RevocationObject, view: &mut RevocationView) {
+    if let Some(target) = revocation.target() {
+        view.remove(&revocation.name, target);
     }
 }
 
@@ -376,9 +376,9 @@ impl RetryState {
     fn log_once(&mut self, error: &kube::Error) {
         let (next, is_api_error) = (remedy(error), matches!(error, kube::Error::Api(_)));
         let now = Instant::now();
-        let same = self.error.filter(|(old, _)| *old == next);
-        let (_, began) = *self.error.insert(same.unwrap_or((next, now)));
-        if (!is_api_error || now - began >= LOG_DELAY) && self.logged.replace(next) != Some(next) {
+        let ongoing = self.error.filter(|(previous_remedy, _)| *previous_remedy == next);
+        let (_, first_seen) = *self.error.insert(ongoing.unwrap_or((next, now)));
+        if (!is_api_error || now - first_seen >= LOG_DELAY) && self.logged_remedy.replace(next) != Some(next) {
             tracing::error!(
                 error = error_message(error),
                 next,
@@ -407,7 +407,7 @@ fn remedy(error: &kube::Error) -> &'static str {
 }
 
 /// The description of an error that the gateway shows to users.
-fn cause(error: &kube::Error) -> &'static str {
+fn user_message(error: &kube::Error) -> &'static str {
     match error {
         kube::Error::Api(status) if status.code == 401 => {
             "the API server does not accept the issuer's own account"

@@ -27,26 +27,26 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Outbox {
     pub(super) config: SharedConfig,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) roles: mpsc::Receiver<(Instant, Message)>,
-    pub(super) break_glass: mpsc::Receiver<(Instant, Message)>,
+    pub(super) role_queue: mpsc::Receiver<(Instant, Message)>,
+    pub(super) break_glass_queue: mpsc::Receiver<(Instant, Message)>,
 }
 
 impl Outbox {
     /// Delivers messages until every notifier has been dropped and the queues are empty.
     pub async fn run(mut self, store: Arc<Store>, clock: Clock) {
         let mut schedule = Schedule::new();
-        while let Some((queued, message)) = self.next().await {
+        while let Some((queued_at, message)) = self.next().await {
             if message.kind == Kind::BreakGlassUsed && is_sent_by_other_replica(&store, &message).await {
                 continue;
             }
             // Each attempt uses the current configuration.
             let attempt = || async {
                 let webhook = self.config.load().notifications.clone();
-                let removed = || Failure::Misconfigured("`notifications` is no longer configured".into());
-                webhook::post(webhook.ok_or_else(removed)?, &message, clock()).await
+                let not_configured = || Failure::Misconfigured("`notifications` is no longer configured".into());
+                webhook::post(webhook.ok_or_else(not_configured)?, &message, clock()).await
             };
             let (notification, id) = (message.kind.name(), &message.id);
-            match schedule.deliver(queued, &self.metrics, attempt).await {
+            match schedule.deliver(queued_at, &self.metrics, attempt).await {
                 Ok(()) => {
                     self.metrics.notification(NotificationOutcome::Delivered);
                     tracing::info!(notification, id, "delivered a notification");
@@ -62,8 +62,8 @@ impl Outbox {
     async fn next(&mut self) -> Option<(Instant, Message)> {
         tokio::select! {
             biased;
-            Some(next) = self.break_glass.recv() => Some(next),
-            Some(next) = self.roles.recv() => Some(next),
+            Some(next) = self.break_glass_queue.recv() => Some(next),
+            Some(next) = self.role_queue.recv() => Some(next),
             else => None,
         }
     }
@@ -95,7 +95,7 @@ async fn is_sent_by_other_replica(store: &Store, message: &Message) -> bool {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum Undelivered {
+enum DeliveryError {
     #[error("{0}; check the webhook's URL and `notifications.format`")]
     Rejected(Failure),
     #[error("gave up after {MAX_ATTEMPTS} attempts: {0}")]
@@ -121,24 +121,24 @@ impl Schedule {
 
     async fn deliver<F: Future<Output = Result<(), Failure>>>(
         &mut self,
-        queued: Instant,
+        queued_at: Instant,
         metrics: &Metrics,
         mut attempt: impl FnMut() -> F,
-    ) -> Result<(), Undelivered> {
+    ) -> Result<(), DeliveryError> {
         let (mut attempts, mut backoff) = (0, SEND_INTERVAL);
-        while self.next_attempt.max(Instant::now()) < queued + MAX_MESSAGE_AGE {
+        while self.next_attempt.max(Instant::now()) < queued_at + MAX_MESSAGE_AGE {
             sleep_until(self.next_attempt).await;
             let result = attempt().await;
             attempts += 1;
-            let requested = result.as_ref().err().and_then(Failure::retry_after);
-            let pause = requested
+            let retry_after = result.as_ref().err().and_then(Failure::retry_after);
+            let pause = retry_after
                 .unwrap_or_default()
                 .clamp(SEND_INTERVAL, MAX_MESSAGE_AGE);
             self.next_attempt = Instant::now() + pause;
             match result {
                 Ok(()) => return Ok(()),
-                Err(error) if !error.is_temporary() => return Err(Undelivered::Rejected(error)),
-                Err(error) if attempts == MAX_ATTEMPTS => return Err(Undelivered::TooManyAttempts(error)),
+                Err(error) if !error.is_temporary() => return Err(DeliveryError::Rejected(error)),
+                Err(error) if attempts == MAX_ATTEMPTS => return Err(DeliveryError::TooManyAttempts(error)),
                 Err(error) => {
                     metrics.notification(NotificationOutcome::Retried);
                     tracing::warn!(%error, attempts, "a notification attempt failed");
@@ -147,7 +147,7 @@ impl Schedule {
             self.next_attempt = Instant::now() + pause.max(backoff);
             backoff = (backoff * 2).min(MAX_RETRY_INTERVAL);
         }
-        Err(Undelivered::Expired)
+        Err(DeliveryError::Expired)
     }
 }
 

@@ -11,8 +11,8 @@ use inert::Inert;
 
 pub(super) fn body(message: &Message, format: NotificationFormat) -> String {
     let body = match format {
-        NotificationFormat::Slack => slack(&ChatMessage::new(message)),
-        NotificationFormat::Teams => teams(&ChatMessage::new(message)),
+        NotificationFormat::Slack => slack_body(&ChatMessage::new(message)),
+        NotificationFormat::Teams => teams_body(&ChatMessage::new(message)),
         NotificationFormat::Json => {
             json!({"type": message.kind.name(), "timestamp": message.time, "data": message.data})
         }
@@ -40,7 +40,7 @@ impl<'a> ChatMessage<'a> {
             ("User", Inert::name(&data.user)),
             ("Cluster", Inert::name(&data.cluster.name)),
         ];
-        let mut add = |label, value: Option<&str>| {
+        let mut add_field = |label, value: Option<&str>| {
             let value = value.filter(|value| !value.is_empty());
             fields.extend(value.map(|value| (label, Inert::name(value))));
         };
@@ -58,15 +58,15 @@ impl<'a> ChatMessage<'a> {
                 approve_command,
                 approve_url,
             } => {
-                let needed = format!("{approvals_needed} from {}", approvers.join(" or "));
-                add("Role", Some(role));
-                add("Duration", Some(&duration(*seconds)));
-                add("Request", Some(request));
-                add("Approvals needed", approve_command.as_ref().map(|_| &*needed));
-                add("Approved by", Some(&approved_by.join(", ")));
-                add("Denied by", denied_by.as_deref());
-                add("Expires", until.as_deref());
-                add("To review, run", approve_command.as_deref());
+                let approvals_text = format!("{approvals_needed} from {}", approvers.join(" or "));
+                add_field("Role", Some(role));
+                add_field("Duration", Some(&duration(*seconds)));
+                add_field("Request", Some(request));
+                add_field("Approvals needed", approve_command.as_ref().map(|_| &*approvals_text));
+                add_field("Approved by", Some(&approved_by.join(", ")));
+                add_field("Denied by", denied_by.as_deref());
+                add_field("Expires", until.as_deref());
+                add_field("To review, run", approve_command.as_deref());
                 // Place the reason after the role and duration, so that a truncated preview on a phone still shows the user and role.
                 fields.insert(4, ("Reason", Inert::text(reason)));
                 approve_url.as_deref()
@@ -75,9 +75,9 @@ impl<'a> ChatMessage<'a> {
                 credential_id,
                 source_ip,
             } => {
-                add("Time", Some(&message.time));
-                add("Source address", source_ip.as_deref());
-                add("Credential ID", Some(credential_id));
+                add_field("Time", Some(&message.time));
+                add_field("Source address", source_ip.as_deref());
+                add_field("Credential ID", Some(credential_id));
                 None
             }
         };
@@ -91,7 +91,7 @@ impl<'a> ChatMessage<'a> {
 
 /// Builds a Slack message. It uses only `text`, because Slack-compatible services such as Mattermost ignore blocks. Those services also
 /// always parse Markdown, so each value is in a code span. See <https://docs.slack.dev/messaging/formatting-message-text>.
-fn slack(message: &ChatMessage<'_>) -> Value {
+fn slack_body(message: &ChatMessage<'_>) -> Value {
     let mut lines = vec![format!("*{}*", message.title)];
     for (label, value) in &message.fields {
         // Slack's other control characters, `<` and `>`, do not occur in an inert string.
@@ -103,7 +103,7 @@ fn slack(message: &ChatMessage<'_>) -> Value {
 
 /// Builds a Teams card. Each value is a `TextRun`, because Teams would parse a `TextBlock` or `FactSet` as Markdown. See
 /// <https://learn.microsoft.com/adaptive-cards/authoring-cards/text-features>.
-fn teams(message: &ChatMessage<'_>) -> Value {
+fn teams_body(message: &ChatMessage<'_>) -> Value {
     let title = json!({"type": "TextBlock", "text": message.title, "size": "Medium", "weight": "Bolder"});
     let fields = message.fields.iter().map(|(label, value)| {
         json!({"type": "RichTextBlock", "spacing": "Small", "inlines": [
@@ -112,8 +112,8 @@ fn teams(message: &ChatMessage<'_>) -> Value {
         ]})
     });
     let body: Vec<_> = [title].into_iter().chain(fields).collect();
-    let review = |url| json!({"type": "Action.OpenUrl", "title": "Review the request", "url": url});
-    let actions: Vec<_> = message.approve_url.into_iter().map(review).collect();
+    let review_action = |url| json!({"type": "Action.OpenUrl", "title": "Review the request", "url": url});
+    let actions: Vec<_> = message.approve_url.into_iter().map(review_action).collect();
     json!({"type": "message", "attachments": [{
         "contentType": "application/vnd.microsoft.card.adaptive",
         "contentUrl": null,

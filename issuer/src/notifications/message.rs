@@ -124,23 +124,23 @@ impl Message {
         cluster: &Cluster,
         now: i64,
     ) -> Self {
-        let short = |text: &str| sanitize(text, MAX_EVENT_FIELD_LEN).into_owned();
+        let sanitize_field = |text: &str| sanitize(text, MAX_EVENT_FIELD_LEN).into_owned();
         let details = Details::BreakGlass {
-            credential_id: short(credential_id),
+            credential_id: sanitize_field(credential_id),
             // The API server lists the connection's peer last. The addresses before it come from headers that the client controls.
-            source_ip: event.source_ips.last().map(|ip| short(ip)),
+            source_ip: event.source_ips.last().map(|ip| sanitize_field(ip)),
         };
-        let user = short(&event.user.username);
+        let user = sanitize_field(&event.user.username);
         Self::new(Kind::BreakGlassUsed, credential_id, user, details, cluster, now)
     }
 
     fn new(kind: Kind, subject: &str, user: String, details: Details, cluster: &Cluster, now: i64) -> Self {
-        let event = format!("{} {subject}", kind.name());
+        let mac_input = format!("{} {subject}", kind.name());
         Self {
             kind,
             id: cluster
                 .marker_keys
-                .mac(MacDomain::Notification, &cluster.id, &event),
+                .mac(MacDomain::Notification, &cluster.id, &mac_input),
             time: rfc3339(now),
             data: Data {
                 cluster: ClusterData {

@@ -76,7 +76,7 @@ pub(super) async fn post(webhook: Arc<Notifications>, message: &Message, now: i6
     let response = request.body(body).send().await;
     let response = response.map_err(|error| no_response(&error.without_url(), url))?;
     let retry_after = retry_after(response.headers(), now);
-    match status(response, format).await {
+    match effective_status(response, format).await {
         status if status.is_success() => Ok(()),
         status => Err(Failure::Status { status, retry_after }),
     }
@@ -98,10 +98,11 @@ fn no_response(error: &(dyn Error + 'static), url: &str) -> Failure {
     })
 }
 
-async fn status(mut response: Response, format: NotificationFormat) -> StatusCode {
+/// Returns the response's status, or the status that a Teams connector reports in the body.
+async fn effective_status(mut response: Response, format: NotificationFormat) -> StatusCode {
     if format == NotificationFormat::Teams
-        && let Ok(Some(start)) = response.chunk().await
-        && let Some((_, rest)) = String::from_utf8_lossy(&start).split_once(TEAMS_ERROR)
+        && let Ok(Some(first_chunk)) = response.chunk().await
+        && let Some((_, rest)) = String::from_utf8_lossy(&first_chunk).split_once(TEAMS_ERROR)
         && let Some(status) = rest.get(..3).and_then(|code| code.parse().ok())
     {
         return status;
@@ -112,11 +113,11 @@ async fn status(mut response: Response, format: NotificationFormat) -> StatusCod
 /// Parses `Retry-After`, which is either a number of seconds or a date.
 fn retry_after(headers: &HeaderMap, now: i64) -> Option<Duration> {
     let value = headers.get(RETRY_AFTER)?.to_str().ok()?;
-    let until_date = || {
+    let seconds_until_date = || {
         let date = OffsetDateTime::parse(value, &Rfc2822).ok()?;
         u64::try_from(date.unix_timestamp() - now).ok()
     };
-    value.parse().ok().or_else(until_date).map(Duration::from_secs)
+    value.parse().ok().or_else(seconds_until_date).map(Duration::from_secs)
 }
 
 #[cfg(test)]
@@ -163,7 +164,7 @@ mod tests {
             ("1".to_owned(), 200),
         ] {
             let response = hyper::Response::new(body).into();
-            assert_eq!(status(response, NotificationFormat::Teams).await, expected);
+            assert_eq!(effective_status(response, NotificationFormat::Teams).await, expected);
         }
     }
 }

@@ -61,9 +61,9 @@ impl CodeFlow<'_> {
         for (name, value) in parameters {
             request = request.add_extra_param(name, value);
         }
-        let (page, state) = request.url();
+        let (authorization_url, state) = request.url();
         Ok((
-            page,
+            authorization_url,
             FlowState {
                 state: state.into_secret(),
                 nonce,
@@ -122,7 +122,7 @@ mod tests {
     use crate::oidc::jwks::tests::FakeProvider;
 
     #[tokio::test]
-    async fn returns_the_id_token_without_parsing_the_rest() {
+    async fn redeem_tolerates_nonstandard_token_response() {
         let provider = FakeProvider::start().await;
         let response =
             json!({"access_token": "a", "expires_in": "3599", "scope": ["openid"], "id_token": "as.it.is"});

@@ -31,11 +31,11 @@ const MAX_CACHE_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 struct JwksCache {
     keys: Arc<KeySet>,
     metadata: Map<String, Value>,
-    fetched: Instant,
+    fetched_at: Instant,
 }
 
 struct Attempt {
-    at: Instant,
+    finished_at: Instant,
     succeeded: bool,
 }
 
@@ -45,7 +45,7 @@ struct Source {
     fetcher: Fetcher,
     cache: ArcSwapOption<JwksCache>,
     /// Locked during a fetch, so that there is only one at a time.
-    last: Mutex<Option<Attempt>>,
+    last_attempt: Mutex<Option<Attempt>>,
 }
 
 /// The keys of all identity providers.
@@ -66,23 +66,23 @@ impl JwksSources {
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
         old: &Self,
     ) -> Result<Self, ClientError> {
-        let source = |idp: &IdentityProvider| {
-            let same = |source: &&Arc<Source>| {
+        let source_for = |idp: &IdentityProvider| {
+            let is_same_provider = |source: &&Arc<Source>| {
                 source.issuer == idp.issuer && source.certificate_authority == idp.certificate_authority
             };
-            if let Some(known) = old.sources.iter().find(same) {
-                return Ok(Arc::clone(known));
+            if let Some(existing) = old.sources.iter().find(is_same_provider) {
+                return Ok(Arc::clone(existing));
             }
             Ok(Arc::new(Source {
                 issuer: idp.issuer.clone(),
                 certificate_authority: idp.certificate_authority.clone(),
                 fetcher: Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?,
                 cache: ArcSwapOption::empty(),
-                last: Mutex::new(None),
+                last_attempt: Mutex::new(None),
             }))
         };
         Ok(Self {
-            sources: idps.into_iter().map(source).collect::<Result<_, _>>()?,
+            sources: idps.into_iter().map(source_for).collect::<Result<_, _>>()?,
         })
     }
 
@@ -90,44 +90,44 @@ impl JwksSources {
     #[cfg(test)]
     pub(crate) fn with_keys<'a>(
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
-        keys: impl Fn(&str) -> Option<KeySet>,
+        keys_for: impl Fn(&str) -> Option<KeySet>,
     ) -> Self {
         let sources = Self::new(idps).expect("HTTPS clients");
         for source in &sources.sources {
-            let cached = keys(&source.issuer).map(|keys| JwksCache {
+            let cached = keys_for(&source.issuer).map(|keys| JwksCache {
                 keys: Arc::new(keys),
                 metadata: Map::new(),
-                fetched: Instant::now(),
+                fetched_at: Instant::now(),
             });
             source.cache.store(cached.map(Arc::new));
             // Record a recent fetch, so that the cooldown prevents network requests.
-            let last = source.last.try_lock().map(|mut last| {
-                *last = Some(Attempt {
-                    at: Instant::now(),
+            let lock_result = source.last_attempt.try_lock().map(|mut last_attempt| {
+                *last_attempt = Some(Attempt {
+                    finished_at: Instant::now(),
                     succeeded: true,
                 })
             });
-            last.expect("the lock is not shared yet");
+            lock_result.expect("the lock is not shared yet");
         }
         sources
     }
 
     /// The current keys of all providers.
     pub fn snapshot(&self) -> KeySets {
-        self.sources.iter().map(|source| source.current()).collect()
+        self.sources.iter().map(|source| source.current_keys()).collect()
     }
 
-    /// The `scopes_supported` of the provider at `position`, if known.
-    pub fn supported_scopes(&self, position: usize) -> Option<Vec<String>> {
-        supported_scopes(&self.sources.get(position)?.cache.load().as_ref()?.metadata)
+    /// The `scopes_supported` of the provider at `index`, if known.
+    pub fn supported_scopes(&self, index: usize) -> Option<Vec<String>> {
+        supported_scopes(&self.sources.get(index)?.cache.load().as_ref()?.metadata)
     }
 
-    /// Returns the HTTP client and metadata for the provider at `position`, or `None` until the metadata has been fetched.
+    /// Returns the HTTP client and metadata for the provider at `index`, or `None` until the metadata has been fetched.
     pub(crate) fn client_and_metadata(
         &self,
-        position: usize,
+        index: usize,
     ) -> Option<(reqwest::Client, Map<String, Value>)> {
-        let source = self.sources.get(position)?;
+        let source = self.sources.get(index)?;
         Some((
             source.fetcher.client.clone(),
             source.cache.load().as_ref()?.metadata.clone(),
@@ -138,58 +138,58 @@ impl JwksSources {
     pub fn without_keys(&self) -> Vec<&str> {
         self.sources
             .iter()
-            .filter(|source| source.current().is_none())
+            .filter(|source| source.current_keys().is_none())
             .map(|source| source.issuer.as_str())
             .collect()
     }
 
-    /// Fetches the keys of the provider at `position`, unless the last attempt was less than 10 s ago. Returns whether the last
+    /// Fetches the keys of the provider at `index`, unless the last attempt was less than 10 s ago. Returns whether the last
     /// attempt succeeded.
-    pub async fn refresh(&self, position: usize) -> bool {
-        let Some(source) = self.sources.get(position).cloned() else {
+    pub async fn refresh(&self, index: usize) -> bool {
+        let Some(source) = self.sources.get(index).cloned() else {
             return false;
         };
         // A separate task survives cancellation of the request that triggered it. Otherwise an attacker could start and cancel a fetch
         // after each cooldown, and the issuer would never see new keys.
-        let fetching = tokio::spawn(async move { source.fetch().await });
+        let fetch_task = tokio::spawn(async move { source.fetch().await });
         matches!(
-            tokio::time::timeout(REFRESH_TIMEOUT, fetching).await,
+            tokio::time::timeout(REFRESH_TIMEOUT, fetch_task).await,
             Ok(Ok(true))
         )
     }
 
     /// Waits up to 5 s for each provider's first fetch to succeed or fail.
     pub async fn wait_for_first_fetch(&self) {
-        let all = join_all((0..self.sources.len()).map(|position| self.refresh(position)));
-        let _timed_out = tokio::time::timeout(FIRST_FETCH_TIMEOUT, all).await;
+        let fetches = join_all((0..self.sources.len()).map(|index| self.refresh(index)));
+        let _timed_out = tokio::time::timeout(FIRST_FETCH_TIMEOUT, fetches).await;
     }
 
     /// Refreshes the keys of all providers periodically. Never returns.
     pub async fn refresh_forever(self: Arc<Self>) {
-        join_all((0..self.sources.len()).map(|position| self.keep_one_fresh(position))).await;
+        join_all((0..self.sources.len()).map(|index| self.refresh_provider_forever(index))).await;
     }
 
-    async fn keep_one_fresh(&self, position: usize) {
+    async fn refresh_provider_forever(&self, index: usize) {
         loop {
-            let succeeded = self.sources[position].fetch().await;
+            let succeeded = self.sources[index].fetch().await;
             tokio::time::sleep(if succeeded { REFRESH_INTERVAL } else { COOLDOWN }).await;
         }
     }
 }
 
 impl Source {
-    fn current(&self) -> Option<Arc<KeySet>> {
+    fn current_keys(&self) -> Option<Arc<KeySet>> {
         let cached = self.cache.load();
         let cached = cached
             .as_ref()
-            .filter(|cached| cached.fetched.elapsed() < MAX_CACHE_AGE)?;
+            .filter(|cached| cached.fetched_at.elapsed() < MAX_CACHE_AGE)?;
         Some(Arc::clone(&cached.keys))
     }
 
     async fn fetch(&self) -> bool {
-        let mut last = self.last.lock().await;
+        let mut last_attempt = self.last_attempt.lock().await;
         // Another request may have fetched the keys while this one waited for the lock.
-        if let Some(attempt) = last.as_ref().filter(|attempt| attempt.at.elapsed() < COOLDOWN) {
+        if let Some(attempt) = last_attempt.as_ref().filter(|attempt| attempt.finished_at.elapsed() < COOLDOWN) {
             return attempt.succeeded;
         }
         let fetched = async {
@@ -198,8 +198,8 @@ impl Source {
         };
         let fetched: Result<_, FetchError> = fetched.await;
         let succeeded = fetched.is_ok();
-        *last = Some(Attempt {
-            at: Instant::now(),
+        *last_attempt = Some(Attempt {
+            finished_at: Instant::now(),
             succeeded,
         });
         match fetched {
@@ -212,7 +212,7 @@ impl Source {
                 self.cache.store(Some(Arc::new(JwksCache {
                     keys: Arc::new(keys),
                     metadata,
-                    fetched: Instant::now(),
+                    fetched_at: Instant::now(),
                 })));
             }
             Err(error) => {

@@ -54,12 +54,12 @@ pub(crate) struct Identities(Vec<Box<dyn age::Identity>>);
 impl Identities {
     /// Adds the keys from an age identity file or an SSH private key file. Errors never include the file's contents.
     pub(crate) fn add_file(&mut self, path: &Path) -> io::Result<()> {
-        let file = Zeroizing::new(std::fs::read(path)?);
-        if let Ok(key @ ssh::Identity::Unencrypted(_)) = ssh::Identity::from_buffer(&file[..], None) {
+        let contents = Zeroizing::new(std::fs::read(path)?);
+        if let Ok(key @ ssh::Identity::Unencrypted(_)) = ssh::Identity::from_buffer(&contents[..], None) {
             self.0.push(Box::new(key));
             return Ok(());
         }
-        let keys = IdentityFile::from_buffer(&file[..]).ok();
+        let keys = IdentityFile::from_buffer(&contents[..]).ok();
         let keys = keys.and_then(|file| file.into_identities().ok());
         let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
             io::Error::other(

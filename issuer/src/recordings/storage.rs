@@ -24,7 +24,7 @@ use url::Url;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent writes to a directory. Each write occupies a thread until the file system responds, even after it has
 /// timed out. Without a limit, a hung mount would use up all blocking threads, which DNS lookups also need.
-const MAX_FILE_WRITES: usize = 32;
+const MAX_CONCURRENT_FILE_WRITES: usize = 32;
 /// The maximum size of a segment that is read, in bytes. The gateway writes much smaller segments.
 const MAX_SEGMENT_LEN: u64 = 16 << 20;
 
@@ -64,20 +64,20 @@ impl FromStr for Location {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const FORM: &str =
+        const SYNTAX_ERROR: &str =
             "expected a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
         if !text.is_empty() && !text.contains(':') || text.starts_with(['/', '.']) {
             return Ok(Self::Directory(text.into()));
         }
-        let url = Url::parse(text).ok().filter(Url::has_host).ok_or(FORM)?;
-        let options: &[&str] = match url.scheme() {
+        let url = Url::parse(text).ok().filter(Url::has_host).ok_or(SYNTAX_ERROR)?;
+        let allowed_options: &[&str] = match url.scheme() {
             "s3" => &["endpoint", "region", "checksum_algorithm"],
             "az" => &["endpoint", "account_name"],
             "gs" => &[],
-            _ => return Err(FORM),
+            _ => return Err(SYNTAX_ERROR),
         };
-        let has_user = !url.username().is_empty() || url.password().is_some();
-        if has_user || url.query_pairs().any(|(name, _)| !options.contains(&&*name)) {
+        let has_credentials = !url.username().is_empty() || url.password().is_some();
+        if has_credentials || url.query_pairs().any(|(name, _)| !allowed_options.contains(&&*name)) {
             return Err(
                 "the URL contains credentials or an unsupported parameter: s3 URLs support endpoint, region and checksum_algorithm, az \
                  URLs support endpoint and account_name, and gs URLs support none. Pass credentials in environment variables",
@@ -112,12 +112,12 @@ impl RecordingId {
         &self.0
     }
 
-    fn directory(&self) -> Key {
+    fn key_prefix(&self) -> Key {
         Key::from_iter([&self.0[.."YYYY-MM-DD".len()], &self.0])
     }
 
-    fn segment(&self, number: u32) -> Key {
-        format!("{}/{number:08}.age", self.directory()).into()
+    fn segment_key(&self, number: u32) -> Key {
+        format!("{}/{number:08}.age", self.key_prefix()).into()
     }
 }
 
@@ -125,9 +125,9 @@ impl FromStr for RecordingId {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const FORM: &[u8] = b"0000-00-00T000000Z-000000000000";
-        let fits = |(byte, form): (u8, &u8)| byte == *form || *form == b'0' && byte.is_ascii_hexdigit();
-        match text.len() == FORM.len() && text.bytes().zip(FORM).all(fits) {
+        const PATTERN: &[u8] = b"0000-00-00T000000Z-000000000000";
+        let matches_pattern = |(byte, pattern_byte): (u8, &u8)| byte == *pattern_byte || *pattern_byte == b'0' && byte.is_ascii_hexdigit();
+        match text.len() == PATTERN.len() && text.bytes().zip(PATTERN).all(matches_pattern) {
             true => Ok(Self(text.to_owned())),
             false => Err("expected an ID from `recordings list`, such as 2026-03-17T091500Z-5f2c81d0a7b3"),
         }
@@ -152,7 +152,7 @@ pub(crate) struct Segments {
 pub(crate) struct Storage {
     store: Arc<dyn ObjectStore>,
     /// Limits the concurrent writes to a directory.
-    file_writes: Option<Arc<Semaphore>>,
+    write_permits: Option<Arc<Semaphore>>,
 }
 
 /// Omits the store, which contains credentials.
@@ -166,14 +166,14 @@ impl Storage {
     pub(crate) fn new(store: Arc<dyn ObjectStore>) -> Self {
         Self {
             store,
-            file_writes: None,
+            write_permits: None,
         }
     }
 
-    fn directory(store: Arc<dyn ObjectStore>) -> Self {
+    fn for_directory(store: Arc<dyn ObjectStore>) -> Self {
         Self {
             store,
-            file_writes: Some(Arc::new(Semaphore::new(MAX_FILE_WRITES))),
+            write_permits: Some(Arc::new(Semaphore::new(MAX_CONCURRENT_FILE_WRITES))),
         }
     }
 
@@ -185,10 +185,10 @@ impl Storage {
                 let path = base.join(path);
                 let path = (path.canonicalize().or_else(|_| std::path::absolute(&path))).unwrap_or(path);
                 let files = LocalFileSystem::new().with_fsync(true);
-                Self::directory(Arc::new(PrefixStore::new(files, Key::from_absolute_path(path)?)))
+                Self::for_directory(Arc::new(PrefixStore::new(files, Key::from_absolute_path(path)?)))
             }
             Location::Bucket(url) => Self::new(Arc::new(PrefixStore::new(
-                bucket(url)?,
+                bucket_client(url)?,
                 Key::from_url_path(url.path())?,
             ))),
         })
@@ -200,7 +200,7 @@ impl Storage {
         number: u32,
         data: PutPayload,
     ) -> Result<(), StorageError> {
-        self.put(&id.segment(number), data).await
+        self.put(&id.segment_key(number), data).await
     }
 
     /// Checks that the storage accepts writes. Each call leaves a small object behind, because the issuer should not have permission to
@@ -212,10 +212,10 @@ impl Storage {
 
     async fn put(&self, key: &Key, data: PutPayload) -> Result<(), StorageError> {
         let write = async {
-            let Some(file_writes) = &self.file_writes else {
+            let Some(write_permits) = &self.write_permits else {
                 return self.store.put(key, data).await;
             };
-            let permit = Arc::clone(file_writes).acquire_owned().await;
+            let permit = Arc::clone(write_permits).acquire_owned().await;
             let (store, key) = (Arc::clone(&self.store), key.clone());
             // The task outlives a timeout, and so holds the permit for as long as the thread is occupied.
             let task = tokio::spawn(async move {
@@ -230,21 +230,21 @@ impl Storage {
     }
 
     pub(crate) async fn read(&self, id: &RecordingId, number: u32) -> Result<Vec<u8>, StorageError> {
-        let object = self.store.get(&id.segment(number)).await?;
+        let object = self.store.get(&id.segment_key(number)).await?;
         if object.meta.size > MAX_SEGMENT_LEN {
             return Err(StorageError::TooLarge);
         }
         Ok(object.bytes().await?.into())
     }
 
-    /// Lists the recordings of each day that `is_wanted` accepts. `is_wanted` receives the start of the day in Unix seconds.
+    /// Lists the recordings of each day that `includes_day` accepts. `includes_day` receives the start of the day in Unix seconds.
     pub(crate) async fn list(
         &self,
-        is_wanted: impl Fn(i64) -> bool,
+        includes_day: impl Fn(i64) -> bool,
     ) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
         let mut recordings = BTreeMap::new();
         for day in self.store.list_with_delimiter(None).await?.common_prefixes {
-            if parse_rfc3339(&format!("{day}T00:00:00Z")).is_some_and(&is_wanted) {
+            if parse_rfc3339(&format!("{day}T00:00:00Z")).is_some_and(&includes_day) {
                 recordings.append(&mut self.list_under(&day).await?);
             }
         }
@@ -252,7 +252,7 @@ impl Storage {
     }
 
     pub(crate) async fn segments(&self, id: &RecordingId) -> Result<Option<Segments>, StorageError> {
-        Ok(self.list_under(&id.directory()).await?.remove(id))
+        Ok(self.list_under(&id.key_prefix()).await?.remove(id))
     }
 
     async fn list_under(&self, prefix: &Key) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
@@ -272,11 +272,11 @@ fn parse_key(key: &Key) -> Option<(RecordingId, u32)> {
     let mut parts = key.as_ref().split('/').skip(1);
     let id: RecordingId = parts.next()?.parse().ok()?;
     let number = parts.next()?.strip_suffix(".age")?.parse().ok()?;
-    (id.segment(number) == *key).then_some((id, number))
+    (id.segment_key(number) == *key).then_some((id, number))
 }
 
 /// Creates a client that takes its credentials from the environment or from the cloud's workload identity.
-fn bucket(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error> {
+fn bucket_client(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error> {
     let retry = RetryConfig {
         backoff: BackoffConfig {
             max_backoff: Duration::from_secs(1),
@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn id_cannot_leave_its_directory() {
         let id = RecordingId::new(0);
-        assert_eq!(parse_key(&id.segment(7)), Some((id.clone(), 7)));
+        assert_eq!(parse_key(&id.segment_key(7)), Some((id.clone(), 7)));
         assert_eq!(parse_key(&format!("1999-01-01/{id}/00000007.age").into()), None);
         for text in [
             "",
@@ -361,19 +361,19 @@ mod tests {
         use object_store::memory::InMemory;
         use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
-        let hang = Duration::from_secs(3600);
+        let write_delay = Duration::from_secs(3600);
         let config = ThrottleConfig {
-            wait_put_per_call: hang,
+            wait_put_per_call: write_delay,
             ..ThrottleConfig::default()
         };
-        let storage = Storage::directory(Arc::new(ThrottledStore::new(InMemory::new(), config)));
+        let storage = Storage::for_directory(Arc::new(ThrottledStore::new(InMemory::new(), config)));
         let id = RecordingId::new(0);
         for number in 0..100 {
             let result = storage.write(&id, number, "data".into()).await;
             assert!(matches!(result, Err(StorageError::Timeout)));
         }
-        tokio::time::sleep(2 * hang).await;
+        tokio::time::sleep(2 * write_delay).await;
         let stored = storage.segments(&id).await.unwrap().unwrap();
-        assert_eq!(stored.numbers.len(), MAX_FILE_WRITES);
+        assert_eq!(stored.numbers.len(), MAX_CONCURRENT_FILE_WRITES);
     }
 }

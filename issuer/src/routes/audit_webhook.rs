@@ -46,19 +46,19 @@ pub(super) async fn receive(
     let limits = body::BodyLimits {
         media_type: "application/json",
         // The body has no size limit, because `EventList` limits the size of each event.
-        limit: usize::MAX,
+        max_len: usize::MAX,
         timeout: BODY_TIMEOUT,
     };
-    let (mut list, mut count, mut unreadable) = (EventList::default(), 0, 0);
-    let mut take_event = |event: Option<Event<'_>>| {
+    let (mut event_list, mut count, mut unreadable) = (EventList::default(), 0, 0);
+    let mut on_event = |event: Option<Event<'_>>| {
         count += 1;
         match event {
             Some(event) => analyze_event(&app, &event),
             None => unreadable += 1,
         }
     };
-    let read_result = body::read_into(&parts.headers, body, limits, &mut |part: &[u8]| {
-        list.feed(part, &mut take_event);
+    let read_result = body::read_into(&parts.headers, body, limits, &mut |chunk: &[u8]| {
+        event_list.feed(chunk, &mut on_event);
     })
     .await;
     app.metrics.audit_events(count, unreadable);
@@ -70,7 +70,7 @@ pub(super) async fn receive(
         );
     }
     read_result?;
-    match list.finish() {
+    match event_list.finish() {
         Ok(_) => Ok(StatusCode::OK),
         Err(error) => Err(Problem::new(Code::MalformedRequest, error)),
     }

@@ -32,10 +32,10 @@ const MAX_LOGGED_LEN: usize = 1024;
 /// may also sign certificates for other clients. Also logs this listener's error responses, with a rate limit.
 pub(super) async fn require_allowed_client(State(app): State<App>, request: Request, next: Next) -> Response {
     let id = request.extensions().get::<RequestId>().cloned();
-    let name = request.extensions().get::<ClientName>().cloned();
+    let client_name = request.extensions().get::<ClientName>().cloned();
     let active = app.config.load_full();
-    let is_named = |name: &ClientName| active.webhook_clients.iter().any(|known| **known == *name.0);
-    let response = if name.as_ref().is_some_and(is_named) {
+    let is_allowed = |client_name: &ClientName| active.webhook_clients.iter().any(|allowed_name| **allowed_name == *client_name.0);
+    let response = if client_name.as_ref().is_some_and(is_allowed) {
         next.run(request).await
     } else {
         let detail = "the client certificate's common name is not listed in webhooks.clients.names";
@@ -48,8 +48,8 @@ pub(super) async fn require_allowed_client(State(app): State<App>, request: Requ
             .allow("API servers", (app.clock)())
             .is_some()
     {
-        let client = name.map_or(String::new(), |name| {
-            sanitize(&name.0, MAX_LOGGED_LEN).into_owned()
+        let client = client_name.map_or(String::new(), |client_name| {
+            sanitize(&client_name.0, MAX_LOGGED_LEN).into_owned()
         });
         tracing::error!(request_id = id.map(|id| id.0), client, %code, detail, "rejected a webhook request");
     }
@@ -68,22 +68,22 @@ pub(super) async fn authorize(
 
 async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem> {
     let (parts, body) = request.into_parts();
-    let slot = LONG_REVIEWS.try_acquire();
+    let permit = LONG_REVIEWS.try_acquire();
     let limits = body::BodyLimits {
         media_type: "application/json",
-        limit: if slot.is_ok() {
+        max_len: if permit.is_ok() {
             MAX_REVIEW
         } else {
             MAX_SHORT_REVIEW
         },
         timeout: BODY_TIMEOUT,
     };
-    let text = match body::read(&parts.headers, body, limits).await {
+    let bytes = match body::read(&parts.headers, body, limits).await {
         Err(body::Error::TooLarge(_)) => return Ok(Decision::Deny(DenyReason::TooLong)),
-        text => text?,
+        bytes => bytes?,
     };
     let review =
-        SubjectAccessReview::parse(&text).map_err(|error| Problem::new(Code::MalformedRequest, error))?;
+        SubjectAccessReview::parse(&bytes).map_err(|error| Problem::new(Code::MalformedRequest, error))?;
     let user_info = review.user_info();
     let cluster = app.config.load_full().cluster.clone();
     let now = (app.clock)();

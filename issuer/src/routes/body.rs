@@ -19,7 +19,7 @@ const MAX_DISCARDED: usize = 32 * 1024 * 1024;
 pub(super) struct BodyLimits {
     pub(super) media_type: &'static str,
     /// Maximum size in bytes.
-    pub(super) limit: usize,
+    pub(super) max_len: usize,
     /// Timeout for the whole body.
     pub(super) timeout: Duration,
 }
@@ -48,9 +48,9 @@ impl From<Error> for Problem {
 }
 
 /// Reads and discards a body, so that a client that is still sending receives the response instead of a TCP reset.
-pub(super) async fn drain(mut body: Body, deadline: Duration) {
+pub(super) async fn drain(mut body: Body, timeout: Duration) {
     let read_all = async { while let Some(Ok(_)) = body.frame().await {} };
-    let _timed_out = tokio::time::timeout(deadline, read_all).await;
+    let _timed_out = tokio::time::timeout(timeout, read_all).await;
 }
 
 /// Reads a whole body.
@@ -58,24 +58,24 @@ pub(super) async fn read(headers: &HeaderMap, body: Body, limits: BodyLimits) ->
     // Reserve the declared length up front: a vector that grows incrementally uses up to twice as much memory.
     let declared_len = body.size_hint().exact().and_then(|length| length.try_into().ok());
     let declared_len: usize = declared_len
-        .filter(|length| *length <= limits.limit)
+        .filter(|length| *length <= limits.max_len)
         .unwrap_or_default();
     let mut bytes = Vec::new();
-    let mut take = |part: &[u8]| {
+    let mut append = |chunk: &[u8]| {
         bytes.reserve_exact(declared_len.saturating_sub(bytes.len()));
-        bytes.extend_from_slice(part);
+        bytes.extend_from_slice(chunk);
     };
-    read_into(headers, body, limits, &mut take).await?;
+    read_into(headers, body, limits, &mut append).await?;
     Ok(bytes)
 }
 
-/// Reads a body and passes each chunk to `take` as it arrives. Chunks are not retained, because the client chooses their size and a
+/// Reads a body and passes each chunk to `on_chunk` as it arrives. Chunks are not retained, because the client chooses their size and a
 /// one-byte chunk uses about thirty bytes of memory.
 pub(super) async fn read_into(
     headers: &HeaderMap,
     mut body: Body,
     limits: BodyLimits,
-    take: &mut (impl FnMut(&[u8]) + Send),
+    on_chunk: &mut (impl FnMut(&[u8]) + Send),
 ) -> Result<(), Error> {
     if !has_media_type(limits.media_type, headers) {
         return Err(Error::MediaType(limits.media_type));
@@ -85,16 +85,16 @@ pub(super) async fn read_into(
         while let Some(frame) = body.frame().await {
             let Ok(data) = frame?.into_data() else { continue };
             length = length.saturating_add(data.len());
-            if length <= limits.limit {
-                take(&data);
-            } else if length - limits.limit > MAX_DISCARDED {
+            if length <= limits.max_len {
+                on_chunk(&data);
+            } else if length - limits.max_len > MAX_DISCARDED {
                 break;
             }
         }
         Ok::<_, axum::Error>(())
     };
     match tokio::time::timeout(limits.timeout, read_all).await {
-        _ if length > limits.limit => Err(Error::TooLarge(limits.limit)),
+        _ if length > limits.max_len => Err(Error::TooLarge(limits.max_len)),
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(Error::Incomplete),
         Err(_) => Err(Error::Timeout),
@@ -126,13 +126,13 @@ mod tests {
 
     use super::*;
 
-    const CHUNKS: usize = 1000;
+    const CHUNK_COUNT: usize = 1000;
 
     /// A body of many chunks. It records the highest number of its chunks that were in memory at the same time.
-    struct Chunks {
+    struct ChunkedBody {
         remaining: usize,
-        alive: Arc<()>,
-        max_alive: Arc<std::sync::Mutex<usize>>,
+        live_chunks: Arc<()>,
+        max_live_chunks: Arc<std::sync::Mutex<usize>>,
     }
 
     struct Chunk(#[expect(dead_code, reason = "held only to raise the reference count")] Arc<()>);
@@ -143,7 +143,7 @@ mod tests {
         }
     }
 
-    impl hyper::body::Body for Chunks {
+    impl hyper::body::Body for ChunkedBody {
         type Data = Bytes;
         type Error = Infallible;
 
@@ -151,32 +151,32 @@ mod tests {
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-            let mut max_alive = self.max_alive.lock().unwrap();
-            *max_alive = (*max_alive).max(Arc::strong_count(&self.alive) - 1);
-            drop(max_alive);
+            let mut max_live_chunks = self.max_live_chunks.lock().unwrap();
+            *max_live_chunks = (*max_live_chunks).max(Arc::strong_count(&self.live_chunks) - 1);
+            drop(max_live_chunks);
             Poll::Ready(self.remaining.checked_sub(1).map(|remaining| {
                 self.remaining = remaining;
-                Ok(Frame::data(Bytes::from_owner(Chunk(Arc::clone(&self.alive)))))
+                Ok(Frame::data(Bytes::from_owner(Chunk(Arc::clone(&self.live_chunks)))))
             }))
         }
     }
 
     #[tokio::test]
     async fn does_not_retain_body_chunks() {
-        let max_alive = Arc::default();
-        let chunks = Chunks {
-            remaining: CHUNKS,
-            alive: Arc::new(()),
-            max_alive: Arc::clone(&max_alive),
+        let max_live_chunks = Arc::default();
+        let chunks = ChunkedBody {
+            remaining: CHUNK_COUNT,
+            live_chunks: Arc::new(()),
+            max_live_chunks: Arc::clone(&max_live_chunks),
         };
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
         let limits = BodyLimits {
             media_type: "text/plain",
-            limit: CHUNKS,
+            max_len: CHUNK_COUNT,
             timeout: Duration::MAX,
         };
         let bytes = read(&headers, Body::new(chunks), limits).await.unwrap();
-        assert_eq!(bytes, [b'x'; CHUNKS]);
-        assert!(*max_alive.lock().unwrap() <= 1, "{max_alive:?}");
+        assert_eq!(bytes, [b'x'; CHUNK_COUNT]);
+        assert!(*max_live_chunks.lock().unwrap() <= 1, "{max_live_chunks:?}");
     }
 }

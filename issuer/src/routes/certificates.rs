@@ -44,7 +44,7 @@ async fn exchange(
     let verified = context
         .verify_with_proof(app, audit_context, Cluster::verify)
         .await?;
-    let request = match verified.sudo_request_id() {
+    let role_request = match verified.sudo_request_id() {
         Some(id) => Some(app.store.requests.get(id, cluster).await?.request),
         None => None,
     };
@@ -55,7 +55,7 @@ async fn exchange(
     let approved = cluster
         .decide(
             verified,
-            request.as_ref(),
+            role_request.as_ref(),
             supported_scopes.as_deref(),
             &app.revocations,
             signer.ca().validity(),
@@ -81,17 +81,17 @@ async fn exchange(
         }
         None => None,
     };
-    let receipt = record(app, context, &approved, &leaf, audit_context).await?;
+    let receipt = record_issuance(app, context, &approved, &leaf, audit_context).await?;
     let gateway_token = cluster.has_gateway.then(|| match approved.is_gateway_token() {
         true => leaf.to_token(&receipt),
         false => cluster.issue_token(&approved, &leaf.credential_id),
     });
-    let for_tls = placeholder.unwrap_or(leaf);
-    let gateway = cluster
+    let tls_certificate = placeholder.unwrap_or(leaf);
+    let gateway_auth = cluster
         .has_gateway
         .then(|| Authentication::new(!approved.is_scoped(), cluster.bearer_tokens));
-    let response = response(&approved, for_tls, receipt, gateway_token, now);
-    Ok(Issued::new(response, gateway, bearer_token))
+    let response = build_response(&approved, tls_certificate, receipt, gateway_token, now);
+    Ok(Issued::new(response, gateway_auth, bearer_token))
 }
 
 /// Signs a certificate, and writes its audit record.
@@ -102,11 +102,11 @@ pub(super) async fn sign(
     audit_context: &AuditContext,
 ) -> Result<(SignedCertificate, Receipt), Refusal> {
     let leaf = context.config.signer.sign(approved).await?;
-    let receipt = record(app, context, approved, &leaf, audit_context).await?;
+    let receipt = record_issuance(app, context, approved, &leaf, audit_context).await?;
     Ok((leaf, receipt))
 }
 
-async fn record(
+async fn record_issuance(
     app: &App,
     context: &RequestContext,
     approved: &ApprovedCertificate,
@@ -123,13 +123,12 @@ async fn record(
         .await
         .map_err(|Unavailable| Refusal::Audit)?;
     let identity = approved.identity();
-    app.store
-        .names
+    app.store.names
         .add(identity.username(), identity.groups(), (app.clock)());
     Ok(receipt)
 }
 
-fn response(
+fn build_response(
     approved: &ApprovedCertificate,
     leaf: SignedCertificate,
     receipt: Receipt,

@@ -8,15 +8,15 @@ use super::Problem;
 use crate::app::App;
 
 /// `GET /v1/cluster`: describes the cluster and its identity providers. A provider is listed once for each of its OIDC clients.
-pub(super) async fn cluster(State(app): State<App>) -> Json<Discovery> {
+pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
     let active = app.config.load();
     let cluster = &active.cluster;
     let providers = cluster
         .authenticators
         .iter()
         .enumerate()
-        .flat_map(|(position, authenticator)| {
-            let (idp, supported_scopes) = (&authenticator.idp, active.jwks.supported_scopes(position));
+        .flat_map(|(index, authenticator)| {
+            let (idp, supported_scopes) = (&authenticator.idp, active.jwks.supported_scopes(index));
             idp.clients.iter().map(move |client| IdentityProvider {
                 issuer: idp.issuer.clone(),
                 certificate_authority: idp.certificate_authority.clone(),
@@ -48,10 +48,10 @@ pub(super) async fn cluster(State(app): State<App>) -> Json<Discovery> {
             max_seconds: cluster.lifetimes.session.as_secs(),
         },
     };
-    let gateway = cluster
+    let gateway_auth = cluster
         .has_gateway
         .then(|| Authentication::new(true, cluster.bearer_tokens));
-    Json(Discovery::new(info, gateway))
+    Json(Discovery::new(info, gateway_auth))
 }
 
 /// `GET /v1/authority`: returns the CA certificate that `kubectl gatepass setup --ca-hash` verifies before it trusts this issuer.

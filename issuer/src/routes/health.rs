@@ -36,17 +36,17 @@ pub struct Health {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Ready<'a> {
+struct ReadyResponse<'a> {
     ready: bool,
     identity_providers_without_keys: Vec<&'a str>,
     configuration: &'a ConfigurationStatus,
-    revocation: Revocation,
+    revocation: RevocationStatus,
 }
 
 /// The state of the revocation cache.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Revocation {
+struct RevocationStatus {
     mode: &'static str,
     /// `null` until the revocations have been read for the first time.
     age_seconds: Option<i64>,
@@ -56,8 +56,8 @@ struct Revocation {
     stale: bool,
 }
 
-impl Revocation {
-    fn of(health: &Health) -> Self {
+impl RevocationStatus {
+    fn new(health: &Health) -> Self {
         let age = health.revocations.age((health.clock)());
         Self {
             mode: match health.revocations.mode() {
@@ -76,7 +76,7 @@ impl Revocation {
 pub fn health_router(health: Health) -> Router {
     Router::new()
         .route("/livez", get(async || "ok\n"))
-        .route("/readyz", get(ready))
+        .route("/readyz", get(serve_readiness))
         .route("/metrics", get(serve_metrics))
         .with_state(health)
 }
@@ -88,11 +88,11 @@ pub fn health_router(health: Health) -> Router {
 /// certificates keep working. Only a new installation waits for its providers, so that `helm install --wait` fails if they are unreachable.
 /// Even a new installation does not wait if break-glass access is configured, because the gateway may be the only route to the cluster
 /// during the outage. The issuer also stays ready if a new configuration is rejected, because the previous one remains active.
-async fn ready(State(health): State<Health>) -> Response {
+async fn serve_readiness(State(health): State<Health>) -> Response {
     let has_revocations = health.revocations.query((health.clock)(), |_| ()).is_ok();
     let active = health.config.load();
-    let without_keys = active.jwks.without_keys();
-    if without_keys.is_empty() {
+    let providers_without_keys = active.jwks.without_keys();
+    if providers_without_keys.is_empty() {
         health.is_new.store(false, Ordering::Relaxed);
     }
     let waits_for_providers = health.is_new.load(Ordering::Relaxed) && active.cluster.break_glass.is_empty();
@@ -102,11 +102,11 @@ async fn ready(State(health): State<Health>) -> Response {
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    let body = Ready {
+    let body = ReadyResponse {
         ready,
-        identity_providers_without_keys: without_keys,
+        identity_providers_without_keys: providers_without_keys,
         configuration: &health.config_status.load(),
-        revocation: Revocation::of(&health),
+        revocation: RevocationStatus::new(&health),
     };
     (status, Json(body)).into_response()
 }

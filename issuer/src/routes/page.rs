@@ -8,27 +8,27 @@ use crate::app::App;
 use crate::config::kubeconfig::setup_line;
 
 /// `GET /`: the landing page, which explains how to connect to the cluster.
-pub(super) async fn page(State(app): State<App>) -> Response {
+pub(super) async fn landing_page(State(app): State<App>) -> Response {
     let active = app.config.load();
     let cluster = &active.cluster;
-    let dashboard = active
+    let dashboard_link = active
         .web
         .headlamp
         .as_ref()
         .map_or("", |_| r#"<a class="button" href="/ui/">Open the dashboard</a>"#);
-    let web = cluster.browser_auth.as_ref().map_or(String::new(), |_| {
+    let web_links = cluster.browser_auth.as_ref().map_or(String::new(), |_| {
         format!(
-            r#"<p class="actions">{dashboard}<a class="button plain" href="/v1/people">Active users</a></p>"#
+            r#"<p class="actions">{dashboard_link}<a class="button plain" href="/v1/people">Active users</a></p>"#
         )
     });
     let name = text(&cluster.name);
-    let download = match &cluster.download_url {
+    let download_hint = match &cluster.download_url {
         Some(url) => format!("<a href=\"{}\">Download it</a>", text(url)),
         None => "Get it from your platform team".into(),
     };
     // Never show a private CA's hash here. A user who bypasses the browser's certificate warning may be reading an attacker's page, so
     // users must not learn to copy the hash from this page.
-    let setup = match &cluster.issuer_ca {
+    let setup_instructions = match &cluster.issuer_ca {
         Some(_) => {
             "<p>Run the full command that your platform team sent you. It begins with <code>kubectl gatepass setup</code> and ends \
              with <code>--ca-hash sha256:…</code></p>\
@@ -45,17 +45,17 @@ pub(super) async fn page(State(app): State<App>) -> Response {
     let body = format!(
         include_str!("page.html"),
         name = name,
-        web = web,
-        download = download,
-        setup = setup,
+        web = web_links,
+        download = download_hint,
+        setup = setup_instructions,
         context = text(&context_name(&cluster.name)),
     );
     html_page(&format!("Cluster {name}"), &body)
 }
 
 /// Returns the name that `kubectl gatepass setup` gives the cluster's context, unless the kubeconfig already uses that name.
-fn context_name(cluster: &str) -> String {
-    cluster.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "-")
+fn context_name(cluster_name: &str) -> String {
+    cluster_name.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "-")
 }
 
 /// A page that shows a short message. Handlers put it into the response's extensions, and [`super::problem::finish_response`] renders it.
@@ -93,11 +93,11 @@ impl Notice {
 
 /// Renders a page with the common layout and security headers. `title` and `body` are HTML.
 pub(super) fn html_page(title: &str, body: &str) -> Response {
-    let style = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
+    let style_hash = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
     let headers = [
         // Allow forms to target any HTTPS URL, because browsers also apply `form-action` to the redirects of a login, and the identity
         // provider may redirect to any host.
-        ("content-security-policy", policy(&style, "https:")),
+        ("content-security-policy", policy(&style_hash, "https:")),
         ("referrer-policy", "no-referrer".into()),
         // Prevents a script in the dashboard (Headlamp), which has the same origin, from opening this page in a window and reading it.
         ("cross-origin-opener-policy", "same-origin".into()),

@@ -28,9 +28,9 @@ pub(super) async fn probe(request: Request) -> Response {
 
 /// Completes the WebSocket or SPDY handshake, because some proxies verify it. The upgraded connection is not used, so it is closed after
 /// the response.
-fn switch_protocols(request: &HeaderMap) -> Response {
+fn switch_protocols(request_headers: &HeaderMap) -> Response {
     let mut headers = HeaderMap::from_iter([(CONNECTION, HeaderValue::from_static("upgrade"))]);
-    let protocol = match websocket_accept(request) {
+    let protocol = match websocket_accept(request_headers) {
         Some(accept) => {
             headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
             "websocket"

@@ -51,7 +51,7 @@ impl Problem {
         }
     }
 
-    fn document(self, request_id: String, now: i64) -> gatepass_api::Problem {
+    fn into_document(self, request_id: String, now: i64) -> gatepass_api::Problem {
         gatepass_api::Problem {
             kind: format!("{PROBLEM_TYPE_PREFIX}{}", self.code),
             title: self.code.title().to_owned(),
@@ -119,7 +119,7 @@ pub(super) async fn finish_response(State(app): State<App>, mut request: Request
         *response.body_mut() = body;
     }
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
-        let document = problem.document(id, (app.clock)());
+        let document = problem.into_document(id, (app.clock)());
         *response.body_mut() = Body::from(serde_json::to_vec(&document).unwrap_or_default());
         let headers = response.headers_mut();
         headers.remove(header::CONTENT_LENGTH);

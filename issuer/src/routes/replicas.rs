@@ -26,10 +26,10 @@ use crate::https;
 use crate::kubernetes::api_server;
 
 pub(super) const PATH: &str = "/v1/people/here";
-/// The header that authenticates a request from another replica. It contains a timestamp and its MAC, and is valid for `MAX_PROOF_AGE`
+/// The header that authenticates a request from another replica. It contains a timestamp and its MAC, and is valid for `MAX_AUTH_AGE`
 /// seconds.
-const PROOF: &str = "gatepass-replica";
-const MAX_PROOF_AGE: u64 = 60;
+const AUTH_HEADER: &str = "gatepass-replica";
+const MAX_AUTH_AGE: u64 = 60;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A random ID of this process, used to deduplicate responses. Duplicates occur because a replica also queries its own address, and because
@@ -44,9 +44,9 @@ pub(super) async fn local_activity(
 ) -> Result<Json<(u64, People)>, Problem> {
     let cluster = &app.config.load().cluster;
     let sent_at = headers
-        .get(PROOF)
-        .and_then(|proof| cluster.decode_with_mac::<i64>(MacDomain::ReplicaRequest, proof.to_str().ok()?));
-    match sent_at.is_some_and(|sent_at| sent_at.abs_diff((app.clock)()) <= MAX_PROOF_AGE) {
+        .get(AUTH_HEADER)
+        .and_then(|value| cluster.decode_with_mac::<i64>(MacDomain::ReplicaRequest, value.to_str().ok()?));
+    match sent_at.is_some_and(|sent_at| sent_at.abs_diff((app.clock)()) <= MAX_AUTH_AGE) {
         true => Ok(Json((*REPLICA_ID, gateway.activity()))),
         false => Err(Problem::new(
             Code::NotPermitted,
@@ -57,11 +57,11 @@ pub(super) async fn local_activity(
 
 /// Returns the combined activity of all replicas.
 pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: i64) -> People {
-    let (mut addresses, mut missing) = (Vec::new(), Vec::new());
+    let (mut addresses, mut unreachable) = (Vec::new(), Vec::new());
     for name in &cluster.replicas.addresses {
         match lookup_host(name).await {
-            Ok(found) => addresses.extend(found),
-            Err(error) => missing.push(format!("{name}: {error}")),
+            Ok(resolved) => addresses.extend(resolved),
+            Err(error) => unreachable.push(format!("{name}: {error}")),
         }
     }
     let responses = join_all(
@@ -74,11 +74,11 @@ pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: 
     for (address, response) in addresses.iter().zip(responses) {
         match response {
             Ok(response) => replicas.extend([response]),
-            Err(error) => missing.push(format!("{address}: {}", https::root_cause(&*error))),
+            Err(error) => unreachable.push(format!("{address}: {}", https::root_cause(&*error))),
         }
     }
     People {
-        missing,
+        missing: unreachable,
         ..merge(replicas.into_values())
     }
 }
@@ -89,7 +89,7 @@ async fn fetch_activity(address: SocketAddr, cluster: &Cluster, now: i64) -> Res
         api_server::anonymous_config(&format!("https://{address}"), cluster.replicas.ca.as_deref())?;
     config.tls_server_name = Some(cluster.replicas.server_name.clone());
     let request = Request::get(PATH)
-        .header(PROOF, cluster.encode_with_mac(MacDomain::ReplicaRequest, &now))
+        .header(AUTH_HEADER, cluster.encode_with_mac(MacDomain::ReplicaRequest, &now))
         .body(Vec::new())?;
     Ok(timeout(REQUEST_TIMEOUT, api_server::client(&config)?.request(request)).await??)
 }
@@ -101,17 +101,17 @@ fn merge(replicas: impl Iterator<Item = People>) -> People {
         refused.extend(activity.refused);
         for mut entry in activity.sessions {
             let key = (entry.user.clone(), entry.session.clone());
-            if let Some(other) = sessions.remove(&key) {
-                entry.last_seen = entry.last_seen.max(other.last_seen);
-                entry.from.retain(|address| !other.from.contains(address));
-                entry.from.extend(other.from);
-                entry.open.extend(other.open);
+            if let Some(duplicate) = sessions.remove(&key) {
+                entry.last_seen = entry.last_seen.max(duplicate.last_seen);
+                entry.from.retain(|address| !duplicate.from.contains(address));
+                entry.from.extend(duplicate.from);
+                entry.open.extend(duplicate.open);
             }
             sessions.insert(key, entry);
         }
     }
-    refused.sort_by(|one, other| other.time.cmp(&one.time));
-    refused.dedup_by(|one, other| (&one.user, &one.why) == (&other.user, &other.why));
+    refused.sort_by(|a, b| b.time.cmp(&a.time));
+    refused.dedup_by(|a, b| (&a.user, &a.why) == (&b.user, &b.why));
     People {
         sessions: sessions.into_values().collect(),
         refused,

@@ -32,7 +32,7 @@ impl RequestContext {
     pub(super) async fn read(app: &App, request: Request, media_type: &'static str) -> Result<Self, Problem> {
         let limits = body::BodyLimits {
             media_type,
-            limit: limit::BODY,
+            max_len: limit::BODY,
             timeout: app.body_timeout,
         };
         let (parts, body) = request.into_parts();
@@ -107,12 +107,12 @@ impl RequestContext {
         // A non-ASCII value becomes an empty string, which is rejected as malformed.
         let values = self.head.headers.get_all(PROOF_HEADER).iter();
         let proofs: Vec<_> = values.map(|value| value.to_str().unwrap_or_default()).collect();
-        let received = RawRequest {
+        let raw_request = RawRequest {
             proofs: &proofs,
             body: &self.body,
         };
         self.verify(app, audit_context, |keys, now, audit_context| {
-            verify(&self.config.cluster, received, keys, now, audit_context)
+            verify(&self.config.cluster, raw_request, keys, now, audit_context)
         })
         .await
     }
@@ -150,26 +150,26 @@ impl RequestContext {
         // Show only notable refusals on the active-users page. Omit routine ones, such as a stale token that the plugin replaces
         // automatically.
         let is_notable = code.status() == 403 || [Code::BindingMismatch, Code::TooLarge].contains(code);
-        if let (true, Some(SubjectKind::User), Some(RemoteAddr(from))) = (
+        if let (true, Some(SubjectKind::User), Some(RemoteAddr(address))) = (
             is_notable,
             audit_context.subject_kind(),
             self.head.extensions.get(),
         ) {
             app.activity
-                .record_refusal(&audit_context.display_name, from.ip(), detail, (app.clock)());
+                .record_refusal(&audit_context.display_name, address.ip(), detail, (app.clock)());
         }
         // Use a separate rate limit for each kind of caller, so that a flood of anonymous requests cannot suppress the audit records that
         // show the use of a stolen user token.
-        let kind = match audit_context.subject_kind() {
+        let rate_limit_key = match audit_context.subject_kind() {
             Some(SubjectKind::User) => "refused with a user's token",
             Some(SubjectKind::Workload) => "refused with a workload's token",
             None => "refused without a token",
         };
-        let Some(left_out) = app.audit.rate_limiter.allow(kind, (app.clock)()) else {
+        let Some(suppressed_count) = app.audit.rate_limiter.allow(rate_limit_key, (app.clock)()) else {
             return problem;
         };
         app.audit.record_best_effort(&Record {
-            refusal: Some(RefusalDetails::new(code, detail, left_out)),
+            refusal: Some(RefusalDetails::new(code, detail, suppressed_count)),
             ..self.record(app, event, audit_context)
         });
         if code.status() >= 500 {

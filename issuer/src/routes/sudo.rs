@@ -22,9 +22,9 @@ use crate::kubernetes::store::{MAX_WRITE_ATTEMPTS, StoredRequest, WriteOutcome};
 use crate::telemetry::audit::Event;
 
 /// Maximum number of requests in a list response.
-const MAX_LISTED: usize = 500;
+const MAX_LISTED_REQUESTS: usize = 500;
 /// Maximum number of role requests per user per day. It limits storage, because each request stays in etcd for a month.
-const MAX_DAILY: usize = 200;
+const MAX_DAILY_REQUESTS: usize = 200;
 const DAY: i64 = 24 * 3600;
 
 /// Performs sudo actions for an authenticated requester or approver.
@@ -37,7 +37,7 @@ pub(super) struct SudoHandler<'a> {
 pub(super) async fn handle(State(app): State<App>, request: extract::Request) -> Result<Response, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
     let mut audit_context = AuditContext::default();
-    let result = act(&app, &context, &mut audit_context).await;
+    let result = perform_action(&app, &context, &mut audit_context).await;
     result.map_err(|refusal| context.refuse(&app, Event::SudoRefused, &audit_context, refusal))
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn wait(
 ) -> Result<Json<SudoRequest>, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
     let (requests, cluster) = (&app.store.requests, &context.config.cluster);
-    let waited = async {
+    let wait_and_reread = async {
         let body = strict_json::object(&context.body).unwrap_or_default();
         let ticket = body
             .get("ticket")
@@ -60,48 +60,48 @@ pub(super) async fn wait(
         if stored.request.terms().session != session {
             return Err(Error::NotFound.into());
         }
-        if api_view(&app, cluster, &stored.request)?.state == sudo::State::Waiting {
+        if to_api_request(&app, cluster, &stored.request)?.state == sudo::State::Waiting {
             requests.wait_for_change(&stored).await?;
         }
-        api_view(&app, cluster, &requests.get(&id, cluster).await?.request)
+        to_api_request(&app, cluster, &requests.get(&id, cluster).await?.request)
     };
-    waited
+    wait_and_reread
         .await
         .map(Json)
         .map_err(|refusal| context.refuse(&app, Event::SudoRefused, &AuditContext::default(), refusal))
 }
 
-async fn act(
+async fn perform_action(
     app: &App,
     context: &RequestContext,
     audit_context: &mut AuditContext,
 ) -> Result<Response, Refusal> {
     let cluster = &context.config.cluster;
-    let verified = context.verify_with_proof(
+    let verification = context.verify_with_proof(
         app,
         audit_context,
-        |cluster, received, keys, now, audit_context| {
-            cluster.verify_sudo(received, keys, &app.revocations, now, audit_context)
+        |cluster, raw_request, keys, now, audit_context| {
+            cluster.verify_sudo(raw_request, keys, &app.revocations, now, audit_context)
         },
     );
-    let (participant, action) = verified.await?;
-    let sudo = SudoHandler {
+    let (participant, action) = verification.await?;
+    let handler = SudoHandler {
         app,
         context,
         participant,
     };
     let request = match action {
         Action::Ask(parameters) => {
-            let request = sudo.request_role(&parameters, audit_context).await?;
+            let request = handler.request_role(&parameters, audit_context).await?;
             SudoRequest {
                 ticket: cluster
                     .encode_with_mac(MacDomain::SudoTicket, &(&request.id, &request.terms.session)),
                 ..request
             }
         }
-        Action::Approve(id) => sudo.approve(&id, audit_context).await?,
-        Action::Deny(id) => sudo.deny(&id, audit_context).await?,
-        Action::List => return Ok(Json(sudo.list().await?).into_response()),
+        Action::Approve(id) => handler.approve(&id, audit_context).await?,
+        Action::Deny(id) => handler.deny(&id, audit_context).await?,
+        Action::List => return Ok(Json(handler.list().await?).into_response()),
     };
     Ok(Json(request).into_response())
 }
@@ -119,17 +119,17 @@ impl<'a> SudoHandler<'a> {
         audit_context.add_sudo_request(&request.id(), request.terms());
         // Check for a duplicate request and the daily limit before re-authentication as well as after it, so that the user does not log in
         // again only to be refused.
-        let earlier = requests.list(Some(request.requester()), cluster).await?;
-        if let Some(same) = earlier.iter().find(|earlier| earlier.terms() == request.terms()) {
-            return self.to_api(same);
+        let previous_requests = requests.list(Some(request.requester()), cluster).await?;
+        if let Some(duplicate) = previous_requests.iter().find(|previous| previous.terms() == request.terms()) {
+            return self.to_api(duplicate);
         }
-        if earlier
+        if previous_requests
             .iter()
-            .filter(|earlier| earlier.requested_at() > now - DAY)
+            .filter(|previous| previous.requested_at() > now - DAY)
             .count()
-            >= MAX_DAILY
+            >= MAX_DAILY_REQUESTS
         {
-            return Err(Error::DailyLimit(MAX_DAILY).into());
+            return Err(Error::DailyLimit(MAX_DAILY_REQUESTS).into());
         }
         match step {
             NextStep::Confirm(request, login) => Ok(SudoRequest {
@@ -137,9 +137,9 @@ impl<'a> SudoHandler<'a> {
                 ..self.to_api(&request)?
             }),
             NextStep::Store(request) => {
-                let view = self.to_api(&request)?;
+                let api_request = self.to_api(&request)?;
                 self.record(Event::SudoRequested, audit_context).await?;
-                self.store(None, request, &view).await.map(|_| view)
+                self.store(None, request, &api_request).await.map(|_| api_request)
             }
         }
     }
@@ -149,7 +149,7 @@ impl<'a> SudoHandler<'a> {
         id: &str,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        self.change(id, Participant::approve, Event::SudoApproved, audit_context)
+        self.update_request(id, Participant::approve, Event::SudoApproved, audit_context)
             .await
     }
 
@@ -158,12 +158,12 @@ impl<'a> SudoHandler<'a> {
         id: &str,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        self.change(id, Participant::deny, Event::SudoDenied, audit_context)
+        self.update_request(id, Participant::deny, Event::SudoDenied, audit_context)
             .await
     }
 
     /// Applies `decide` to a stored request, retrying if another user changed it first.
-    async fn change(
+    async fn update_request(
         &self,
         id: &str,
         decide: fn(&Participant<'a>, &RoleRequest, i64) -> Result<NextStep, Refusal>,
@@ -174,21 +174,21 @@ impl<'a> SudoHandler<'a> {
         for attempt in 0..MAX_WRITE_ATTEMPTS {
             let stored = requests.get(id, cluster).await?;
             audit_context.add_sudo_request(id, stored.request.terms());
-            let changed = match decide(&self.participant, &stored.request, (self.app.clock)())? {
+            let updated = match decide(&self.participant, &stored.request, (self.app.clock)())? {
                 NextStep::Confirm(request, login) => {
                     return Ok(SudoRequest {
                         login,
                         ..self.to_api(&request)?
                     });
                 }
-                NextStep::Store(changed) => changed,
+                NextStep::Store(updated) => updated,
             };
-            let view = self.to_api(&changed)?;
+            let api_request = self.to_api(&updated)?;
             if attempt == 0 {
                 self.record(event, audit_context).await?;
             }
-            if self.store(Some(stored), changed, &view).await? == WriteOutcome::Done {
-                return Ok(view);
+            if self.store(Some(stored), updated, &api_request).await? == WriteOutcome::Done {
+                return Ok(api_request);
             }
         }
         Err(Refusal::Internal(format!(
@@ -202,12 +202,12 @@ impl<'a> SudoHandler<'a> {
         &self,
         old: Option<StoredRequest>,
         new: RoleRequest,
-        view: &SudoRequest,
+        api_request: &SudoRequest,
     ) -> Result<WriteOutcome, Refusal> {
-        let (app, cluster, view) = (
+        let (app, cluster, api_request) = (
             self.app.clone(),
             Arc::clone(&self.context.config.cluster),
-            view.clone(),
+            api_request.clone(),
         );
         let task = tokio::spawn(async move {
             let requests = &app.store.requests;
@@ -219,7 +219,7 @@ impl<'a> SudoHandler<'a> {
                     .map(|()| WriteOutcome::Done)?,
             };
             if outcome == WriteOutcome::Done {
-                app.notifier.role_request_stored(&view, (app.clock)());
+                app.notifier.role_request_stored(&api_request, (app.clock)());
             }
             Ok(outcome)
         });
@@ -228,16 +228,16 @@ impl<'a> SudoHandler<'a> {
     }
 
     async fn list(&self) -> Result<Vec<SudoRequest>, Refusal> {
-        let mut all = self
+        let mut role_requests = self
             .app
             .store
             .requests
             .list(None, &self.context.config.cluster)
             .await?;
-        all.retain(|request| self.participant.can_view(request));
-        all.sort_by_key(|request| Reverse(request.requested_at()));
-        all.iter()
-            .take(MAX_LISTED)
+        role_requests.retain(|request| self.participant.can_view(request));
+        role_requests.sort_by_key(|request| Reverse(request.requested_at()));
+        role_requests.iter()
+            .take(MAX_LISTED_REQUESTS)
             .map(|request| self.to_api(request))
             .collect()
     }
@@ -254,17 +254,17 @@ impl<'a> SudoHandler<'a> {
     }
 
     pub(super) fn to_api(&self, request: &RoleRequest) -> Result<SudoRequest, Refusal> {
-        api_view(self.app, &self.context.config.cluster, request)
+        to_api_request(self.app, &self.context.config.cluster, request)
     }
 }
 
-fn api_view(app: &App, cluster: &Cluster, request: &RoleRequest) -> Result<SudoRequest, Refusal> {
+fn to_api_request(app: &App, cluster: &Cluster, request: &RoleRequest) -> Result<SudoRequest, Refusal> {
     let now = (app.clock)();
-    let api_view = app
+    let api_request = app
         .revocations
         .query(now, |view| request.to_api(&cluster.sudo_policy(), view, now))?;
     Ok(SudoRequest {
         has_page: cluster.browser_auth.is_some(),
-        ..api_view
+        ..api_request
     })
 }

@@ -74,8 +74,8 @@ impl MemorySink {
         let lines = self.lines.lock().unwrap();
         lines
             .split(|byte| *byte == b'\n')
-            .filter(|l| !l.is_empty())
-            .map(|l| serde_json::from_slice(l).unwrap())
+            .filter(|line| !line.is_empty())
+            .map(|line| serde_json::from_slice(line).unwrap())
             .collect()
     }
 }
@@ -128,9 +128,9 @@ impl TestIssuer {
             panic!()
         };
         crate::commands::init::init(&options, NOW, &SystemRandom::new()).unwrap();
-        let file = dir.path().join("issuer.yaml");
-        std::fs::write(&file, change(std::fs::read_to_string(&file).unwrap())).unwrap();
-        let config = RuntimeConfig::load(&file, NOW).unwrap();
+        let config_path = dir.path().join("issuer.yaml");
+        std::fs::write(&config_path, change(std::fs::read_to_string(&config_path).unwrap())).unwrap();
+        let config = RuntimeConfig::load(&config_path, NOW).unwrap();
         let keys = JwksSources::with_keys(config.cluster.idps(), |issuer| {
             let idp = if issuer == ISSUER { &*IDP } else { &*OTHER_IDP };
             Some(KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap())
@@ -150,22 +150,22 @@ impl TestIssuer {
         revocations.mark_synced(NOW);
         let clock = Arc::new(AtomicI64::new(NOW));
         let now = Arc::clone(&clock);
-        let time: Clock = Arc::new(move || now.load(Ordering::Relaxed));
+        let clock_fn: Clock = Arc::new(move || now.load(Ordering::Relaxed));
         let api_server = FakeApiServer::default();
-        let store = Arc::new(api_server.store(&revocations, Arc::clone(&time)));
-        let current = Arc::new(ArcSwap::from_pointee(active));
+        let store = Arc::new(api_server.store(&revocations, Arc::clone(&clock_fn)));
+        let shared_config = Arc::new(ArcSwap::from_pointee(active));
         let metrics = Arc::<Metrics>::default();
-        let (notifier, outbox) = Notifier::new(Arc::clone(&current), Arc::clone(&metrics));
+        let (notifier, outbox) = Notifier::new(Arc::clone(&shared_config), Arc::clone(&metrics));
         let app = App {
             notifier,
-            config: current,
+            config: shared_config,
             findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),
             activity: Arc::default(),
             metrics,
             revocations,
             store,
             audit: AuditLog::start(memory.clone()).unwrap().0,
-            clock: time,
+            clock: clock_fn,
             body_timeout: Duration::from_secs(1),
         };
         let ca_pem = std::fs::read_to_string(dir.path().join("ca.crt")).unwrap();
@@ -183,13 +183,13 @@ impl TestIssuer {
 
     /// Activates the cluster settings of a modified `issuer.yaml`. Each call starts from the original file.
     pub(crate) fn reload(&self, change: impl Fn(String) -> String) {
-        let (first, changed) = (
+        let (original_path, changed_path) = (
             self.dir.path().join("issuer.yaml"),
             self.dir.path().join("changed.yaml"),
         );
-        std::fs::write(&changed, change(std::fs::read_to_string(first).unwrap())).unwrap();
+        std::fs::write(&changed_path, change(std::fs::read_to_string(original_path).unwrap())).unwrap();
         let mut active = ActiveConfig::clone(&self.app.config.load());
-        active.cluster = Arc::new(RuntimeConfig::load(&changed, NOW).unwrap().cluster);
+        active.cluster = Arc::new(RuntimeConfig::load(&changed_path, NOW).unwrap().cluster);
         self.app.config.store(Arc::new(active));
     }
 
@@ -419,9 +419,9 @@ pub(super) fn two_providers() -> TestIssuer {
 }
 
 pub(super) fn with_second_provider(yaml: &str) -> String {
-    let second = format!(
+    let second_provider = format!(
         "  - issuer: {{url: {OTHER_ISSUER}, audiences: [{CLIENT}]}}\n    claimMappings:\n      \
          username: {{claim: preferred_username, prefix: 'other:'}}\n\n# Signs client"
     );
-    yaml.replacen("\n# Signs client", &second, 1)
+    yaml.replacen("\n# Signs client", &second_provider, 1)
 }

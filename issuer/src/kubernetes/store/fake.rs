@@ -44,7 +44,7 @@ pub(crate) struct FakeState {
     /// While a test holds this lock, objects are created but the responses are delayed.
     pub(crate) create_gate: Arc<tokio::sync::Mutex<()>>,
     /// Ends watches with an error.
-    pub(crate) cuts_watches: bool,
+    pub(crate) interrupts_watches: bool,
     /// The replica's clock, if responses should have a `Date` header. It is `clock_skew` seconds ahead of the API server's clock.
     pub(crate) clock: Option<Clock>,
     pub(crate) clock_skew: i64,
@@ -61,7 +61,7 @@ impl Body for Frames {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, &'static str>>> {
-        Poll::Ready(self.0.pop_front().map(|part| part.map(Frame::data)))
+        Poll::Ready(self.0.pop_front().map(|chunk| chunk.map(Frame::data)))
     }
 }
 
@@ -94,29 +94,29 @@ impl FakeState {
     }
 
     /// Returns the events after the resource version in `query`.
-    fn watched(&self, query: &str) -> Frames {
+    fn watch_body(&self, query: &str) -> Frames {
         let mut parameters = url::form_urlencoded::parse(query.as_bytes());
         let (_, version) = parameters.find(|(name, _)| name == "resourceVersion").unwrap();
         let version: u64 = version.parse().unwrap();
-        let newer_events = self.events.iter().filter(|(at, _)| *at > version);
-        let mut parts: VecDeque<_> = newer_events
+        let newer_events = self.events.iter().filter(|(event_version, _)| *event_version > version);
+        let mut frames: VecDeque<_> = newer_events
             .map(|(_, event)| Ok(format!("{event}\n").into()))
             .collect();
-        if self.cuts_watches {
-            parts.push_back(Err("connection reset"));
+        if self.interrupts_watches {
+            frames.push_back(Err("connection reset"));
         }
-        Frames(parts)
+        Frames(frames)
     }
 
     fn respond(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
         if self.broken || self.without_etcd {
-            return refused(500, "revocations are broken");
+            return failure_status(500, "revocations are broken");
         }
         let name = path.rsplit('/').next().unwrap().to_owned();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         self.requests.push(format!("{method} {name}"));
-        let old = self.by_name.get(&name).cloned();
-        match (method, old) {
+        let existing = self.by_name.get(&name).cloned();
+        match (method, existing) {
             ("GET", _) if name == PLURAL || name == "sudorequests" => {
                 let is_listed = |object: &&Value| (object["kind"] == "SudoRequest") == (name != PLURAL);
                 let items: Vec<_> = self.by_name.values().filter(is_listed).collect();
@@ -128,38 +128,38 @@ impl FakeState {
             ("POST", _) => {
                 let name = body["metadata"]["name"].as_str().unwrap().to_owned();
                 if self.by_name.contains_key(&name) {
-                    return refused(409, "AlreadyExists");
+                    return failure_status(409, "AlreadyExists");
                 }
                 (201, self.insert(&name, body))
             }
-            ("GET", Some(old)) => (200, old),
-            ("PUT" | "DELETE", Some(old)) => {
+            ("GET", Some(existing)) => (200, existing),
+            ("PUT" | "DELETE", Some(existing)) => {
                 if self.conflicts > 0 {
                     self.conflicts -= 1;
-                    self.insert(&name, old.clone());
+                    self.insert(&name, existing.clone());
                 }
-                let now = &self.by_name[&name]["metadata"];
-                let wanted = if method == "PUT" {
+                let current = &self.by_name[&name]["metadata"];
+                let preconditions = if method == "PUT" {
                     &body["metadata"]
                 } else {
                     &body["preconditions"]
                 };
-                if !wanted.is_null()
-                    && (wanted["resourceVersion"] != now["resourceVersion"] || wanted["uid"] != now["uid"])
+                if !preconditions.is_null()
+                    && (preconditions["resourceVersion"] != current["resourceVersion"] || preconditions["uid"] != current["uid"])
                 {
-                    return refused(409, "Conflict");
+                    return failure_status(409, "Conflict");
                 }
                 if method == "PUT" {
                     return (200, self.insert(&name, body));
                 }
                 (200, self.delete(&name))
             }
-            _ => refused(404, "NotFound"),
+            _ => failure_status(404, "NotFound"),
         }
     }
 }
 
-fn refused(code: u16, reason: &str) -> (u16, Value) {
+fn failure_status(code: u16, reason: &str) -> (u16, Value) {
     let status =
         json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
     (code, status)
@@ -169,46 +169,46 @@ impl FakeApiServer {
     /// Returns a store that uses this fake API server.
     pub(crate) fn store(&self, revocations: &Arc<RevocationCache>, clock: Clock) -> Store {
         self.state().clock = Some(Arc::clone(&clock));
-        Store::with(self.client(), Arc::clone(revocations), clock)
+        Store::with_client(self.client(), Arc::clone(revocations), clock)
     }
 
     pub(crate) fn client(&self) -> Client {
-        let objects = self.clone();
+        let server = self.clone();
         let service = tower::service_fn(move |request: Request<kube::client::Body>| {
-            let objects = objects.clone();
+            let server = server.clone();
             async move {
                 let (head, body) = request.into_parts();
                 let query = head.uri.query().unwrap_or_default();
                 let is_watch = query.contains("watch=true");
-                if objects.state().initializing && (is_watch || query.contains("Selector=")) {
-                    let (code, status) = refused(429, "storage is (re)initializing");
+                if server.state().initializing && (is_watch || query.contains("Selector=")) {
+                    let (code, status) = failure_status(429, "storage is (re)initializing");
                     let body = Frames([Ok(status.to_string().into())].into());
                     return Ok(Response::builder().status(code).body(body).unwrap());
                 }
                 if is_watch {
                     tokio::time::sleep(Duration::from_secs(WATCH_TIMEOUT.into())).await;
-                    let body = objects.state().watched(query);
+                    let body = server.state().watch_body(query);
                     return Ok::<_, Infallible>(Response::new(body));
                 }
                 let body = body.collect().await.unwrap().to_bytes();
-                let is_slow = head.method == "GET" && objects.state().slow;
+                let is_slow = head.method == "GET" && server.state().slow;
                 if is_slow {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
                 let (status, response) =
-                    objects
+                    server
                         .state()
                         .respond(head.method.as_str(), head.uri.path(), &body);
                 if is_slow {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
                 if head.method == "POST" {
-                    let gate = Arc::clone(&objects.state().create_gate);
+                    let gate = Arc::clone(&server.state().create_gate);
                     drop(gate.lock().await);
                 }
                 let body = Frames([Ok(response.to_string().into())].into());
                 let mut response = Response::builder().status(status);
-                if let Some(date) = objects.state().date() {
+                if let Some(date) = server.state().date() {
                     response = response.header("date", date);
                 }
                 Ok(response.body(body).unwrap())
@@ -223,11 +223,12 @@ impl FakeApiServer {
 
     /// All revocations, sorted by name.
     pub(crate) fn revocations(&self) -> Vec<Revocation> {
-        let held = self.state();
-        let read = |object: &Value| serde_json::from_value(object.clone()).unwrap();
-        held.by_name.values().map(read).collect()
+        let state = self.state();
+        let parse = |object: &Value| serde_json::from_value(object.clone()).unwrap();
+        state.by_name.values().map(parse).collect()
     }
 
+    /// Returns the requests that were received since the previous call.
     pub(crate) fn requests(&self) -> Vec<String> {
         std::mem::take(&mut self.state().requests)
     }

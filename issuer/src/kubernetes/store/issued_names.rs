@@ -18,39 +18,39 @@ const MAX_SUGGESTIONS: usize = 5;
 #[derive(Debug)]
 pub(crate) struct IssuedNames {
     /// When this replica started, in Unix seconds.
-    started: i64,
+    started_at: i64,
     /// Whether revocations are enforced: an API server has called the authorization webhook, or this issuer is the gateway.
-    in_effect: AtomicBool,
+    is_enforced: AtomicBool,
     /// The time of the last certificate in Unix seconds, by target kind and name.
-    seen: Mutex<HashMap<(&'static str, String), i64>>,
+    last_issued: Mutex<HashMap<(&'static str, String), i64>>,
 }
 
 impl IssuedNames {
-    pub(super) fn new(started: i64) -> Self {
+    pub(super) fn new(started_at: i64) -> Self {
         Self {
-            started,
-            in_effect: AtomicBool::new(false),
-            seen: Mutex::default(),
+            started_at,
+            is_enforced: AtomicBool::new(false),
+            last_issued: Mutex::default(),
         }
     }
 
-    fn seen(&self) -> MutexGuard<'_, HashMap<(&'static str, String), i64>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_issued(&self) -> MutexGuard<'_, HashMap<(&'static str, String), i64>> {
+        self.last_issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that revocations are enforced, either through the authorization webhook or by the gateway.
     pub(crate) fn mark_enforced(&self) {
-        self.in_effect.store(true, Ordering::Relaxed);
+        self.is_enforced.store(true, Ordering::Relaxed);
     }
 
     /// Explains why revocations may have no effect. Returns `None` if they are enforced.
     pub(super) fn unenforced_warning(&self) -> Option<String> {
-        let in_effect = self.in_effect.load(Ordering::Relaxed);
-        (!in_effect).then(|| {
+        let is_enforced = self.is_enforced.load(Ordering::Relaxed);
+        (!is_enforced).then(|| {
             format!(
                 "No API server has called this issuer's authorization webhook since {}, so this revocation may have no effect. Check the \
                  API server's --authorization-config flag and its log.",
-                rfc3339(self.started)
+                rfc3339(self.started_at)
             )
         })
     }
@@ -59,16 +59,16 @@ impl IssuedNames {
     pub(crate) fn add(&self, user: &str, groups: &[String], now: i64) {
         let groups = groups.iter().map(|group| ("group", group.clone()));
         let names = groups.chain([("user", user.to_owned())]);
-        self.seen().extend(names.map(|name| (name, now)));
+        self.last_issued().extend(names.map(|name| (name, now)));
     }
 
     pub(super) fn forget_old(&self, now: i64) {
-        self.seen().retain(|_, at| now - *at < MAX_NAME_AGE);
+        self.last_issued().retain(|_, issued_at| now - *issued_at < MAX_NAME_AGE);
     }
 
     /// Whether a recent certificate had the target's name. Always `true` for targets other than users and groups.
     pub(crate) fn contains(&self, target: &Target) -> bool {
-        name(target).is_none_or(|name| self.seen().contains_key(&(target.kind(), name.to_owned())))
+        target_name(target).is_none_or(|name| self.last_issued().contains_key(&(target.kind(), name.to_owned())))
     }
 
     /// Returns 0 if this replica has issued a certificate with the target's name, 1 if it has issued one with a similar name, and otherwise
@@ -78,7 +78,7 @@ impl IssuedNames {
             2
         } else if self.contains(target) {
             0
-        } else if self.similar(target).is_empty() {
+        } else if self.similar_names(target).is_empty() {
             2
         } else {
             1
@@ -87,45 +87,45 @@ impl IssuedNames {
 
     /// The warning for an operator who revoked a name that no recent certificate had.
     pub(crate) fn unknown_name_warning(&self, target: &Target, now: i64) -> String {
-        let since = rfc3339(self.started.max(now - MAX_NAME_AGE));
+        let since = rfc3339(self.started_at.max(now - MAX_NAME_AGE));
         let mut warning = format!("No certificate with this name was issued since {since}.");
-        let similar = self.similar(target);
-        if !similar.is_empty() {
-            warning += &format!(" Similar names: {}.", similar.join(", "));
+        let similar_names = self.similar_names(target);
+        if !similar_names.is_empty() {
+            warning += &format!(" Similar names: {}.", similar_names.join(", "));
         }
         warning
     }
 
     /// Returns names similar to the target's, closest first.
-    fn similar(&self, target: &Target) -> Vec<String> {
-        let typed = name(target).unwrap_or_default().to_lowercase();
-        let mut similar: Vec<_> = self
-            .seen()
+    fn similar_names(&self, target: &Target) -> Vec<String> {
+        let revoked_name = target_name(target).unwrap_or_default().to_lowercase();
+        let mut similar_names: Vec<_> = self
+            .last_issued()
             .keys()
-            .filter(|(kind, known)| *kind == target.kind() && is_similar(&known.to_lowercase(), &typed))
-            .map(|(_, known)| known.clone())
+            .filter(|(kind, issued_name)| *kind == target.kind() && is_similar(&issued_name.to_lowercase(), &revoked_name))
+            .map(|(_, issued_name)| issued_name.clone())
             .collect();
-        similar.sort_by_cached_key(|known| (osa_distance(&known.to_lowercase(), &typed), known.clone()));
-        similar.truncate(MAX_SUGGESTIONS);
-        similar
+        similar_names.sort_by_cached_key(|issued_name| (osa_distance(&issued_name.to_lowercase(), &revoked_name), issued_name.clone()));
+        similar_names.truncate(MAX_SUGGESTIONS);
+        similar_names
     }
 }
 
-fn name(target: &Target) -> Option<&str> {
+fn target_name(target: &Target) -> Option<&str> {
     match target {
         Target::User(name) | Target::Group(name) => Some(name),
         _ => None,
     }
 }
 
-/// Whether one name contains the other, or `typed` is one typo away from `known` or a part of it. For example, `alcie` is similar to
-/// `idp:alice` and `alice@example.com`.
-fn is_similar(known: &str, typed: &str) -> bool {
-    let mut parts = known.split([':', '/', '#', '@']).chain([known]);
+/// Whether one name contains the other, or `revoked_name` is one typo away from `issued_name` or a part of it. For example, `alcie` is
+/// similar to `idp:alice` and `alice@example.com`.
+fn is_similar(issued_name: &str, revoked_name: &str) -> bool {
+    let mut parts = issued_name.split([':', '/', '#', '@']).chain([issued_name]);
     // Compare lengths first, because a typo changes the length by at most four bytes. Computing the edit distance from every name to a very
     // long one would hold the lock and delay issuance.
-    let is_near = |part: &str| part.len().abs_diff(typed.len()) <= 4 && osa_distance(part, typed) <= 1;
-    known.contains(typed) || typed.contains(known) || parts.any(is_near)
+    let is_one_typo_away = |part: &str| part.len().abs_diff(revoked_name.len()) <= 4 && osa_distance(part, revoked_name) <= 1;
+    issued_name.contains(revoked_name) || revoked_name.contains(issued_name) || parts.any(is_one_typo_away)
 }
 
 #[cfg(test)]
@@ -148,7 +148,7 @@ mod tests {
             names.add(user, &["team-dev".into()], NOW);
         }
         let user = |name: &str| Target::User(name.into());
-        for (target, similar) in [
+        for (target, suggestions) in [
             (
                 user("Alice"),
                 " Similar names: alice, idp:alice, idp:alice.smith, alice@example.com.",
@@ -165,7 +165,7 @@ mod tests {
             assert!(!names.contains(&target));
             assert_eq!(
                 names.unknown_name_warning(&target, NOW),
-                format!("No certificate with this name was issued since 2026-09-21T14:13:20Z.{similar}")
+                format!("No certificate with this name was issued since 2026-09-21T14:13:20Z.{suggestions}")
             );
         }
         assert!(names.contains(&user("alice")) && names.contains(&Target::Uid("nobody".into())));
@@ -174,15 +174,15 @@ mod tests {
     #[test]
     fn forgets_names_after_a_week() {
         let names = IssuedNames::new(NOW - 2 * MAX_NAME_AGE);
-        names.add("left", &[], NOW - MAX_NAME_AGE);
-        names.add("here", &[], NOW - MAX_NAME_AGE);
-        names.add("here", &[], NOW - 1);
+        names.add("inactive", &[], NOW - MAX_NAME_AGE);
+        names.add("active", &[], NOW - MAX_NAME_AGE);
+        names.add("active", &[], NOW - 1);
         names.forget_old(NOW);
-        assert!(names.contains(&Target::User("here".into())));
-        let left = Target::User("left".into());
-        assert!(!names.contains(&left));
+        assert!(names.contains(&Target::User("active".into())));
+        let inactive_user = Target::User("inactive".into());
+        assert!(!names.contains(&inactive_user));
         assert_eq!(
-            names.unknown_name_warning(&left, NOW),
+            names.unknown_name_warning(&inactive_user, NOW),
             "No certificate with this name was issued since 2026-09-14T14:13:20Z."
         );
     }

@@ -39,34 +39,34 @@ impl ResourceClient {
         }
     }
 
-    /// Lists page by page and passes each object to `take`. Returns the list's resource version.
+    /// Lists page by page and passes each object to `on_object`. Returns the list's resource version.
     pub(crate) async fn list(
         &self,
         parameters: ListParams,
-        mut take: impl FnMut(DynamicObject),
+        mut on_object: impl FnMut(DynamicObject),
     ) -> Result<String, kube::Error> {
-        let (mut page, mut text) = (parameters.limit(SMALL_PAGE), Vec::new());
+        let (mut page_params, mut buffer) = (parameters.limit(SMALL_PAGE), Vec::new());
         loop {
-            let request = Request::new(self.api.resource_url()).list(&page);
+            let request = Request::new(self.api.resource_url()).list(&page_params);
             let request = request.map_err(kube::Error::BuildRequest)?;
             // Keep one copy of the body. kube's own list makes three, and parsing all objects at once takes ten times the memory.
             let mut body = Box::pin(self.client.request_stream(request).await?);
-            text.clear();
-            let read = body.read_to_end(&mut text).await;
-            read.map_err(kube::Error::ReadEvents)?;
+            buffer.clear();
+            let read_result = body.read_to_end(&mut buffer).await;
+            read_result.map_err(kube::Error::ReadEvents)?;
             let list: ObjectList<&RawValue> =
-                serde_json::from_slice(&text).map_err(kube::Error::SerdeError)?;
+                serde_json::from_slice(&buffer).map_err(kube::Error::SerdeError)?;
             let is_long = list.metadata.remaining_item_count > Some(LONG_LIST);
-            if is_long && page.limit == Some(SMALL_PAGE) && page.continue_token.is_none() {
+            if is_long && page_params.limit == Some(SMALL_PAGE) && page_params.continue_token.is_none() {
                 // Start over, because Kubernetes requires the same parameters for all pages of a list.
-                page = page.limit(LARGE_PAGE);
+                page_params = page_params.limit(LARGE_PAGE);
                 continue;
             }
             for object in list.items {
-                take(serde_json::from_str(object.get()).map_err(kube::Error::SerdeError)?);
+                on_object(serde_json::from_str(object.get()).map_err(kube::Error::SerdeError)?);
             }
             match list.metadata.continue_.filter(|token| !token.is_empty()) {
-                Some(token) => page = page.continue_token(&token),
+                Some(token) => page_params = page_params.continue_token(&token),
                 None => return Ok(list.metadata.resource_version.unwrap_or_default()),
             }
         }

@@ -21,7 +21,7 @@ pub(super) struct RevocationObject {
     uid: String,
     pub(super) version: String,
     generation: Option<i64>,
-    created: Option<i64>,
+    created_at: Option<i64>,
     spec: Result<RevocationSpec, String>,
     pub(super) status: Value,
 }
@@ -35,7 +35,7 @@ impl RevocationObject {
             uid: metadata.uid.unwrap_or_default(),
             version: metadata.resource_version.unwrap_or_default(),
             generation: metadata.generation,
-            created: metadata.creation_timestamp.map(|time| time.0.as_second()),
+            created_at: metadata.creation_timestamp.map(|time| time.0.as_second()),
             spec: serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}")),
             status: take("status"),
         }
@@ -47,7 +47,7 @@ impl RevocationObject {
             .spec
             .as_ref()
             .map_err(|error| sanitize(error, MAX_ERROR_LEN).into_owned())?;
-        ValidRevocation::new(spec, self.created).map_err(|error: SpecError| error.to_string())
+        ValidRevocation::new(spec, self.created_at).map_err(|error: SpecError| error.to_string())
     }
 
     /// Returns the target, even if the revocation fails validation.
@@ -64,8 +64,8 @@ impl RevocationObject {
     }
 
     fn condition(&self) -> &Value {
-        let mut all = self.status["conditions"].as_array().into_iter().flatten();
-        all.find(|one| one["type"] == ACCEPTED).unwrap_or(&Value::Null)
+        let mut conditions = self.status["conditions"].as_array().into_iter().flatten();
+        conditions.find(|condition| condition["type"] == ACCEPTED).unwrap_or(&Value::Null)
     }
 
     /// Whether the status already confirms that the revocation is enforced, so that no replica needs to update it.
@@ -78,8 +78,8 @@ impl RevocationObject {
     /// Each replica remembers only the names in the certificates that it has issued. A replica that has issued one for the target
     /// overwrites another replica's warning, but a warning never overwrites a confirmation.
     pub(super) fn status_patch(&self, names: &IssuedNames, now: i64) -> Option<Value> {
-        let old = self.condition();
-        let target = self.validate().map(|checked| &checked.spec().target);
+        let old_condition = self.condition();
+        let target = self.validate().map(|validated| &validated.spec().target);
         let (status, reason, message) = match (target, names.unenforced_warning()) {
             (Err(problem), _) => (
                 "False",
@@ -91,22 +91,22 @@ impl RevocationObject {
                 CHECKED,
                 "The revocation is enforced until it expires or is deleted.".to_owned(),
             ),
-            (Ok(_), _) if old["status"] == "True" => return None,
+            (Ok(_), _) if old_condition["status"] == "True" => return None,
             (Ok(_), Some(warning)) => ("True", NOT_ASKED, warning),
             (Ok(target), None) => ("True", UNKNOWN_NAME, names.unknown_name_warning(target, now)),
         };
         // The message is not compared: replicas of different releases word it differently, and would overwrite each other in a loop.
-        let is_current = old["observedGeneration"].as_i64() == self.generation;
-        if is_current && old["status"] == status && old["reason"] == reason {
+        let is_current = old_condition["observedGeneration"].as_i64() == self.generation;
+        if is_current && old_condition["status"] == status && old_condition["reason"] == reason {
             return None;
         }
-        let since = if old["status"] == status {
-            old["lastTransitionTime"].clone()
+        let transition_time = if old_condition["status"] == status {
+            old_condition["lastTransitionTime"].clone()
         } else {
             rfc3339(now).into()
         };
         let mut condition = json!({
-            "type": ACCEPTED, "status": status, "reason": reason, "message": message, "lastTransitionTime": since,
+            "type": ACCEPTED, "status": status, "reason": reason, "message": message, "lastTransitionTime": transition_time,
         });
         if let Some(generation) = self.generation {
             condition["observedGeneration"] = generation.into();

@@ -50,7 +50,7 @@ impl SudoRequests {
         if !is_request_id(id) {
             return Err(Error::NotFound.into());
         }
-        let object = self.0.api.get_opt(id).await.map_err(failed)?;
+        let object = self.0.api.get_opt(id).await.map_err(to_refusal)?;
         let object = object.ok_or(Error::NotFound)?;
         let request = verify_request(&object, cluster).ok_or(Error::NotFound)?;
         Ok(StoredRequest { request, object })
@@ -66,12 +66,12 @@ impl SudoRequests {
             label_selector: requester.map(|user| format!("{REQUESTER_LABEL}={}", user.subject_id())),
             ..ListParams::default()
         };
-        let mut all = Vec::new();
-        let listed = self
+        let mut requests = Vec::new();
+        let listing = self
             .0
-            .list(parameters, |object| all.extend(verify_request(&object, cluster)));
-        listed.await.map_err(failed)?;
-        Ok(all)
+            .list(parameters, |object| requests.extend(verify_request(&object, cluster)));
+        listing.await.map_err(to_refusal)?;
+        Ok(requests)
     }
 
     pub(crate) async fn create(&self, request: &RoleRequest, cluster: &Cluster) -> Result<(), Refusal> {
@@ -89,7 +89,7 @@ impl SudoRequests {
             .labels_mut()
             .insert(REQUESTER_LABEL.into(), request.requester().subject_id().into());
         let created = self.0.api.create(&PostParams::default(), &object).await;
-        created.map(drop).map_err(failed)
+        created.map(drop).map_err(to_refusal)
     }
 
     pub(crate) async fn replace(
@@ -107,35 +107,35 @@ impl SudoRequests {
         {
             Ok(_) => Ok(WriteOutcome::Done),
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(WriteOutcome::Conflict),
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(to_refusal(error)),
         }
     }
 
     /// Returns when any replica changes the request, or after a few seconds.
-    pub(crate) async fn wait_for_change(&self, old: &StoredRequest) -> Result<(), Refusal> {
-        let parameters = WatchParams::default().fields(&format!("metadata.name={}", old.request.id()));
+    pub(crate) async fn wait_for_change(&self, stored: &StoredRequest) -> Result<(), Refusal> {
+        let parameters = WatchParams::default().fields(&format!("metadata.name={}", stored.request.id()));
         // Watch from the current state: after a few minutes, the object's own resource version is too old for the API server.
         let changes = self
             .0
             .watch(&parameters.timeout(WATCH_TIMEOUT), "0")
             .await
-            .map_err(failed)?;
-        until_newer(&old.object, changes).await.map_err(failed)
+            .map_err(to_refusal)?;
+        wait_for_newer_generation(&stored.object, changes).await.map_err(to_refusal)
     }
 
     /// Deletes old requests. `now` is the API server's time.
     pub(super) async fn sweep(&self, now: i64) -> Result<(), kube::Error> {
-        let mut old = Vec::new();
-        let listed = self.0.list(ListParams::default(), |object| {
+        let mut expired_names = Vec::new();
+        let listing = self.0.list(ListParams::default(), |object| {
             if object
                 .creation_timestamp()
                 .is_some_and(|created| created.0.as_second() < now - MAX_REQUEST_AGE)
             {
-                old.push(object.name_any());
+                expired_names.push(object.name_any());
             }
         });
-        listed.await.map(drop).or_else(ignore_missing)?;
-        for name in old {
+        listing.await.map(drop).or_else(ignore_missing)?;
+        for name in expired_names {
             let deleted = self.0.api.delete(&name, &DeleteParams::default()).await;
             deleted.map(drop).or_else(ignore_missing)?;
         }
@@ -144,7 +144,7 @@ impl SudoRequests {
 }
 
 /// Returns when the watch ends or delivers a newer generation of the object.
-async fn until_newer(
+async fn wait_for_newer_generation(
     old: &DynamicObject,
     changes: impl Stream<Item = Result<WatchChange, kube::Error>>,
 ) -> Result<(), kube::Error> {
@@ -170,7 +170,7 @@ fn ignore_missing(error: kube::Error) -> Result<(), kube::Error> {
     is_missing(&error).then_some(()).ok_or(error)
 }
 
-fn failed(error: kube::Error) -> Refusal {
+fn to_refusal(error: kube::Error) -> Refusal {
     match is_missing(&error) {
         true => Error::NotInstalled(error_message(&error).trim().to_owned()).into(),
         false => Refusal::Internal(format!(
@@ -190,13 +190,13 @@ mod tests {
     #[test]
     fn wakes_on_change_before_watch_ends() {
         let object = |generation: &i64| from_value(json!({"metadata": {"generation": generation}})).unwrap();
-        let wakes = |generations: &[i64]| {
-            let changes = stream::iter(generations).map(|one| Ok(WatchChange::Applied(object(one))));
-            until_newer(&object(&1), changes.chain(stream::pending()))
+        let wakes_after = |generations: &[i64]| {
+            let changes = stream::iter(generations).map(|generation| Ok(WatchChange::Applied(object(generation))));
+            wait_for_newer_generation(&object(&1), changes.chain(stream::pending()))
                 .now_or_never()
                 .is_some()
         };
-        assert!(!wakes(&[1]));
-        assert!(wakes(&[1, 2]));
+        assert!(!wakes_after(&[1]));
+        assert!(wakes_after(&[1, 2]));
     }
 }

@@ -15,7 +15,7 @@ use super::{Store, error_message};
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const SWEEPS_PER_HOUR: u64 = 3600 / SWEEP_INTERVAL.as_secs();
 /// The maximum skew between the local clock and the API server's, in seconds. With a larger skew, nothing is deleted.
-const MAX_OFFSET: i64 = 30;
+const MAX_CLOCK_SKEW: i64 = 30;
 
 /// Errors that abort a sweep.
 #[derive(Debug, thiserror::Error)]
@@ -60,12 +60,12 @@ impl Store {
             let Some(object) = self.resource.api.get_opt(&name).await? else {
                 continue;
             };
-            let document = RevocationObject::new(object);
+            let revocation = RevocationObject::new(object);
             // The revocation may have been extended.
-            if !document.validate().is_ok_and(|checked| checked.is_expired(now)) {
+            if !revocation.validate().is_ok_and(|validated| validated.is_expired(now)) {
                 continue;
             }
-            let parameters = DeleteParams::default().preconditions(document.preconditions());
+            let parameters = DeleteParams::default().preconditions(revocation.preconditions());
             match self.resource.api.delete(&name, &parameters).await {
                 Ok(_) => tracing::info!(name, "deleted an expired revocation"),
                 Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {}
@@ -87,9 +87,9 @@ impl Store {
         let date = response.headers().get(header::DATE);
         let date = date.and_then(|date| OffsetDateTime::parse(date.to_str().ok()?, &Rfc2822).ok());
         let time = date.ok_or(SweepError::MissingDate)?.unix_timestamp();
-        let offset = (self.clock)() - time;
-        if offset.abs() > MAX_OFFSET {
-            return Err(SweepError::ClockSkew(offset));
+        let skew = (self.clock)() - time;
+        if skew.abs() > MAX_CLOCK_SKEW {
+            return Err(SweepError::ClockSkew(skew));
         }
         Ok(time)
     }

@@ -12,7 +12,7 @@ use super::*;
 const NOW: i64 = 1_790_000_000;
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
 
-fn document(spec: serde_json::Value) -> RevocationObject {
+fn revocation_object(spec: serde_json::Value) -> RevocationObject {
     let object = json!({
         "apiVersion": "gatepass.dev/v1alpha1", "kind": "Revocation",
         "metadata": {
@@ -26,17 +26,17 @@ fn document(spec: serde_json::Value) -> RevocationObject {
 
 #[test]
 fn defaults_cutoff_to_creation_time() {
-    let plain = document(json!({"target": {"user": "alice"}}));
-    assert_eq!(plain.validate().unwrap().logged_in_before(), NOW);
-    let explicit = document(json!({"target": {"user": "alice"}, "loggedInBefore": "2026-09-21T14:13:19Z"}));
-    assert_eq!(explicit.validate().unwrap().logged_in_before(), NOW - 1);
+    let without_cutoff = revocation_object(json!({"target": {"user": "alice"}}));
+    assert_eq!(without_cutoff.validate().unwrap().logged_in_before(), NOW);
+    let with_cutoff = revocation_object(json!({"target": {"user": "alice"}, "loggedInBefore": "2026-09-21T14:13:19Z"}));
+    assert_eq!(with_cutoff.validate().unwrap().logged_in_before(), NOW - 1);
 }
 
 #[test]
 fn patches_status_only_when_outdated() {
     let names = IssuedNames::new(NOW);
     names.mark_enforced();
-    let mut ignored = document(json!({"target": {"group": "gatepass:x"}}));
+    let mut ignored = revocation_object(json!({"target": {"group": "gatepass:x"}}));
     let patch = ignored.status_patch(&names, NOW).unwrap();
     assert_eq!(patch["metadata"]["resourceVersion"], "7");
     let condition = &patch["status"]["conditions"][0];
@@ -58,7 +58,7 @@ fn patches_status_only_when_outdated() {
         patch["status"]["conditions"][0]["lastTransitionTime"],
         "2026-09-21T14:13:20Z"
     );
-    let mut valid = document(json!({"target": {"group": "x"}}));
+    let mut valid = revocation_object(json!({"target": {"group": "x"}}));
     valid.status = ignored.status;
     let condition = &valid.status_patch(&names, NOW + 9).unwrap()["status"]["conditions"][0];
     assert_eq!(condition["status"], "True");
@@ -76,10 +76,10 @@ fn status_prefers_replica_that_knows_the_name() {
     not_enforced.add("alice", &[], NOW);
     knows_name.mark_enforced();
     lacks_name.mark_enforced();
-    let mut alice = document(json!({"target": {"user": "alice"}}));
-    let first = |names| alice.status_patch(names, NOW).unwrap()["status"]["conditions"][0]["reason"].clone();
-    assert_eq!(first(&not_enforced), "NotAsked");
-    for (names, written) in [
+    let mut revocation = revocation_object(json!({"target": {"user": "alice"}}));
+    let initial_reason = |names| revocation.status_patch(names, NOW).unwrap()["status"]["conditions"][0]["reason"].clone();
+    assert_eq!(initial_reason(&not_enforced), "NotAsked");
+    for (names, expected_reason) in [
         (&lacks_name, Some("UnknownName")),
         (&lacks_name, None),
         (&not_enforced, None),
@@ -87,20 +87,20 @@ fn status_prefers_replica_that_knows_the_name() {
         (&lacks_name, None),
         (&knows_name, None),
     ] {
-        let patch = alice.status_patch(names, NOW);
+        let patch = revocation.status_patch(names, NOW);
         let reason = patch
             .as_ref()
             .map(|patch| patch["status"]["conditions"][0]["reason"].as_str().unwrap());
-        assert_eq!(reason, written);
+        assert_eq!(reason, expected_reason);
         if let Some(patch) = patch {
-            alice.status = patch["status"].clone();
+            revocation.status = patch["status"].clone();
         }
     }
 }
 
 /// A store backed by the fake API server, with its revocation cache and a manual clock.
 struct Fixture {
-    objects: FakeApiServer,
+    api_server: FakeApiServer,
     store: Arc<Store>,
     revocations: Arc<RevocationCache>,
     time: Arc<AtomicI64>,
@@ -108,13 +108,13 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let objects = FakeApiServer::default();
+        let api_server = FakeApiServer::default();
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
         let time = Arc::new(AtomicI64::new(NOW));
         let clock = Arc::clone(&time);
-        let store = objects.store(&revocations, Arc::new(move || clock.load(Ordering::SeqCst)));
+        let store = api_server.store(&revocations, Arc::new(move || clock.load(Ordering::SeqCst)));
         Self {
-            objects,
+            api_server,
             store: Arc::new(store),
             revocations,
             time,
@@ -122,24 +122,24 @@ impl Fixture {
     }
 
     /// Advances both Tokio's clock and the store's clock.
-    async fn wait(&self, seconds: i64) {
+    async fn advance_clocks(&self, seconds: i64) {
         for _ in 0..seconds {
             tokio::time::sleep(Duration::from_secs(1)).await;
             self.time.fetch_add(1, Ordering::SeqCst);
         }
     }
 
-    fn age(&self) -> Option<i64> {
+    fn cache_age(&self) -> Option<i64> {
         self.revocations.age(self.time.load(Ordering::SeqCst))
     }
 
     fn insert(&self, name: &str, spec: Value) {
         let object = json!({"metadata": {"name": name}, "spec": spec});
-        self.objects.state().insert(name, object);
+        self.api_server.state().insert(name, object);
     }
 
-    fn names(&self) -> Vec<String> {
-        self.objects.state().by_name.keys().cloned().collect()
+    fn stored_names(&self) -> Vec<String> {
+        self.api_server.state().by_name.keys().cloned().collect()
     }
 }
 
@@ -148,45 +148,45 @@ async fn watch_applies_changes() {
     let fixture = Fixture::new();
     fixture.insert("before", json!({"target": {"user": "a"}}));
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    fixture.wait(1).await;
+    fixture.advance_clocks(1).await;
     assert_eq!(fixture.revocations.count(), 1);
     fixture.insert("after", json!({"target": {"user": "b"}}));
-    fixture.wait(3).await;
+    fixture.advance_clocks(3).await;
     assert_eq!(fixture.revocations.count(), 2);
-    fixture.objects.state().delete("before");
-    fixture.wait(3).await;
+    fixture.api_server.state().delete("before");
+    fixture.advance_clocks(3).await;
     assert_eq!(fixture.revocations.count(), 1);
     watch_task.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn view_stays_fresh_without_events() {
+async fn cache_stays_fresh_without_events() {
     let fixture = Fixture::new();
-    assert_eq!(fixture.age(), None);
+    assert_eq!(fixture.cache_age(), None);
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    for (slow, oldest) in [(false, 5), (true, MAX_VIEW_AGE)] {
-        fixture.objects.state().slow = slow;
+    for (slow, max_age) in [(false, 5), (true, MAX_VIEW_AGE)] {
+        fixture.api_server.state().slow = slow;
         for _ in 0..30 {
-            fixture.wait(1).await;
-            assert!(fixture.age().unwrap() <= oldest, "{:?}", fixture.age());
+            fixture.advance_clocks(1).await;
+            assert!(fixture.cache_age().unwrap() <= max_age, "{:?}", fixture.cache_age());
         }
     }
     watch_task.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn view_goes_stale_without_etcd() {
+async fn cache_goes_stale_without_etcd() {
     let fixture = Fixture::new();
     fixture.insert("r", json!({"target": {"user": "a"}}));
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    fixture.wait(10).await;
-    fixture.objects.state().without_etcd = true;
-    fixture.wait(60).await;
-    assert!(fixture.age().unwrap() >= 59, "{:?}", fixture.age());
+    fixture.advance_clocks(10).await;
+    fixture.api_server.state().without_etcd = true;
+    fixture.advance_clocks(60).await;
+    assert!(fixture.cache_age().unwrap() >= 59, "{:?}", fixture.cache_age());
     assert_eq!(fixture.revocations.count(), 1, "known revocations are kept");
-    fixture.objects.state().without_etcd = false;
-    fixture.wait(5).await;
-    assert!(fixture.age().unwrap() <= 5, "{:?}", fixture.age());
+    fixture.api_server.state().without_etcd = false;
+    fixture.advance_clocks(5).await;
+    assert!(fixture.cache_age().unwrap() <= 5, "{:?}", fixture.cache_age());
     watch_task.abort();
 }
 
@@ -197,25 +197,25 @@ async fn relists_after_interrupted_watch() {
         fixture.insert(&number.to_string(), json!({"target": {"user": "a"}}));
     }
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    fixture.wait(10).await;
-    let lists = |fixture: &Fixture| {
-        let requests = fixture.objects.requests();
-        requests.iter().filter(|one| *one == "GET revocations").count()
+    fixture.advance_clocks(10).await;
+    let take_list_count = |fixture: &Fixture| {
+        let requests = fixture.api_server.requests();
+        requests.iter().filter(|request| *request == "GET revocations").count()
     };
-    lists(&fixture);
-    fixture.objects.state().cuts_watches = true;
-    fixture.wait(30).await;
+    take_list_count(&fixture);
+    fixture.api_server.state().interrupts_watches = true;
+    fixture.advance_clocks(30).await;
     // Each round has two lists: the consistent read during the watch, and the relist after the failure. A list this large is followed
     // by the long retry delay.
-    let lists = lists(&fixture);
-    assert!((9..=17).contains(&lists), "{lists}");
+    let list_count = take_list_count(&fixture);
+    assert!((9..=17).contains(&list_count), "{list_count}");
     {
-        let mut held = fixture.objects.state();
-        held.broken = true;
-        held.cuts_watches = true;
+        let mut state = fixture.api_server.state();
+        state.broken = true;
+        state.interrupts_watches = true;
     }
-    fixture.wait(30).await;
-    assert!(fixture.age().unwrap() >= 28, "{:?}", fixture.age());
+    fixture.advance_clocks(30).await;
+    assert!(fixture.cache_age().unwrap() >= 28, "{:?}", fixture.cache_age());
     let cause = fixture
         .store
         .revocations
@@ -226,19 +226,19 @@ async fn relists_after_interrupted_watch() {
 
 #[tokio::test(start_paused = true)]
 async fn recovers_from_outage_within_two_seconds() {
-    for outage in 10..15 {
+    for outage_seconds in 10..15 {
         let fixture = Fixture::new();
         let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-        fixture.wait(5).await;
+        fixture.advance_clocks(5).await;
         let set_outage = |is_down| {
-            let mut held = fixture.objects.state();
-            (held.broken, held.cuts_watches) = (is_down, is_down);
+            let mut state = fixture.api_server.state();
+            (state.broken, state.interrupts_watches) = (is_down, is_down);
         };
         set_outage(true);
-        fixture.wait(outage).await;
+        fixture.advance_clocks(outage_seconds).await;
         set_outage(false);
-        fixture.wait(2).await;
-        assert!(fixture.age().unwrap() <= 2, "{outage}: {:?}", fixture.age());
+        fixture.advance_clocks(2).await;
+        assert!(fixture.cache_age().unwrap() <= 2, "{outage_seconds}: {:?}", fixture.cache_age());
         watch_task.abort();
     }
 }
@@ -246,12 +246,12 @@ async fn recovers_from_outage_within_two_seconds() {
 #[tokio::test(start_paused = true)]
 async fn sees_revocations_while_watches_are_rejected() {
     let fixture = Fixture::new();
-    fixture.objects.state().initializing = true;
+    fixture.api_server.state().initializing = true;
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    for revoked in 1..20 {
-        fixture.insert(&revoked.to_string(), json!({"target": {"user": "a"}}));
-        fixture.wait(2).await;
-        assert_eq!(fixture.revocations.count(), revoked);
+    for count in 1..20 {
+        fixture.insert(&count.to_string(), json!({"target": {"user": "a"}}));
+        fixture.advance_clocks(2).await;
+        assert_eq!(fixture.revocations.count(), count);
     }
     watch_task.abort();
 }
@@ -259,25 +259,25 @@ async fn sees_revocations_while_watches_are_rejected() {
 #[tokio::test(start_paused = true)]
 async fn logs_only_persistent_errors() {
     let log = tempfile::NamedTempFile::new().unwrap();
-    let lines = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
+    let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
     // With only one dispatcher, tracing caches a log statement as disabled if another test's thread reaches it first.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    let _logging = tracing::subscriber::set_default(lines.finish());
-    let errors = || {
+    let _second_dispatcher = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let error_count = || {
         let log = std::fs::read_to_string(log.path()).unwrap();
         log.lines().filter(|line| line.contains("ERROR")).count()
     };
     let fixture = Fixture::new();
-    fixture.objects.state().initializing = true;
+    fixture.api_server.state().initializing = true;
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    fixture.wait(4).await;
-    fixture.objects.state().initializing = false;
-    fixture.wait(5).await;
-    assert!(fixture.age().is_some());
-    assert_eq!(errors(), 0);
-    fixture.objects.state().initializing = true;
-    fixture.wait(30).await;
-    assert_eq!(errors(), 1);
+    fixture.advance_clocks(4).await;
+    fixture.api_server.state().initializing = false;
+    fixture.advance_clocks(5).await;
+    assert!(fixture.cache_age().is_some());
+    assert_eq!(error_count(), 0);
+    fixture.api_server.state().initializing = true;
+    fixture.advance_clocks(30).await;
+    assert_eq!(error_count(), 1);
     watch_task.abort();
 }
 
@@ -288,11 +288,11 @@ async fn relists_after_etcd_restore() {
         fixture.insert(name, json!({"target": {"user": name}}));
     }
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    fixture.wait(5).await;
+    fixture.advance_clocks(5).await;
     assert_eq!(fixture.revocations.count(), 3);
-    *fixture.objects.state() = Default::default();
+    *fixture.api_server.state() = Default::default();
     fixture.insert("a", json!({"target": {"user": "a"}}));
-    fixture.wait(8).await;
+    fixture.advance_clocks(8).await;
     assert_eq!(fixture.revocations.count(), 1);
     watch_task.abort();
 }
@@ -302,28 +302,28 @@ async fn counts_invalid_revocations() {
     let fixture = Fixture::new();
     fixture.insert("reserved", json!({"target": {"user": "system:a"}}));
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    fixture.wait(1).await;
+    fixture.advance_clocks(1).await;
     assert_eq!(
         (fixture.revocations.invalid_count(), fixture.revocations.count()),
         (1, 0)
     );
     fixture.insert("b", json!(7));
-    fixture.wait(3).await;
+    fixture.advance_clocks(3).await;
     assert_eq!(fixture.revocations.invalid_count(), 2);
     fixture.insert("b", json!({"target": {"user": "b"}}));
-    fixture.wait(3).await;
+    fixture.advance_clocks(3).await;
     assert_eq!(
         (fixture.revocations.invalid_count(), fixture.revocations.count()),
         (1, 1)
     );
-    fixture.objects.state().delete("reserved");
-    fixture.wait(3).await;
+    fixture.api_server.state().delete("reserved");
+    fixture.advance_clocks(3).await;
     assert_eq!(fixture.revocations.invalid_count(), 0);
     watch_task.abort();
 }
 
-fn alice(before: &str) -> RevocationSpec {
-    serde_json::from_value(json!({"target": {"user": "alice"}, "loggedInBefore": before})).unwrap()
+fn spec_for_alice(cutoff: &str) -> RevocationSpec {
+    serde_json::from_value(json!({"target": {"user": "alice"}, "loggedInBefore": cutoff})).unwrap()
 }
 
 const EARLIER: &str = "2026-09-21T14:13:10Z";
@@ -332,61 +332,61 @@ const LATER: &str = "2026-09-21T14:13:30Z";
 #[tokio::test]
 async fn put_applies_immediately_to_one_object() {
     let Fixture {
-        objects,
+        api_server,
         store,
         revocations,
         ..
     } = Fixture::new();
-    let before = || objects.revocations()[0].spec.logged_in_before.clone().unwrap();
-    store.put("a", &alice(EARLIER)).await.unwrap();
-    assert_eq!(revocations.count(), 1, "before the watch delivers it");
-    assert_eq!(objects.requests(), ["POST revocations"]);
-    store.put("a", &alice(EARLIER)).await.unwrap();
+    let stored_cutoff = || api_server.revocations()[0].spec.logged_in_before.clone().unwrap();
+    store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
+    assert_eq!(revocations.count(), 1, "the revocation must apply before the watch delivers it");
+    assert_eq!(api_server.requests(), ["POST revocations"]);
+    store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
     assert_eq!(
-        objects.requests(),
+        api_server.requests(),
         ["POST revocations", "GET a"],
-        "the status is already up to date"
+        "an unchanged revocation must not be written again"
     );
 
     // Another client updates the object concurrently, twice.
-    objects.state().conflicts = 2;
-    store.put("a", &alice(LATER)).await.unwrap();
-    let requests = objects.requests();
+    api_server.state().conflicts = 2;
+    store.put("a", &spec_for_alice(LATER)).await.unwrap();
+    let requests = api_server.requests();
     assert_eq!(
-        requests.iter().filter(|one| *one == "PUT a").count(),
+        requests.iter().filter(|request| *request == "PUT a").count(),
         3,
         "{requests:?}"
     );
-    assert_eq!(before(), LATER);
-    store.put("a", &alice(EARLIER)).await.unwrap();
-    assert_eq!(before(), LATER, "never less");
+    assert_eq!(stored_cutoff(), LATER);
+    store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
+    assert_eq!(stored_cutoff(), LATER, "the cutoff must not move backwards");
     assert_eq!(revocations.count(), 1);
 
     // The write fails if an object with that name has a different target.
-    let bob: RevocationSpec = serde_json::from_value(json!({"target": {"user": "bob"}})).unwrap();
-    let refused = store.put("a", &bob).await.unwrap_err();
-    assert!(matches!(refused, WriteError::TargetMismatch(_)), "{refused}");
+    let spec_for_bob: RevocationSpec = serde_json::from_value(json!({"target": {"user": "bob"}})).unwrap();
+    let error = store.put("a", &spec_for_bob).await.unwrap_err();
+    assert!(matches!(error, WriteError::TargetMismatch(_)), "{error}");
     // It also fails if every attempt conflicts.
-    objects.state().conflicts = usize::MAX;
-    let even_later = alice("2026-09-21T14:13:40Z");
-    let refused = store.put("a", &even_later).await.unwrap_err();
-    assert!(matches!(refused, WriteError::Conflict(_)), "{refused}");
+    api_server.state().conflicts = usize::MAX;
+    let even_later = spec_for_alice("2026-09-21T14:13:40Z");
+    let error = store.put("a", &even_later).await.unwrap_err();
+    assert!(matches!(error, WriteError::Conflict(_)), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn relist_reconciles_concurrent_writes() {
     let fixture = Fixture::new();
-    fixture.objects.state().slow = true;
-    let (statuses, _waiting) = mpsc::channel(STATUS_QUEUE_SIZE);
+    fixture.api_server.state().slow = true;
+    let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
     let write = async {
-        fixture.store.put("deleted", &alice(EARLIER)).await.unwrap();
-        fixture.objects.state().delete("deleted");
+        fixture.store.put("deleted", &spec_for_alice(EARLIER)).await.unwrap();
+        fixture.api_server.state().delete("deleted");
         // After 1.5 s, the API server has read the list, but its response has not arrived.
         tokio::time::sleep(Duration::from_millis(1500)).await;
-        fixture.store.put("late", &alice(EARLIER)).await.unwrap();
+        fixture.store.put("late", &spec_for_alice(EARLIER)).await.unwrap();
     };
-    let (read, ()) = tokio::join!(fixture.store.read_all(&statuses), write);
-    read.unwrap();
+    let (relist_result, ()) = tokio::join!(fixture.store.relist(&status_queue), write);
+    relist_result.unwrap();
     assert_eq!(fixture.revocations.count(), 1);
 }
 
@@ -399,24 +399,24 @@ fn merge_never_narrows_a_revocation() {
         reason: Some("old".into()),
         expires_at: Some("2026-09-21T15:00:00Z".into()),
     };
-    let merged = |before: &str, expires: Option<&str>| {
+    let merge_with = |cutoff: &str, expiry: Option<&str>| {
         let new = RevocationSpec {
-            logged_in_before: Some(before.into()),
+            logged_in_before: Some(cutoff.into()),
             block_issuance: false,
             reason: None,
-            expires_at: expires.map(str::to_owned),
+            expires_at: expiry.map(str::to_owned),
             ..old.clone()
         };
         let [old, new] = [&old, &new].map(|spec| ValidRevocation::new(spec, None).unwrap());
         write::merge(&old, &new)
     };
-    assert_eq!(merged("2026-09-21T14:13:10Z", Some("2026-09-21T14:30:00Z")), None);
-    let both = merged("2026-09-21T14:13:20Z", Some("2026-09-21T14:30:00Z")).unwrap();
-    assert_eq!(both.logged_in_before.as_deref(), Some("2026-09-21T14:13:20Z"));
-    assert_eq!(both.expires_at.as_deref(), Some("2026-09-21T15:00:00Z"));
-    assert!(both.block_issuance);
-    assert_eq!(both.reason.as_deref(), Some("old"));
-    let permanent = merged("2026-09-21T14:13:10Z", None).unwrap();
+    assert_eq!(merge_with("2026-09-21T14:13:10Z", Some("2026-09-21T14:30:00Z")), None);
+    let widened = merge_with("2026-09-21T14:13:20Z", Some("2026-09-21T14:30:00Z")).unwrap();
+    assert_eq!(widened.logged_in_before.as_deref(), Some("2026-09-21T14:13:20Z"));
+    assert_eq!(widened.expires_at.as_deref(), Some("2026-09-21T15:00:00Z"));
+    assert!(widened.block_issuance);
+    assert_eq!(widened.reason.as_deref(), Some("old"));
+    let permanent = merge_with("2026-09-21T14:13:10Z", None).unwrap();
     assert_eq!(permanent.expires_at, None);
 }
 
@@ -425,7 +425,7 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
     let fixture = Fixture::new();
     let (soon, session) = ("2026-09-21T14:14:20Z", format!("{ID}-{ID}"));
     for (name, spec) in [
-        ("ends", json!({"target": {"user": "a"}, "expiresAt": soon})),
+        ("expiring", json!({"target": {"user": "a"}, "expiresAt": soon})),
         ("extended", json!({"target": {"user": "b"}, "expiresAt": soon})),
         (
             "later",
@@ -440,31 +440,31 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
     ] {
         fixture.insert(name, spec);
     }
-    let (statuses, _waiting) = mpsc::channel(STATUS_QUEUE_SIZE);
-    fixture.store.read_all(&statuses).await.unwrap();
-    let sweep = async |seconds: i64| {
+    let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
+    fixture.store.relist(&status_queue).await.unwrap();
+    let sweep_at = async |seconds: i64| {
         fixture.time.store(NOW + seconds, Ordering::SeqCst);
         fixture.store.sweep().await.unwrap();
     };
-    fixture.objects.requests();
-    sweep(59).await;
-    assert_eq!(fixture.objects.requests(), ["GET version"], "nothing has expired");
+    fixture.api_server.requests();
+    sweep_at(59).await;
+    assert_eq!(fixture.api_server.requests(), ["GET version"], "nothing has expired");
     // Two revocations change: one before the sweep reads it, and one after.
     fixture.insert("extended", json!({"target": {"user": "b"}}));
-    fixture.objects.state().conflicts = 1;
-    sweep(60).await;
+    fixture.api_server.state().conflicts = 1;
+    sweep_at(60).await;
     assert_eq!(
-        fixture.names(),
-        ["ends", "extended", "ignored", "later", "never", "session"]
+        fixture.stored_names(),
+        ["expiring", "extended", "ignored", "later", "never", "session"]
     );
-    sweep(60).await;
+    sweep_at(60).await;
     assert_eq!(
-        fixture.names(),
+        fixture.stored_names(),
         ["extended", "ignored", "later", "never", "session"]
     );
     // This is the maximum session lifetime.
-    sweep(30 * 24 * 3600).await;
-    assert_eq!(fixture.names(), ["extended", "ignored", "never"]);
+    sweep_at(30 * 24 * 3600).await;
+    assert_eq!(fixture.stored_names(), ["extended", "ignored", "never"]);
 }
 
 #[tokio::test]
@@ -474,23 +474,23 @@ async fn sweep_requires_agreeing_clocks() {
         "r",
         json!({"target": {"user": "a"}, "expiresAt": "2026-09-21T14:14:20Z"}),
     );
-    let (statuses, _waiting) = mpsc::channel(STATUS_QUEUE_SIZE);
-    fixture.store.read_all(&statuses).await.unwrap();
-    const AHEAD: i64 = 13 * 3600;
+    let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
+    fixture.store.relist(&status_queue).await.unwrap();
+    const SKEW: i64 = 13 * 3600;
     // Either the replica's clock or the API server's is ahead.
-    for (time, replica_is_ahead) in [(NOW + AHEAD, AHEAD), (NOW, -AHEAD)] {
+    for (time, clock_skew) in [(NOW + SKEW, SKEW), (NOW, -SKEW)] {
         fixture.time.store(time, Ordering::SeqCst);
-        fixture.objects.state().clock_skew = replica_is_ahead;
-        let cause = fixture.store.sweep().await.unwrap_err();
+        fixture.api_server.state().clock_skew = clock_skew;
+        let error = fixture.store.sweep().await.unwrap_err();
         assert!(
-            matches!(cause, SweepError::ClockSkew(skew) if skew == replica_is_ahead),
-            "{cause}"
+            matches!(error, SweepError::ClockSkew(skew) if skew == clock_skew),
+            "{error}"
         );
-        assert_eq!(fixture.names(), ["r"]);
+        assert_eq!(fixture.stored_names(), ["r"]);
     }
-    fixture.time.store(NOW + AHEAD, Ordering::SeqCst);
-    fixture.objects.state().clock = None;
-    let cause = fixture.store.sweep().await.unwrap_err();
-    assert!(matches!(cause, SweepError::MissingDate), "{cause}");
-    assert_eq!(fixture.names(), ["r"]);
+    fixture.time.store(NOW + SKEW, Ordering::SeqCst);
+    fixture.api_server.state().clock = None;
+    let error = fixture.store.sweep().await.unwrap_err();
+    assert!(matches!(error, SweepError::MissingDate), "{error}");
+    assert_eq!(fixture.stored_names(), ["r"]);
 }

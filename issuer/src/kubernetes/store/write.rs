@@ -11,18 +11,18 @@ use serde_json::json;
 use super::revocation_object::RevocationObject;
 use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
 
-const PREFIX: &str = "the revocation could not be written";
+const ERROR_PREFIX: &str = "the revocation could not be written";
 
 /// Errors from writing a revocation.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    #[error("{PREFIX}: {}", error_message(.0))]
+    #[error("{ERROR_PREFIX}: {}", error_message(.0))]
     Api(#[from] kube::Error),
-    #[error("{PREFIX}: {0}")]
+    #[error("{ERROR_PREFIX}: {0}")]
     Invalid(String),
-    #[error("{PREFIX}: a Revocation named {0} already exists with a different target")]
+    #[error("{ERROR_PREFIX}: a Revocation named {0} already exists with a different target")]
     TargetMismatch(String),
-    #[error("{PREFIX}: the Revocation {0} was modified concurrently on every attempt; try again")]
+    #[error("{ERROR_PREFIX}: the Revocation {0} was modified concurrently on every attempt; try again")]
     Conflict(String),
 }
 
@@ -42,8 +42,8 @@ impl Store {
         let _lock;
         // A repeated logout of the same session creates no new object, so the limit does not apply.
         if self.revocations.count_sessions(session) == 0 {
-            let first = session.bytes().next().unwrap_or_default();
-            _lock = self.logouts[usize::from(first) % self.logouts.len()].lock().await;
+            let first_byte = session.bytes().next().unwrap_or_default();
+            _lock = self.logout_locks[usize::from(first_byte) % self.logout_locks.len()].lock().await;
             logout.check_limit(&self.revocations)?;
         }
         Ok(self.put(&revocation.name, &revocation.spec).await?)
@@ -59,7 +59,7 @@ impl Store {
             let object =
                 serde_json::from_value(object).map_err(|error| WriteError::Invalid(error.to_string()))?;
             match self.resource.api.create(&PostParams::default(), &object).await {
-                Ok(stored) => return self.written(stored),
+                Ok(stored) => return self.apply_locally(stored),
                 Err(kube::Error::Api(status)) if status.is_already_exists() => {}
                 Err(error) => return Err(error.into()),
             }
@@ -76,7 +76,7 @@ impl Store {
                 .validate()
                 .map_or(Some(spec.clone()), |old| merge(&old, &new));
             let Some(merged) = merged else {
-                return self.written(old);
+                return self.apply_locally(old);
             };
             // `old` carries its resource version, so this write fails if another client has changed the object.
             old.data["spec"] = json!(merged);
@@ -86,7 +86,7 @@ impl Store {
                 .replace(name, &PostParams::default(), &old)
                 .await
             {
-                Ok(stored) => return self.written(stored),
+                Ok(stored) => return self.apply_locally(stored),
                 Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
                 Err(error) => return Err(error.into()),
             }
@@ -95,14 +95,14 @@ impl Store {
     }
 
     /// Applies the revocation on this replica immediately, without waiting for the watch.
-    fn written(&self, object: DynamicObject) -> Result<(), WriteError> {
-        let document = RevocationObject::new(object);
-        let checked = document.validate().map_err(WriteError::Invalid)?;
+    fn apply_locally(&self, object: DynamicObject) -> Result<(), WriteError> {
+        let revocation = RevocationObject::new(object);
+        let validated = revocation.validate().map_err(WriteError::Invalid)?;
         let mut pending = self.pending_writes();
         self.revocations
-            .update(|view| view.insert(&document.name, &checked));
-        if let Some(documents) = &mut *pending {
-            documents.push(document);
+            .update(|view| view.insert(&revocation.name, &validated));
+        if let Some(writes) = &mut *pending {
+            writes.push(revocation);
         }
         Ok(())
     }
@@ -110,13 +110,13 @@ impl Store {
 
 /// Returns a revocation that denies everything that `old` or `new` denies, or `None` if `old` already does.
 pub(super) fn merge(old: &ValidRevocation<'_>, new: &ValidRevocation<'_>) -> Option<RevocationSpec> {
-    let before = old.logged_in_before().max(new.logged_in_before());
-    let end = old
+    let cutoff = old.logged_in_before().max(new.logged_in_before());
+    let expiry = old
         .expires_at()
         .zip(new.expires_at())
         .map(|(old, new)| old.max(new));
-    let blocks = old.spec().block_issuance || new.spec().block_issuance;
-    if (before, end, blocks)
+    let blocks_issuance = old.spec().block_issuance || new.spec().block_issuance;
+    if (cutoff, expiry, blocks_issuance)
         == (
             old.logged_in_before(),
             old.expires_at(),
@@ -127,9 +127,9 @@ pub(super) fn merge(old: &ValidRevocation<'_>, new: &ValidRevocation<'_>) -> Opt
     }
     Some(RevocationSpec {
         target: new.spec().target.clone(),
-        logged_in_before: Some(rfc3339(before)),
-        block_issuance: blocks,
+        logged_in_before: Some(rfc3339(cutoff)),
+        block_issuance: blocks_issuance,
         reason: new.spec().reason.clone().or_else(|| old.spec().reason.clone()),
-        expires_at: end.map(rfc3339),
+        expires_at: expiry.map(rfc3339),
     })
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::notifications::QUEUE_SIZE;
 use crate::routes::tests::{NOW, TestIssuer};
 
-fn status(code: u16, retry_after: Option<u64>) -> Failure {
+fn status_failure(code: u16, retry_after: Option<u64>) -> Failure {
     Failure::Status {
         status: code.try_into().unwrap(),
         retry_after: retry_after.map(Duration::from_secs),
@@ -15,14 +15,14 @@ fn status(code: u16, retry_after: Option<u64>) -> Failure {
 
 /// Delivers a new message to a receiver that returns `failures` in order and then succeeds. Returns the time of each attempt in seconds,
 /// and the result.
-async fn deliver(schedule: &mut Schedule, failures: &[Failure]) -> (Vec<u64>, Result<(), Undelivered>) {
-    let (start, mut seconds, mut failures) = (Instant::now(), Vec::new(), failures.iter().cloned());
+async fn deliver(schedule: &mut Schedule, failures: &[Failure]) -> (Vec<u64>, Result<(), DeliveryError>) {
+    let (start, mut attempt_times, mut failures) = (Instant::now(), Vec::new(), failures.iter().cloned());
     let attempt = || {
-        seconds.push(start.elapsed().as_secs());
+        attempt_times.push(start.elapsed().as_secs());
         ready(failures.next().map_or(Ok(()), Err))
     };
     let result = schedule.deliver(start, &Metrics::default(), attempt).await;
-    (seconds, result)
+    (attempt_times, result)
 }
 
 #[tokio::test(start_paused = true)]
@@ -34,15 +34,15 @@ async fn sends_one_message_a_second() {
 
 #[tokio::test(start_paused = true)]
 async fn backs_off_and_gives_up() {
-    let down = Failure::NoResponse("connection refused".into());
-    let (seconds, result) = deliver(&mut Schedule::new(), &vec![down.clone(); 99]).await;
-    assert_eq!(seconds, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303, 363]);
-    assert_eq!(result, Err(Undelivered::TooManyAttempts(down)));
+    let failure = Failure::NoResponse("connection refused".into());
+    let (attempt_times, result) = deliver(&mut Schedule::new(), &vec![failure.clone(); 99]).await;
+    assert_eq!(attempt_times, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303, 363]);
+    assert_eq!(result, Err(DeliveryError::TooManyAttempts(failure)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn obeys_retry_after() {
-    let failures = [status(429, Some(30)), status(503, Some(0)), status(408, None)];
+    let failures = [status_failure(429, Some(30)), status_failure(503, Some(0)), status_failure(408, None)];
     assert_eq!(
         deliver(&mut Schedule::new(), &failures).await,
         (vec![0, 30, 32, 36], Ok(()))
@@ -52,10 +52,10 @@ async fn obeys_retry_after() {
 #[tokio::test(start_paused = true)]
 async fn bounds_retry_after_and_applies_it_to_later_messages() {
     let mut schedule = Schedule::new();
-    let forever = [status(429, Some(u64::MAX))];
+    let endless_rate_limit = [status_failure(429, Some(u64::MAX))];
     assert_eq!(
-        deliver(&mut schedule, &forever).await,
-        (vec![0], Err(Undelivered::Expired))
+        deliver(&mut schedule, &endless_rate_limit).await,
+        (vec![0], Err(DeliveryError::Expired))
     );
     tokio::time::advance(Duration::from_mins(5)).await;
     assert_eq!(deliver(&mut schedule, &[]).await, (vec![600], Ok(())));
@@ -64,9 +64,9 @@ async fn bounds_retry_after_and_applies_it_to_later_messages() {
 #[tokio::test(start_paused = true)]
 async fn does_not_retry_rejections_or_redirects() {
     for code in [302, 400, 403, 404, 410] {
-        let expected = (vec![0], Err(Undelivered::Rejected(status(code, None))));
+        let expected = (vec![0], Err(DeliveryError::Rejected(status_failure(code, None))));
         assert_eq!(
-            deliver(&mut Schedule::new(), &[status(code, None)]).await,
+            deliver(&mut Schedule::new(), &[status_failure(code, None)]).await,
             expected
         );
     }
@@ -76,7 +76,7 @@ fn issuer() -> TestIssuer {
     TestIssuer::configured(|yaml| yaml + "\nnotifications: {format: slack, urlFile: missing}\n")
 }
 
-fn break_glass(issuer: &TestIssuer, credential_id: &str) -> Message {
+fn break_glass_message(issuer: &TestIssuer, credential_id: &str) -> Message {
     Message::for_break_glass(
         &Event::default(),
         credential_id,
@@ -88,10 +88,10 @@ fn break_glass(issuer: &TestIssuer, credential_id: &str) -> Message {
 #[tokio::test]
 async fn role_requests_cannot_displace_break_glass() {
     let mut issuer = issuer();
-    let (app, mut role) = (&issuer.app, break_glass(&issuer, "a"));
-    role.kind = Kind::Requested;
+    let (app, mut role_message) = (&issuer.app, break_glass_message(&issuer, "a"));
+    role_message.kind = Kind::Requested;
     for _ in 0..=QUEUE_SIZE {
-        app.notifier.enqueue(&app.notifier.roles, |_| Some(role.clone()));
+        app.notifier.enqueue(&app.notifier.role_queue, |_| Some(role_message.clone()));
     }
     app.notifier.break_glass_used(&Event::default(), "a", NOW);
     let metrics = app.metrics.render(&app.revocations, NOW);
@@ -104,22 +104,22 @@ async fn role_requests_cannot_displace_break_glass() {
 async fn first_claim_sends_break_glass_message() {
     let issuer = issuer();
     for (credential_id, expected) in [("a", false), ("a", true), ("b", false)] {
-        let message = break_glass(&issuer, credential_id);
+        let message = break_glass_message(&issuer, credential_id);
         assert_eq!(
             is_sent_by_other_replica(&issuer.app.store, &message).await,
             expected
         );
     }
     issuer.api_server.state().broken = true;
-    assert!(!is_sent_by_other_replica(&issuer.app.store, &break_glass(&issuer, "a")).await);
+    assert!(!is_sent_by_other_replica(&issuer.app.store, &break_glass_message(&issuer, "a")).await);
 }
 
 #[tokio::test]
 async fn message_id_depends_on_marker_key() {
-    let (one, other) = (issuer(), issuer());
-    let id = |issuer: &TestIssuer| issuer.app.config.load().cluster.id.clone();
-    let (from, to) = (id(&other), id(&one));
-    other.reload(|yaml| yaml.replace(&from, &to));
-    assert_eq!(id(&one), id(&other));
-    assert_ne!(break_glass(&one, "a").id, break_glass(&other, "a").id);
+    let (first, second) = (issuer(), issuer());
+    let cluster_id = |issuer: &TestIssuer| issuer.app.config.load().cluster.id.clone();
+    let (old_id, new_id) = (cluster_id(&second), cluster_id(&first));
+    second.reload(|yaml| yaml.replace(&old_id, &new_id));
+    assert_eq!(cluster_id(&first), cluster_id(&second));
+    assert_ne!(break_glass_message(&first, "a").id, break_glass_message(&second, "a").id);
 }

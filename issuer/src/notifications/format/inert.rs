@@ -18,10 +18,10 @@ impl Inert {
     pub(super) fn text(text: &str) -> Self {
         let text = sanitize(text, MAX_LEN);
         let (mut inert, mut previous) = (String::new(), ' ');
-        let following = text.chars().skip(1).chain([' ']);
-        for (c, next) in text.chars().zip(following) {
+        let next_chars = text.chars().skip(1).chain([' ']);
+        for (c, next) in text.chars().zip(next_chars) {
             let is_inside_word = !previous.is_whitespace() && !next.is_whitespace();
-            let is_active = match c {
+            let needs_brackets = match c {
                 '@' => true,
                 // Defang the colon of a URL scheme, but not the one in a time of day.
                 ':' => is_inside_word && !(previous.is_ascii_digit() && next.is_ascii_digit()),
@@ -29,7 +29,7 @@ impl Inert {
                 _ => DOTS.contains(&c) && is_inside_word && next.is_alphabetic(),
             };
             match c {
-                _ if is_active => inert.extend(['[', c, ']']),
+                _ if needs_brackets => inert.extend(['[', c, ']']),
                 '<' => inert.push('‹'),
                 '>' => inert.push('›'),
                 '`' => inert.push('\''),
@@ -50,8 +50,8 @@ impl Inert {
             '@' => previous.is_ascii_alphanumeric(),
             _ => c.is_alphanumeric() || " ,._-+:=".contains(c),
         };
-        let mut with_previous = [' '].into_iter().chain(name.chars()).zip(name.chars());
-        match with_previous.all(is_ordinary) {
+        let mut char_pairs = [' '].into_iter().chain(name.chars()).zip(name.chars());
+        match char_pairs.all(is_ordinary) {
             true => Self(sanitize(name, MAX_LEN).into_owned()),
             false => Self::text(name),
         }

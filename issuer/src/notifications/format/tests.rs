@@ -17,20 +17,20 @@ fn role_message(changes: Value) -> Message {
         request[name] = value.clone();
     }
     let request: SudoRequest = serde_json::from_value(request).unwrap();
-    named(Message::for_role(&request, &TestIssuer::new().app.config.load().cluster, NOW).unwrap())
+    with_prod_cluster(Message::for_role(&request, &TestIssuer::new().app.config.load().cluster, NOW).unwrap())
 }
 
-fn named(mut message: Message) -> Message {
+fn with_prod_cluster(mut message: Message) -> Message {
     (message.data.cluster.id, message.data.cluster.name) = ("prod-1".into(), "prod".into());
     message
 }
 
-fn parsed(message: &Message, format: NotificationFormat) -> Value {
+fn parsed_body(message: &Message, format: NotificationFormat) -> Value {
     serde_json::from_str(&body(message, format)).unwrap()
 }
 
 fn slack_text(message: &Message) -> String {
-    parsed(message, NotificationFormat::Slack)["text"]
+    parsed_body(message, NotificationFormat::Slack)["text"]
         .as_str()
         .unwrap()
         .to_owned()
@@ -67,8 +67,8 @@ async fn slack_shows_decisions() {
     Approved by: `bob`
     Expires: `2026-09-21T14:43:20Z`
     ");
-    let denied = slack_text(&role_message(json!({"state": "denied", "deniedBy": "@here"})));
-    assert!(denied.ends_with("Denied by: `[@]here`"), "{denied}");
+    let denial_text = slack_text(&role_message(json!({"state": "denied", "deniedBy": "@here"})));
+    assert!(denial_text.ends_with("Denied by: `[@]here`"), "{denial_text}");
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn slack_shows_break_glass_with_peer_address() {
     event.source_ips = vec!["192.0.2.66".into(), "192.0.2.1".into()];
     let active = TestIssuer::new().app.config.load_full();
     let message = Message::for_break_glass(&event, "X509SHA256=ab12", &active.cluster, NOW);
-    assert_snapshot!(slack_text(&named(message)), @r"
+    assert_snapshot!(slack_text(&with_prod_cluster(message)), @r"
     *Break-glass access used*
     User: `break-glass:alice`
     Cluster: `prod`
@@ -90,7 +90,7 @@ async fn slack_shows_break_glass_with_peer_address() {
 
 #[tokio::test]
 async fn teams_keeps_values_out_of_markdown() {
-    let body = parsed(&role_message(json!({})), NotificationFormat::Teams);
+    let body = parsed_body(&role_message(json!({})), NotificationFormat::Teams);
     let attachment = &body["attachments"][0];
     assert_eq!(body["type"], "message");
     assert_eq!(
@@ -113,9 +113,10 @@ async fn teams_keeps_values_out_of_markdown() {
 
 #[tokio::test]
 async fn largest_card_fits_teams_limit() {
-    let long = "@".repeat(50_000);
+    let long_text = "@".repeat(50_000);
     let message = role_message(json!({
-        "user": long, "reason": long, "approvers": [long], "approvedBy": [long], "deniedBy": long, "state": "denied",
+        "user": long_text, "reason": long_text, "approvers": [long_text], "approvedBy": [long_text],
+        "deniedBy": long_text, "state": "denied",
     }));
     assert!(body(&message, NotificationFormat::Teams).len() < 20_000);
 }
@@ -133,7 +134,7 @@ async fn json_has_unmodified_values() {
         },
     });
     assert_eq!(
-        parsed(&role_message(json!({})), NotificationFormat::Json),
+        parsed_body(&role_message(json!({})), NotificationFormat::Json),
         expected
     );
 }

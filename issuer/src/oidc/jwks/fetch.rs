@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use crate::https;
 
 /// The maximum document size in bytes, far above any realistic document.
-const MAX_DOCUMENT: usize = 512 * 1024;
+const MAX_DOCUMENT_LEN: usize = 512 * 1024;
 
 /// Fetches one provider's keys over HTTPS, without following redirects.
 #[derive(Debug)]
@@ -45,9 +45,9 @@ pub enum FetchError {
 
 /// Returns `scopes_supported` from the provider's metadata, if present.
 pub(crate) fn supported_scopes(metadata: &Map<String, Value>) -> Option<Vec<String>> {
-    let known = metadata.get("scopes_supported")?.as_array()?;
+    let scopes = metadata.get("scopes_supported")?.as_array()?;
     Some(
-        known
+        scopes
             .iter()
             .filter_map(Value::as_str)
             .map(str::to_owned)
@@ -56,9 +56,9 @@ pub(crate) fn supported_scopes(metadata: &Map<String, Value>) -> Option<Vec<Stri
 }
 
 impl Fetcher {
-    /// Trusts only the CAs in `cas` (PEM), or the system's CAs if it is `None`.
-    pub fn new(issuer: &str, cas: Option<&str>) -> Result<Self, ClientError> {
-        let client = https::client(cas).map_err(|source| ClientError {
+    /// Trusts only the CAs in `ca_pem` (PEM), or the system's CAs if it is `None`.
+    pub fn new(issuer: &str, ca_pem: Option<&str>) -> Result<Self, ClientError> {
+        let client = https::client(ca_pem).map_err(|source| ClientError {
             issuer: issuer.to_owned(),
             source,
         })?;
@@ -94,9 +94,9 @@ impl Fetcher {
     }
 
     async fn get(&self, url: &str) -> Result<Vec<u8>, FetchError> {
-        let failed =
+        let http_error =
             |error: reqwest::Error| FetchError::Http(format!("{url}: {}", https::root_cause(&error)));
-        let mut response = self.client.get(url).send().await.map_err(failed)?;
+        let mut response = self.client.get(url).send().await.map_err(http_error)?;
         if response.status() != reqwest::StatusCode::OK {
             return Err(FetchError::Status {
                 url: url.to_owned(),
@@ -104,8 +104,8 @@ impl Fetcher {
             });
         }
         let mut document = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
-            if document.len() + chunk.len() > MAX_DOCUMENT {
+        while let Some(chunk) = response.chunk().await.map_err(http_error)? {
+            if document.len() + chunk.len() > MAX_DOCUMENT_LEN {
                 return Err(FetchError::TooLarge(url.to_owned()));
             }
             document.extend_from_slice(&chunk);

@@ -22,7 +22,7 @@ pub(crate) struct FakeProvider {
     pub(crate) idp: Idp,
     pub(crate) ca: String,
     responses: Responses,
-    fetches: Arc<AtomicUsize>,
+    discovery_requests: Arc<AtomicUsize>,
 }
 
 impl FakeProvider {
@@ -43,19 +43,19 @@ impl FakeProvider {
         );
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("https://{}", listener.local_addr().unwrap());
-        let (responses, fetches) = (Responses::default(), Arc::new(AtomicUsize::new(0)));
+        let (responses, discovery_requests) = (Responses::default(), Arc::new(AtomicUsize::new(0)));
         let router = {
-            let (responses, fetches) = (Arc::clone(&responses), Arc::clone(&fetches));
+            let (responses, discovery_requests) = (Arc::clone(&responses), Arc::clone(&discovery_requests));
             axum::Router::new().fallback(move |uri: axum::http::Uri| {
                 // A path registered with `?prompt=none` matches only requests that have this parameter.
-                let silent = uri.query().is_some_and(|query| query.contains("prompt=none"));
-                let silent = silent.then(|| format!("{}?prompt=none", uri.path()));
+                let is_silent = uri.query().is_some_and(|query| query.contains("prompt=none"));
+                let silent_path = is_silent.then(|| format!("{}?prompt=none", uri.path()));
                 let responses = responses.lock().unwrap();
-                let response = silent
+                let response = silent_path
                     .and_then(|path| responses.get(&path))
                     .or(responses.get(uri.path()))
                     .cloned();
-                fetches.fetch_add(usize::from(uri.path() == METADATA), Ordering::Relaxed);
+                discovery_requests.fetch_add(usize::from(uri.path() == METADATA), Ordering::Relaxed);
                 async move {
                     let (status, header, body) = response.unwrap_or((404, None, Vec::new()));
                     let mut response = axum::http::Response::builder().status(status);
@@ -67,14 +67,14 @@ impl FakeProvider {
             })
         };
         // Longer than any test advances the clock.
-        let long = Duration::from_secs(1_000_000);
+        let long_timeout = Duration::from_secs(1_000_000);
         let limits = Limits {
             max_connections: 16,
             evicts_unauthenticated: false,
-            handshake_timeout: long,
-            header_timeout: long,
-            max_connection_age: long,
-            shutdown_timeout: long,
+            handshake_timeout: long_timeout,
+            header_timeout: long_timeout,
+            max_connection_age: long_timeout,
+            shutdown_timeout: long_timeout,
         };
         tokio::spawn(server::serve(
             listener,
@@ -89,7 +89,7 @@ impl FakeProvider {
             idp: Idp::new(&issuer),
             ca: ca.pem(),
             responses,
-            fetches,
+            discovery_requests,
         };
         provider.respond(
             METADATA,
@@ -117,7 +117,7 @@ impl FakeProvider {
     }
 
     pub(crate) fn request_count(&self) -> usize {
-        self.fetches.load(Ordering::Relaxed)
+        self.discovery_requests.load(Ordering::Relaxed)
     }
 
     fn sources(&self) -> Arc<JwksSources> {
@@ -125,10 +125,10 @@ impl FakeProvider {
     }
 
     fn sources_trusting(&self, certificate_authority: Option<String>) -> Arc<JwksSources> {
-        Arc::new(JwksSources::new(&[self.trusting(certificate_authority)]).unwrap())
+        Arc::new(JwksSources::new(&[self.config_trusting(certificate_authority)]).unwrap())
     }
 
-    fn trusting(&self, certificate_authority: Option<String>) -> IdentityProvider {
+    fn config_trusting(&self, certificate_authority: Option<String>) -> IdentityProvider {
         IdentityProvider {
             issuer: self.idp.issuer().to_owned(),
             clients: Vec::new(),
@@ -178,8 +178,8 @@ async fn caches_supported_scopes() {
 async fn rejects_provider_with_untrusted_ca() {
     let provider = FakeProvider::start().await;
     let other = FakeProvider::start().await;
-    for trusted in [Some(other.ca.clone()), None] {
-        let sources = provider.sources_trusting(trusted);
+    for trusted_ca in [Some(other.ca.clone()), None] {
+        let sources = provider.sources_trusting(trusted_ca);
         assert!(!sources.refresh(0).await);
         assert!(!has_keys(&sources));
     }
@@ -187,7 +187,7 @@ async fn rejects_provider_with_untrusted_ca() {
 }
 
 /// Changes one response and asserts that no keys are loaded.
-async fn without_keys(change: impl FnOnce(&FakeProvider)) {
+async fn assert_no_keys_after(change: impl FnOnce(&FakeProvider)) {
     let provider = FakeProvider::start().await;
     change(&provider);
     let sources = provider.sources();
@@ -197,7 +197,7 @@ async fn without_keys(change: impl FnOnce(&FakeProvider)) {
 
 #[tokio::test]
 async fn rejects_metadata_of_another_issuer() {
-    without_keys(|provider| {
+    assert_no_keys_after(|provider| {
         let mut metadata = provider.idp.metadata(&format!("{}/jwks", provider.idp.issuer()));
         metadata["issuer"] = json!(format!("{}/", provider.idp.issuer()));
         provider.respond(METADATA, &metadata.to_string());
@@ -209,8 +209,8 @@ async fn rejects_metadata_of_another_issuer() {
 async fn rejects_plain_http_jwks_uri() {
     let provider = FakeProvider::start().await;
     let fetcher = Fetcher::new(provider.idp.issuer(), Some(&provider.ca)).unwrap();
-    let plain = provider.idp.issuer().replace("https", "http");
-    let metadata = provider.idp.metadata(&format!("{plain}/jwks"));
+    let http_url = provider.idp.issuer().replace("https", "http");
+    let metadata = provider.idp.metadata(&format!("{http_url}/jwks"));
     let keys = fetcher.keys(metadata.as_object().unwrap()).await;
     assert!(matches!(keys, Err(FetchError::KeysUrl)));
 }
@@ -218,7 +218,7 @@ async fn rejects_plain_http_jwks_uri() {
 #[tokio::test]
 async fn does_not_follow_redirects() {
     for path in [METADATA, "/jwks"] {
-        without_keys(|provider| {
+        assert_no_keys_after(|provider| {
             let body = provider.responses.lock().unwrap()[path].2.clone();
             provider.respond("/elsewhere", &String::from_utf8(body).unwrap());
             let location = format!("{}/elsewhere", provider.idp.issuer());
@@ -230,7 +230,7 @@ async fn does_not_follow_redirects() {
 
 #[tokio::test]
 async fn rejects_documents_above_512_kib() {
-    without_keys(|provider| {
+    assert_no_keys_after(|provider| {
         let mut keys = provider.idp.jwks();
         keys["padding"] = json!("a".repeat(512 * 1024));
         provider.respond("/jwks", &keys.to_string());
@@ -240,10 +240,10 @@ async fn rejects_documents_above_512_kib() {
 
 #[tokio::test]
 async fn loads_no_keys_from_bad_responses() {
-    without_keys(|provider| provider.respond_with(METADATA, 503, None, "{}")).await;
-    without_keys(|provider| provider.respond(METADATA, "<html>")).await;
-    without_keys(|provider| provider.respond("/jwks", "<html>")).await;
-    without_keys(|provider| provider.respond("/jwks", "{}")).await;
+    assert_no_keys_after(|provider| provider.respond_with(METADATA, 503, None, "{}")).await;
+    assert_no_keys_after(|provider| provider.respond(METADATA, "<html>")).await;
+    assert_no_keys_after(|provider| provider.respond("/jwks", "<html>")).await;
+    assert_no_keys_after(|provider| provider.respond("/jwks", "{}")).await;
 }
 
 #[tokio::test]
@@ -311,36 +311,36 @@ async fn drops_withdrawn_key_on_next_fetch() {
 async fn refreshes_keys_periodically() {
     let provider = FakeProvider::start().await;
     let sources = provider.sources();
-    let fresh = tokio::spawn(Arc::clone(&sources).refresh_forever());
-    until(|| has_keys(&sources)).await;
-    let fetches = provider.request_count();
+    let refresh_task = tokio::spawn(Arc::clone(&sources).refresh_forever());
+    wait_until(|| has_keys(&sources)).await;
+    let initial_count = provider.request_count();
     wait(Duration::from_secs(10 * 60)).await;
-    until(|| provider.request_count() > fetches).await;
-    fresh.abort();
+    wait_until(|| provider.request_count() > initial_count).await;
+    refresh_task.abort();
 }
 
-async fn until(done: impl Fn() -> bool) {
-    let condition = async {
-        while !done() {
+async fn wait_until(condition: impl Fn() -> bool) {
+    let poll = async {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), condition)
+    tokio::time::timeout(Duration::from_secs(20), poll)
         .await
-        .expect("it happens in time");
+        .expect("timed out waiting for the condition");
 }
 
 #[tokio::test]
 async fn reload_keeps_cache_of_unchanged_provider() {
-    let (one, other) = (FakeProvider::start().await, FakeProvider::start().await);
-    let idps = [&one, &other].map(|provider| provider.trusting(Some(provider.ca.clone())));
+    let (first, second) = (FakeProvider::start().await, FakeProvider::start().await);
+    let idps = [&first, &second].map(|provider| provider.config_trusting(Some(provider.ca.clone())));
     let old = JwksSources::new(&idps).unwrap();
     assert!(old.refresh(0).await && old.refresh(1).await);
-    let [first, mut second] = idps;
-    second.certificate_authority = Some(one.ca.clone());
-    let new = JwksSources::reusing(&[second, first], &old).unwrap();
-    let known: Vec<_> = new.snapshot().iter().map(Option::is_some).collect();
-    assert_eq!(known, [false, true], "a changed CA discards the cached keys");
+    let [unchanged_idp, mut changed_idp] = idps;
+    changed_idp.certificate_authority = Some(first.ca.clone());
+    let new = JwksSources::reusing(&[changed_idp, unchanged_idp], &old).unwrap();
+    let has_cached_keys: Vec<_> = new.snapshot().iter().map(Option::is_some).collect();
+    assert_eq!(has_cached_keys, [false, true], "a changed CA discards the cached keys");
     assert!(new.refresh(1).await);
-    assert_eq!(one.request_count(), 1, "the cooldown survives a reload");
+    assert_eq!(first.request_count(), 1, "the cooldown survives a reload");
 }

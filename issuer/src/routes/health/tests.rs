@@ -17,7 +17,7 @@ struct Replica {
 }
 
 /// A replica that is listening but has not read the revocations yet.
-fn started(mode: Mode) -> Replica {
+fn start_replica(mode: Mode) -> Replica {
     let issuer = TestIssuer::new();
     let clock = Arc::new(AtomicI64::new(NOW));
     let now = Arc::clone(&clock);
@@ -54,7 +54,7 @@ impl Replica {
     }
 
     /// Returns the status and the `revocation` member of `/readyz` at `NOW + seconds`.
-    async fn ready_after(&self, seconds: i64) -> (u16, Value) {
+    async fn readyz_at(&self, seconds: i64) -> (u16, Value) {
         self.clock.store(NOW + seconds, Ordering::Relaxed);
         let (status, _, body) = self.get("/readyz").await;
         let body: Value = serde_json::from_slice(&body).unwrap();
@@ -66,41 +66,41 @@ impl Replica {
 #[tokio::test]
 async fn not_ready_until_revocations_are_loaded() {
     for (mode, name) in [(Mode::BestEffort, "best-effort"), (Mode::Strict, "strict")] {
-        let replica = started(mode);
-        let body_json = json!({"mode": name, "ageSeconds": null, "count": 0, "problems": 0, "stale": true});
-        assert_eq!(replica.ready_after(0).await, (503, body_json));
+        let replica = start_replica(mode);
+        let revocation = json!({"mode": name, "ageSeconds": null, "count": 0, "problems": 0, "stale": true});
+        assert_eq!(replica.readyz_at(0).await, (503, revocation));
         replica.health.revocations.mark_synced(NOW);
-        let body_json = json!({"mode": name, "ageSeconds": 3, "count": 0, "problems": 0, "stale": false});
-        assert_eq!(replica.ready_after(3).await, (200, body_json));
+        let revocation = json!({"mode": name, "ageSeconds": 3, "count": 0, "problems": 0, "stale": false});
+        assert_eq!(replica.readyz_at(3).await, (200, revocation));
         replica.health.revocations.set_invalid_count(2);
-        assert_eq!(replica.ready_after(3).await.1["problems"], 2);
+        assert_eq!(replica.readyz_at(3).await.1["problems"], 2);
         replica.health.readiness.set(false);
-        assert_eq!(replica.ready_after(3).await.0, 503);
+        assert_eq!(replica.readyz_at(3).await.0, 503);
     }
 }
 
 #[tokio::test]
 async fn stale_cache_fails_readiness_only_in_strict_mode() {
     for (mode, status) in [(Mode::BestEffort, 200), (Mode::Strict, 503)] {
-        let replica = started(mode);
+        let replica = start_replica(mode);
         replica.health.revocations.mark_synced(NOW);
-        assert_eq!(replica.ready_after(10).await.0, 200);
-        let (actual_status, body_json) = replica.ready_after(11).await;
+        assert_eq!(replica.readyz_at(10).await.0, 200);
+        let (actual_status, revocation) = replica.readyz_at(11).await;
         assert_eq!(
-            (actual_status, &body_json["stale"], &body_json["ageSeconds"]),
+            (actual_status, &revocation["stale"], &revocation["ageSeconds"]),
             (status, &json!(true), &json!(11))
         );
         replica.health.revocations.mark_synced(NOW + 11);
-        assert_eq!(replica.ready_after(11).await.0, 200);
+        assert_eq!(replica.readyz_at(11).await.0, 200);
     }
 }
 
 #[tokio::test]
 async fn only_new_installation_waits_for_providers() {
-    let replica = started(Mode::BestEffort);
+    let replica = start_replica(Mode::BestEffort);
     replica.health.revocations.mark_synced(NOW);
     let active = replica.health.config.load_full();
-    let without_keys = || {
+    let remove_keys = || {
         let keys = Arc::new(JwksSources::with_keys(active.cluster.idps(), |_| None));
         let active = ActiveConfig {
             jwks: keys,
@@ -108,15 +108,15 @@ async fn only_new_installation_waits_for_providers() {
         };
         replica.health.config.store(Arc::new(active));
     };
-    without_keys();
-    assert_eq!(replica.ready_after(0).await.0, 200);
+    remove_keys();
+    assert_eq!(replica.readyz_at(0).await.0, 200);
     replica.health.is_new.store(true, Ordering::Relaxed);
-    assert_eq!(replica.ready_after(0).await.0, 503);
+    assert_eq!(replica.readyz_at(0).await.0, 503);
     replica.health.config.store(Arc::clone(&active));
-    assert_eq!(replica.ready_after(0).await.0, 200);
-    without_keys();
+    assert_eq!(replica.readyz_at(0).await.0, 200);
+    remove_keys();
     assert_eq!(
-        replica.ready_after(0).await.0,
+        replica.readyz_at(0).await.0,
         200,
         "a replica that has reached its providers once stays ready"
     );
@@ -134,19 +134,19 @@ async fn break_glass_kit_skips_waiting_for_providers() {
         )
     });
     let active = issuer.app.config.load_full();
-    let replica = started(Mode::BestEffort);
+    let replica = start_replica(Mode::BestEffort);
     replica.health.revocations.mark_synced(NOW);
     replica.health.is_new.store(true, Ordering::Relaxed);
     replica.health.config.store(Arc::new(ActiveConfig {
         jwks: Arc::new(JwksSources::with_keys(active.cluster.idps(), |_| None)),
         ..ActiveConfig::clone(&active)
     }));
-    assert_eq!(replica.ready_after(0).await.0, 200);
+    assert_eq!(replica.readyz_at(0).await.0, 200);
 }
 
 #[tokio::test]
 async fn serves_openmetrics() {
-    let replica = started(Mode::BestEffort);
+    let replica = start_replica(Mode::BestEffort);
     replica.health.revocations.mark_synced(NOW - 2);
     let (status, media_type, body) = replica.get("/metrics").await;
     assert_eq!((status, media_type.as_str()), (200, metrics::MEDIA_TYPE));

@@ -6,24 +6,24 @@ use gatepass_core::policy::revocation::ValidRevocation;
 use super::*;
 use crate::server::ClientName;
 
-const CREDENTIAL: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn event(user: &str, groups: &[&str]) -> Value {
     json!({
         "level": "Metadata", "auditID": "0a1b", "stage": "ResponseComplete", "requestURI": "/api", "verb": "get",
-        "user": {"username": user, "groups": groups, "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL]}},
+        "user": {"username": user, "groups": groups, "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL_ID]}},
         "sourceIPs": ["192.0.2.7"], "userAgent": "kubectl", "requestReceivedTimestamp": "2026-09-21T14:13:20.123456Z",
     })
 }
 
-fn list(events: &[Value]) -> String {
+fn event_list(events: &[Value]) -> String {
     json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events}).to_string()
 }
 
-async fn post_as(issuer: &TestIssuer, name: Option<&str>, body: impl Into<Body>) -> Response {
+async fn post_as(issuer: &TestIssuer, client_name: Option<&str>, body: impl Into<Body>) -> Response {
     let mut request = Request::post("/v1/audit?timeout=30s").header("Content-Type", "application/json");
-    if let Some(name) = name {
-        request = request.extension(ClientName(name.into()));
+    if let Some(client_name) = client_name {
+        request = request.extension(ClientName(client_name.into()));
     }
     let request = request.body(body.into()).unwrap();
     webhooks_router(issuer.app.clone())
@@ -44,9 +44,9 @@ fn has_metric(issuer: &TestIssuer, line: &str) -> bool {
 #[tokio::test]
 async fn counts_each_finding_once() {
     let issuer = TestIssuer::new();
-    let mallory = event("idp:mallory", &["sre", "system:authenticated"]);
-    let control_plane = event("system:kube-scheduler", &["system:authenticated"]);
-    let body = list(&[mallory.clone(), json!({"user": 7}), control_plane, mallory]);
+    let foreign_event = event("idp:mallory", &["sre", "system:authenticated"]);
+    let scheduler_event = event("system:kube-scheduler", &["system:authenticated"]);
+    let body = event_list(&[foreign_event.clone(), json!({"user": 7}), scheduler_event, foreign_event]);
     assert_eq!(post_events(&issuer, body.clone()).await, 200);
     assert_eq!(post_events(&issuer, body).await, 200);
     for line in [
@@ -64,7 +64,7 @@ async fn counts_each_finding_once() {
 async fn stale_cache_still_flags_revoked_credentials() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
     let spec = RevocationSpec {
-        target: Target::CredentialId(CREDENTIAL.into()),
+        target: Target::CredentialId(CREDENTIAL_ID.into()),
         logged_in_before: None,
         block_issuance: false,
         reason: None,
@@ -73,7 +73,7 @@ async fn stale_cache_still_flags_revoked_credentials() {
     let revocations = &issuer.app.revocations;
     revocations.update(|view| view.insert("r", &ValidRevocation::new(&spec, Some(NOW)).unwrap()));
     revocations.mark_synced(NOW - 60);
-    let body = list(&[event("system:kube-scheduler", &["system:authenticated"])]);
+    let body = event_list(&[event("system:kube-scheduler", &["system:authenticated"])]);
     assert_eq!(post_events(&issuer, body).await, 200);
     assert!(has_metric(
         &issuer,
@@ -98,13 +98,13 @@ async fn rejects_body_that_is_not_an_event_list() {
 #[tokio::test]
 async fn invalid_utf8_does_not_hide_events() {
     let issuer = TestIssuer::new();
-    let body = list(&[
+    let body = event_list(&[
         json!({"requestObject": "PATCH"}),
         event("idp:mallory", &["system:authenticated"]),
     ]);
-    let at = body.find("PATCH").unwrap();
+    let offset = body.find("PATCH").unwrap();
     let mut body = body.into_bytes();
-    body[at] = 0xff;
+    body[offset] = 0xff;
     assert_eq!(post_events(&issuer, body).await, 200);
     assert!(has_metric(
         &issuer,
@@ -115,41 +115,41 @@ async fn invalid_utf8_does_not_hide_events() {
 /// A client controls the size of its own audit events, so large events must not cause other events to be lost.
 #[tokio::test]
 async fn limits_event_size_but_not_batch_size() {
-    let long = |length: usize| json!({"requestURI": "x".repeat(length)});
-    let mallory = event("idp:mallory", &["system:authenticated"]);
-    let found = r#"gatepass_findings_total{finding="foreign-certificate"} 1"#;
+    let event_of_length = |length: usize| json!({"requestURI": "x".repeat(length)});
+    let foreign_event = event("idp:mallory", &["system:authenticated"]);
+    let finding_metric = r#"gatepass_findings_total{finding="foreign-certificate"} 1"#;
     const MIB: usize = 1024 * 1024;
-    let mut batch = vec![long(6 * MIB); 12];
-    batch.push(mallory.clone());
+    let mut batch = vec![event_of_length(6 * MIB); 12];
+    batch.push(foreign_event.clone());
     let issuer = TestIssuer::new();
-    assert_eq!(post_events(&issuer, list(&batch)).await, 200);
-    assert!(has_metric(&issuer, found));
+    assert_eq!(post_events(&issuer, event_list(&batch)).await, 200);
+    assert!(has_metric(&issuer, finding_metric));
 
     let issuer = TestIssuer::new();
     assert_eq!(
-        post_events(&issuer, list(&[mallory.clone(), long(33 * MIB)])).await,
+        post_events(&issuer, event_list(&[foreign_event.clone(), event_of_length(33 * MIB)])).await,
         400
     );
-    assert!(has_metric(&issuer, found), "earlier events were analyzed");
+    assert!(has_metric(&issuer, finding_metric), "earlier events were analyzed");
 }
 
 #[tokio::test]
 async fn handles_utf8_split_across_chunks() {
-    let mut mallory = event("idp:mällory😀", &["system:authenticated"]);
-    mallory["requestObject"] = json!("PATCH");
-    let mut body = list(&[mallory]).into_bytes();
-    let at = body.windows(5).position(|window| window == b"PATCH").unwrap();
-    body[at] = 0xf0;
+    let mut foreign_event = event("idp:mällory😀", &["system:authenticated"]);
+    foreign_event["requestObject"] = json!("PATCH");
+    let mut body = event_list(&[foreign_event]).into_bytes();
+    let offset = body.windows(5).position(|window| window == b"PATCH").unwrap();
+    body[offset] = 0xf0;
     for length in 1..7 {
         let issuer = TestIssuer::new();
-        let parts: Vec<_> = body
+        let chunks: Vec<_> = body
             .chunks(length)
-            .map(|part| Ok::<_, std::convert::Infallible>(axum::body::Bytes::copy_from_slice(part)))
+            .map(|chunk| Ok::<_, std::convert::Infallible>(axum::body::Bytes::copy_from_slice(chunk)))
             .collect();
-        let body = Body::from_stream(futures_util::stream::iter(parts));
+        let body = Body::from_stream(futures_util::stream::iter(chunks));
         assert_eq!(post_events(&issuer, body).await, 200, "{length}");
-        let found = r#"gatepass_findings_total{finding="foreign-certificate"} 1"#;
-        assert!(has_metric(&issuer, found), "{length}");
+        let finding_metric = r#"gatepass_findings_total{finding="foreign-certificate"} 1"#;
+        assert!(has_metric(&issuer, finding_metric), "{length}");
     }
 }
 
@@ -179,24 +179,24 @@ async fn reads_at_most_four_bodies_concurrently() {
         router.clone().oneshot(request.body(body).unwrap())
     };
     let started = tokio::time::Instant::now();
-    let waiting: Vec<_> = (0..4)
+    let stalled_requests: Vec<_> = (0..4)
         .map(|_| tokio::spawn(send(Body::new(PendingBody))))
         .collect();
     tokio::task::yield_now().await;
-    let fifth = send(Body::from(list(&[]))).await.unwrap();
-    assert_eq!((fifth.status().as_u16(), started.elapsed().as_secs()), (429, 10));
-    for one in waiting {
-        assert_eq!(one.await.unwrap().unwrap().status(), 400);
+    let fifth_response = send(Body::from(event_list(&[]))).await.unwrap();
+    assert_eq!((fifth_response.status().as_u16(), started.elapsed().as_secs()), (429, 10));
+    for request in stalled_requests {
+        assert_eq!(request.await.unwrap().unwrap().status(), 400);
     }
     assert_eq!(started.elapsed().as_secs(), 30);
-    assert_eq!(send(Body::from(list(&[]))).await.unwrap().status(), 200);
+    assert_eq!(send(Body::from(event_list(&[]))).await.unwrap().status(), 200);
 }
 
 #[tokio::test]
 async fn accepts_only_configured_clients() {
     let issuer = TestIssuer::new();
     for name in [None, Some("kube-apiserver2"), Some("")] {
-        let response = post_as(&issuer, name, list(&[])).await;
+        let response = post_as(&issuer, name, event_list(&[])).await;
         Outcome::read(response).await.assert_refused(403, "not_permitted");
     }
     // The main listener does not serve this path, even to the API server.
@@ -206,10 +206,10 @@ async fn accepts_only_configured_clients() {
 }
 
 #[tokio::test]
-async fn notifies_once_of_break_glass_only() {
+async fn notifies_only_of_first_break_glass_use() {
     let mut issuer = TestIssuer::configured(|yaml| yaml + "\nnotifications: {format: teams, urlFile: url}\n");
-    let emergency = event("break-glass:bob", &["gatepass:break-glass"]);
-    let body = list(&[event("idp:mallory", &[]), emergency.clone(), emergency]);
+    let break_glass_event = event("break-glass:bob", &["gatepass:break-glass"]);
+    let body = event_list(&[event("idp:mallory", &[]), break_glass_event.clone(), break_glass_event]);
     assert_eq!(post_events(&issuer, body).await, 200);
     assert_eq!(issuer.outbox.drain(), ["break_glass.used"]);
 }

@@ -8,7 +8,7 @@ use gatepass_core::policy::revocation::ValidRevocation;
 use super::*;
 use crate::server::ClientName;
 
-const CREDENTIAL: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn review() -> Value {
     json!({
@@ -16,19 +16,19 @@ fn review() -> Value {
         "spec": {
             "resourceAttributes": {"namespace": "default", "verb": "list", "version": "v1", "resource": "pods"},
             "user": "mallory", "groups": ["dev", "system:authenticated"],
-            "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL]}, "uid": "u-1",
+            "extra": {"authentication.kubernetes.io/credential-id": [CREDENTIAL_ID]}, "uid": "u-1",
         },
         "status": {"allowed": false},
     })
 }
 
-async fn send_review(issuer: &TestIssuer, name: Option<&str>, body: impl Into<Body>) -> Outcome {
+async fn send_review(issuer: &TestIssuer, client_name: Option<&str>, body: impl Into<Body>) -> Outcome {
     let mut request = Request::post("/v1/authorize?timeout=3s")
         .header("Content-Type", "application/json")
         .body(body.into())
         .unwrap();
-    if let Some(name) = name {
-        request.extensions_mut().insert(ClientName(name.into()));
+    if let Some(client_name) = client_name {
+        request.extensions_mut().insert(ClientName(client_name.into()));
     }
     let router = webhooks_router(issuer.app.clone());
     Outcome::read(router.oneshot(request).await.unwrap()).await
@@ -46,12 +46,12 @@ fn revoke(issuer: &TestIssuer, target: Target) {
         reason: Some("stolen\u{202e}".into()),
         expires_at: None,
     };
-    let checked = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    issuer.app.revocations.update(|view| view.insert("r", &checked));
+    let validated = ValidRevocation::new(&spec, Some(NOW)).unwrap();
+    issuer.app.revocations.update(|view| view.insert("r", &validated));
 }
 
 #[tokio::test]
-async fn only_denials_carry_an_escaped_reason() {
+async fn denial_includes_escaped_reason() {
     let issuer = TestIssuer::new();
     let response = post_review(&issuer, &review()).await;
     assert_eq!(
@@ -64,7 +64,7 @@ async fn only_denials_carry_an_escaped_reason() {
     for target in [
         Target::User("mallory".into()),
         Target::Uid("u-1".into()),
-        Target::CredentialId(CREDENTIAL.into()),
+        Target::CredentialId(CREDENTIAL_ID.into()),
     ] {
         let issuer = TestIssuer::new();
         revoke(&issuer, target);
@@ -126,9 +126,9 @@ async fn accepts_only_configured_clients() {
             .await
             .assert_refused(403, "not_permitted");
     }
-    let unknown = Request::get("/v1/certificates").body(Body::empty()).unwrap();
+    let unknown_path_request = Request::get("/v1/certificates").body(Body::empty()).unwrap();
     let router = webhooks_router(issuer.app.clone());
-    Outcome::read(router.oneshot(unknown).await.unwrap())
+    Outcome::read(router.oneshot(unknown_path_request).await.unwrap())
         .await
         .assert_refused(403, "not_permitted");
 }
@@ -149,16 +149,16 @@ async fn is_not_served_on_the_user_listener() {
 
 #[tokio::test]
 async fn fails_when_revocations_are_unknown() {
-    let strict = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
-    strict.app.revocations.mark_synced(NOW - 11);
-    post_review(&strict, &review())
+    let stale_issuer = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
+    stale_issuer.app.revocations.mark_synced(NOW - 11);
+    post_review(&stale_issuer, &review())
         .await
         .assert_refused(503, "revocation_view_stale");
-    let mut fresh = TestIssuer::new();
-    fresh.app.revocations = Arc::new(RevocationCache::new(
+    let mut unsynced_issuer = TestIssuer::new();
+    unsynced_issuer.app.revocations = Arc::new(RevocationCache::new(
         gatepass_core::policy::revocation::Mode::BestEffort,
     ));
-    post_review(&fresh, &review())
+    post_review(&unsynced_issuer, &review())
         .await
         .assert_refused(503, "revocation_view_stale");
 }
@@ -169,7 +169,7 @@ async fn treats_null_as_empty_list() {
     revoke(&issuer, Target::User("mallory".into()));
     for (groups, extra) in [
         (json!(null), json!(null)),
-        (json!([]), json!({"a": null, CREDENTIAL.split_at(3).0: []})),
+        (json!([]), json!({"a": null, CREDENTIAL_ID.split_at(3).0: []})),
         (
             json!([]),
             json!({"authentication.kubernetes.io/credential-id": null}),
@@ -195,26 +195,26 @@ async fn denies_reviews_above_size_limits() {
     let issuer = TestIssuer::new();
     let is_denied = async |text: &str| {
         // Delay the last chunk until all reviews have started.
-        let (end, is_read) = tokio::sync::oneshot::channel();
-        let last = async {
+        let (end_sender, end_receiver) = tokio::sync::oneshot::channel();
+        let last_chunk = async {
             tokio::task::yield_now().await;
-            end.send(())
+            end_sender.send(())
                 .map(|()| String::new())
                 .map_err(|()| "the receiver was dropped")
         };
-        let body = stream::iter([Ok(text.to_owned())]).chain(stream::once(last));
+        let body = stream::iter([Ok(text.to_owned())]).chain(stream::once(last_chunk));
         let response = send_review(&issuer, Some("kube-apiserver"), Body::from_stream(body)).await;
         assert!(
-            is_read.await.is_ok(),
-            "the API server would see a reset, not the response"
+            end_receiver.await.is_ok(),
+            "the body was not read to the end, so the API server would see a TCP reset instead of the response"
         );
         response.body["status"]["denied"].as_bool().unwrap()
     };
-    let (long, short) = (long_review(MIB), review().to_string());
-    assert!(!is_denied(&long).await);
+    let (long_body, short_body) = (long_review(MIB), review().to_string());
+    assert!(!is_denied(&long_body).await);
     assert!(is_denied(&long_review(MIB + 1)).await);
     assert!(is_denied(&long_review(20 * MIB)).await);
-    let (many, is_short_denied) =
-        tokio::join!(biased; join_all([&*long; 33].map(&is_denied)), is_denied(&short));
-    assert!(many.contains(&true) && !is_short_denied);
+    let (long_denials, is_short_denied) =
+        tokio::join!(biased; join_all([&*long_body; 33].map(&is_denied)), is_denied(&short_body));
+    assert!(long_denials.contains(&true) && !is_short_denied);
 }

@@ -19,13 +19,13 @@ fn claims() -> Value {
     })
 }
 
-fn changed(changes: &Value) -> Value {
+fn claims_with(changes: &Value) -> Value {
     let mut claims = claims();
     merge(&mut claims, changes);
     claims
 }
 
-fn signed(claims: &Value) -> String {
+fn sign(claims: &Value) -> String {
     IDP.sign_with_header(
         &json!({"alg": "ES256", "kid": "p256", "typ": "logout+jwt"}),
         claims,
@@ -41,7 +41,7 @@ async fn post_form(issuer: &TestIssuer, body: String) -> (u16, Value) {
     (status, serde_json::from_slice(&bytes).unwrap_or_default())
 }
 
-async fn post(issuer: &TestIssuer, token: &str) -> (u16, Value) {
+async fn post_token(issuer: &TestIssuer, token: &str) -> (u16, Value) {
     post_form(issuer, format!("logout_token={token}")).await
 }
 
@@ -61,19 +61,19 @@ fn assert_refused(issuer: &TestIssuer, (status, body): &(u16, Value), expected: 
     assert!(issuer.revoked().is_empty());
 }
 
-async fn refused(token: &str, expected: impl Display) {
+async fn assert_token_refused(token: &str, expected: impl Display) {
     let issuer = TestIssuer::new();
-    let outcome = post(&issuer, token).await;
+    let outcome = post_token(&issuer, token).await;
     assert_refused(&issuer, &outcome, expected);
 }
 
-async fn refused_claims(changes: Value, expected: impl Display) {
-    refused(&signed(&changed(&changes)), expected).await;
+async fn assert_claims_refused(changes: Value, expected: impl Display) {
+    assert_token_refused(&sign(&claims_with(&changes)), expected).await;
 }
 
-async fn accepted(token: &str) -> Revocation {
+async fn assert_accepted(token: &str) -> Revocation {
     let issuer = TestIssuer::new();
-    assert_eq!(post(&issuer, token).await.0, 200);
+    assert_eq!(post_token(&issuer, token).await.0, 200);
     issuer.revoked().remove(0)
 }
 
@@ -84,7 +84,7 @@ async fn revokes_subject_for_session_lifetime() {
         .as_str()
         .unwrap()
         .to_owned();
-    assert_eq!(post(&issuer, &signed(&claims())).await, (200, Value::Null));
+    assert_eq!(post_token(&issuer, &sign(&claims())).await, (200, Value::Null));
     let [revocation] = &issuer.revoked()[..] else {
         panic!()
     };
@@ -103,20 +103,20 @@ async fn revokes_subject_for_session_lifetime() {
 #[tokio::test]
 async fn revocation_cutoff_only_moves_forward() {
     let issuer = TestIssuer::new();
-    for (iat, before) in [
+    for (iat, cutoff) in [
         (NOW - 100, "14:11:40"),
         (NOW, "14:13:20"),
         (NOW - 200, "14:13:20"),
         (NOW, "14:13:20"),
     ] {
         assert_eq!(
-            post(&issuer, &signed(&changed(&json!({"iat": iat})))).await.0,
+            post_token(&issuer, &sign(&claims_with(&json!({"iat": iat})))).await.0,
             200
         );
         let [revocation] = &issuer.revoked()[..] else {
             panic!()
         };
-        let expected = format!("2026-09-21T{before}Z");
+        let expected = format!("2026-09-21T{cutoff}Z");
         assert_eq!(revocation.spec.logged_in_before, Some(expected));
     }
 }
@@ -124,7 +124,7 @@ async fn revocation_cutoff_only_moves_forward() {
 #[tokio::test]
 async fn ignores_unknown_parameters_or_claims() {
     let issuer = TestIssuer::new();
-    let token = signed(&changed(&json!({"typ": "Logout", "acr": "x"})));
+    let token = sign(&claims_with(&json!({"typ": "Logout", "acr": "x"})));
     assert_eq!(
         post_form(&issuer, format!("a=b&logout_token={token}&c=d"))
             .await
@@ -136,16 +136,16 @@ async fn ignores_unknown_parameters_or_claims() {
 
 #[tokio::test]
 async fn accepts_provider_variations() {
-    accepted(&signed(&changed(&json!({"exp": null})))).await;
-    accepted(&signed(&changed(&json!({"sid": null})))).await;
-    accepted(&signed(&changed(&json!({"aud": ["another", CLIENT]})))).await;
-    accepted(&IDP.sign("RS256", &claims())).await;
-    accepted(&IDP.sign_with_header(&json!({"alg": "EdDSA", "kid": "ed25519"}), &claims())).await;
+    assert_accepted(&sign(&claims_with(&json!({"exp": null})))).await;
+    assert_accepted(&sign(&claims_with(&json!({"sid": null})))).await;
+    assert_accepted(&sign(&claims_with(&json!({"aud": ["another", CLIENT]})))).await;
+    assert_accepted(&IDP.sign("RS256", &claims())).await;
+    assert_accepted(&IDP.sign_with_header(&json!({"alg": "EdDSA", "kid": "ed25519"}), &claims())).await;
 }
 
 #[tokio::test]
 async fn requires_exactly_one_token() {
-    let token = signed(&claims());
+    let token = sign(&claims());
     for body in [
         String::new(),
         "token=a".into(),
@@ -161,11 +161,11 @@ async fn requires_exactly_one_token() {
 #[tokio::test]
 async fn rejects_wrong_media_type_or_oversized_body() {
     let issuer = TestIssuer::new();
-    let body = format!("logout_token={}", signed(&claims()));
+    let body = format!("logout_token={}", sign(&claims()));
     let request = Request::post(PATH).header("Content-Type", "application/json");
     let response = issuer.send(request.body(Body::from(body)).unwrap()).await;
     assert_eq!(response.status(), StatusCode::BAD_REQUEST);
-    let outcome = post(&issuer, &"a".repeat(257 * 1024)).await;
+    let outcome = post_token(&issuer, &"a".repeat(257 * 1024)).await;
     assert_refused(&issuer, &outcome, "larger than 256 KiB");
 }
 
@@ -173,7 +173,7 @@ async fn rejects_wrong_media_type_or_oversized_body() {
 async fn rejects_wrong_token_type() {
     for typ in ["at+jwt", "dpop+jwt", "secevent+jwt", ""] {
         let header = json!({"alg": "ES256", "kid": "p256", "typ": typ});
-        refused(
+        assert_token_refused(
             &IDP.sign_with_header(&header, &claims()),
             logout_token::Error::Type,
         )
@@ -183,48 +183,48 @@ async fn rejects_wrong_token_type() {
 
 #[tokio::test]
 async fn rejects_unknown_provider() {
-    refused_claims(
+    assert_claims_refused(
         json!({"iss": "https://unknown.test"}),
         id_token::Error::UnknownIdp,
     )
     .await;
-    refused_claims(json!({"iss": null}), "`iss`").await;
+    assert_claims_refused(json!({"iss": null}), "`iss`").await;
 }
 
 #[tokio::test]
 async fn rejects_bad_signature() {
-    refused(&OTHER_IDP.sign("ES256", &claims()), id_token::Error::BadSignature).await;
+    assert_token_refused(&OTHER_IDP.sign("ES256", &claims()), id_token::Error::BadSignature).await;
 }
 
 #[tokio::test]
 async fn rejects_wrong_audience() {
-    refused_claims(json!({"aud": "another"}), "`aud`").await;
-    refused_claims(json!({"aud": []}), "`aud`").await;
-    refused_claims(json!({"aud": null}), "`aud`").await;
-    refused_claims(json!({"aud": [CLIENT, 1]}), "`aud`").await;
+    assert_claims_refused(json!({"aud": "another"}), "`aud`").await;
+    assert_claims_refused(json!({"aud": []}), "`aud`").await;
+    assert_claims_refused(json!({"aud": null}), "`aud`").await;
+    assert_claims_refused(json!({"aud": [CLIENT, 1]}), "`aud`").await;
 }
 
 #[tokio::test]
 async fn rejects_iat_out_of_range() {
-    refused_claims(json!({"iat": NOW + 31}), id_token::Error::NotYetValid(31)).await;
-    accepted(&signed(&changed(&json!({"iat": NOW + 30})))).await;
-    refused_claims(json!({"iat": NOW - 301}), logout_token::Error::TooOld(301)).await;
-    accepted(&signed(&changed(&json!({"iat": NOW - 300})))).await;
-    refused_claims(json!({"iat": null}), "`iat`").await;
-    refused_claims(json!({"iat": "now"}), "`iat`").await;
+    assert_claims_refused(json!({"iat": NOW + 31}), id_token::Error::NotYetValid(31)).await;
+    assert_accepted(&sign(&claims_with(&json!({"iat": NOW + 30})))).await;
+    assert_claims_refused(json!({"iat": NOW - 301}), logout_token::Error::TooOld(301)).await;
+    assert_accepted(&sign(&claims_with(&json!({"iat": NOW - 300})))).await;
+    assert_claims_refused(json!({"iat": null}), "`iat`").await;
+    assert_claims_refused(json!({"iat": "now"}), "`iat`").await;
 }
 
 #[tokio::test]
 async fn rejects_expired_token() {
-    refused_claims(json!({"exp": NOW - 30}), id_token::Error::Expired(30)).await;
-    accepted(&signed(&changed(&json!({"exp": NOW - 29})))).await;
-    refused_claims(json!({"exp": "never"}), "`exp`").await;
+    assert_claims_refused(json!({"exp": NOW - 30}), id_token::Error::Expired(30)).await;
+    assert_accepted(&sign(&claims_with(&json!({"exp": NOW - 29})))).await;
+    assert_claims_refused(json!({"exp": "never"}), "`exp`").await;
 }
 
 #[tokio::test]
 async fn requires_jti() {
     for id in [json!(null), json!(""), json!(1)] {
-        refused_claims(json!({"jti": id}), "`jti`").await;
+        assert_claims_refused(json!({"jti": id}), "`jti`").await;
     }
 }
 
@@ -238,26 +238,26 @@ async fn requires_logout_event() {
         json!({EVENT: null}),
         json!({"http://schemas.openid.net/event/another": {}}),
     ] {
-        refused_claims(json!({"events": events}), logout_token::Error::Event).await;
+        assert_claims_refused(json!({"events": events}), logout_token::Error::Event).await;
     }
 }
 
 #[tokio::test]
 async fn rejects_id_token() {
     let exchange_request = ExchangeRequest::new();
-    refused(
+    assert_token_refused(
         &IDP.sign("ES256", &exchange_request.claims),
         logout_token::Error::Event,
     )
     .await;
-    refused_claims(json!({"nonce": "n"}), logout_token::Error::Nonce).await;
+    assert_claims_refused(json!({"nonce": "n"}), logout_token::Error::Nonce).await;
 }
 
 #[tokio::test]
 async fn requires_subject() {
-    refused_claims(json!({"sub": null}), logout_token::Error::Subject).await;
-    refused_claims(json!({"sub": ""}), logout_token::Error::Subject).await;
-    refused_claims(json!({"sub": "s".repeat(1025)}), logout_token::Error::Subject).await;
+    assert_claims_refused(json!({"sub": null}), logout_token::Error::Subject).await;
+    assert_claims_refused(json!({"sub": ""}), logout_token::Error::Subject).await;
+    assert_claims_refused(json!({"sub": "s".repeat(1025)}), logout_token::Error::Subject).await;
 }
 
 #[tokio::test]
@@ -269,7 +269,7 @@ async fn returns_503_without_provider_keys() {
         jwks: Arc::new(keys),
         ..ActiveConfig::clone(&active)
     }));
-    let (status, body) = post(&issuer, &signed(&claims())).await;
+    let (status, body) = post_token(&issuer, &sign(&claims())).await;
     assert_eq!((status, &body["error"]), (503, &json!("temporarily_unavailable")));
 }
 
@@ -277,7 +277,7 @@ async fn returns_503_without_provider_keys() {
 async fn store_failure_returns_500_without_details() {
     let issuer = TestIssuer::new();
     issuer.api_server.state().broken = true;
-    let (status, body) = post(&issuer, &signed(&claims())).await;
+    let (status, body) = post_token(&issuer, &sign(&claims())).await;
     assert_eq!((status, &body["error"]), (500, &json!("server_error")));
     assert!(!body.to_string().contains("revocations"), "{body}");
 }
@@ -285,11 +285,11 @@ async fn store_failure_returns_500_without_details() {
 #[tokio::test]
 async fn audits_both_outcomes() {
     let issuer = TestIssuer::new();
-    post(&issuer, &signed(&claims())).await;
-    post(&issuer, &signed(&changed(&json!({"nonce": "n"})))).await;
+    post_token(&issuer, &sign(&claims())).await;
+    post_token(&issuer, &sign(&claims_with(&json!({"nonce": "n"})))).await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    let another = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
-    issuer.exchange(&another).await.assert_issued();
+    let other_user = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
+    issuer.exchange(&other_user).await.assert_issued();
     let records = issuer.memory.records();
     assert_eq!(records[0]["event"], "subject.logged-out");
     assert_eq!(
@@ -303,11 +303,11 @@ async fn audits_both_outcomes() {
 
 #[tokio::test]
 async fn accepts_token_for_browser_client() {
-    let token = signed(&changed(&json!({"aud": "browsers"})));
+    let token = sign(&claims_with(&json!({"aud": "browsers"})));
     let issuer = browser::issuer();
-    assert_eq!(post(&issuer, &token).await.0, 200);
+    assert_eq!(post_token(&issuer, &token).await.0, 200);
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    let colleague = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
-    issuer.exchange(&colleague).await.assert_issued();
+    let other_user = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
+    issuer.exchange(&other_user).await.assert_issued();
     assert_eq!(issuer.memory.records()[0]["client"], "browsers");
 }

@@ -23,21 +23,21 @@ pub(super) async fn log_in(
     issuer: &TestIssuer,
     nonce: &str,
     changes: Value,
-    earlier: Option<&GatewayCredential>,
+    previous: Option<&GatewayCredential>,
 ) -> Result<String, Refusal> {
     let mut claims = ExchangeRequest::with_claims(json!({"aud": "browsers", "nonce": nonce})).claims;
     merge(&mut claims, &changes);
     let active = issuer.app.config.load_full();
-    let browsers = active.cluster.browser_auth.as_ref().unwrap();
+    let browser_auth = active.cluster.browser_auth.as_ref().unwrap();
     let (token, keys) = (IDP.sign("ES256", &claims), active.jwks.snapshot());
     let login = BrowserLogin {
-        token: browsers.verify(&token, &keys, NOW, &mut AuditContext::default())?,
+        token: browser_auth.verify(&token, &keys, NOW, &mut AuditContext::default())?,
         nonce,
-        previous: earlier,
+        previous,
         csr: VerifiedCsr::verify(&CSR, &[]).unwrap(),
     };
     let ca_validity = active.signer.ca().validity();
-    let approved = browsers.decide(&active.cluster, login, &issuer.app.revocations, ca_validity, NOW)?;
+    let approved = browser_auth.decide(&active.cluster, login, &issuer.app.revocations, ca_validity, NOW)?;
     Ok(active.signer.sign(&approved).await?.to_token(&Receipt::FOR_TESTS))
 }
 
@@ -45,15 +45,15 @@ async fn browser_credential(
     issuer: &TestIssuer,
     nonce: &str,
     changes: Value,
-    earlier: Option<&GatewayCredential>,
+    previous: Option<&GatewayCredential>,
 ) -> GatewayCredential {
-    let text = log_in(issuer, nonce, changes, earlier).await.unwrap();
+    let token = log_in(issuer, nonce, changes, previous).await.unwrap();
     issuer
         .app
         .config
         .load()
         .cluster
-        .authenticate_token(&text)
+        .authenticate_token(&token)
         .unwrap()
 }
 

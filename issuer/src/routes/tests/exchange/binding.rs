@@ -123,7 +123,7 @@ async fn rejects_wrong_nonce_in_id_token() {
 }
 
 /// Returns a request for a session that started at `login_time`. The time is encoded in the salt from which the nonce is derived.
-fn logged_in_at(login_time: i64) -> ExchangeRequest {
+fn request_with_login_time(login_time: i64) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
     request.login = ClientSession::new(login_time.unsigned_abs());
     request.claims = claims(&request.login);
@@ -132,9 +132,9 @@ fn logged_in_at(login_time: i64) -> ExchangeRequest {
 
 #[tokio::test]
 async fn rejects_login_time_after_iat() {
-    assert_refusal(logged_in_at(NOW + 31), 401, "login_time_invalid").await;
+    assert_refusal(request_with_login_time(NOW + 31), 401, "login_time_invalid").await;
     TestIssuer::new()
-        .exchange(&logged_in_at(NOW + 30))
+        .exchange(&request_with_login_time(NOW + 30))
         .await
         .assert_issued();
 }
@@ -143,19 +143,19 @@ async fn rejects_login_time_after_iat() {
 async fn allows_for_entra_backdating_iat() {
     const ENTRA: &str = "https://login.microsoftonline.com/11111111-2222-3333-4444-555555555555/v2.0";
     let issuer = TestIssuer::configured(|yaml| yaml.replace(ISSUER, ENTRA));
-    let request = async |login_time, iat| {
-        let mut request = logged_in_at(login_time);
+    let exchange = async |login_time, iat| {
+        let mut request = request_with_login_time(login_time);
         merge(&mut request.claims, &json!({"iss": ENTRA, "iat": iat}));
         request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
         issuer.exchange(&request).await
     };
-    request(NOW, NOW - 330).await.assert_issued();
-    request(NOW, NOW - 331)
+    exchange(NOW, NOW - 330).await.assert_issued();
+    exchange(NOW, NOW - 331)
         .await
         .assert_refused(401, "login_time_invalid");
     // Entra ID backdates `iat` by five minutes. The issuer also corrects for that when it checks the maximum token age.
-    request(NOW - 3600, NOW - 900).await.assert_issued();
-    request(NOW - 3600, NOW - 901)
+    exchange(NOW - 3600, NOW - 900).await.assert_issued();
+    exchange(NOW - 3600, NOW - 901)
         .await
         .assert_refused(401, "token_not_fresh");
 }
@@ -172,26 +172,26 @@ async fn rejects_overflowing_login_time() {
 async fn checks_login_time_against_login_token() {
     // The login token was issued an hour ago, but the client claims to have logged in half an hour ago. The refreshed ID token is new, so
     // only the login token reveals the false claim.
-    for id_token in [json!({}), json!({"nonce": null})] {
-        let mut request = logged_in_at(NOW - 1800);
+    for id_token_changes in [json!({}), json!({"nonce": null})] {
+        let mut request = request_with_login_time(NOW - 1800);
         request.login_claims = Some(request.claims.clone());
         merge(
             request.login_claims.as_mut().unwrap(),
             &json!({"iat": NOW - 3600}),
         );
-        merge(&mut request.claims, &id_token);
+        merge(&mut request.claims, &id_token_changes);
         assert_refusal(request, 401, "login_time_invalid").await;
     }
 }
 
 #[tokio::test]
 async fn session_expires_after_12_hours_without_leeway() {
-    let hours = 12 * 3600;
-    assert_refusal(logged_in_at(NOW - hours), 401, "session_ended").await;
+    let max_age = 12 * 3600;
+    assert_refusal(request_with_login_time(NOW - max_age), 401, "session_ended").await;
     // A session with less than a minute left is treated as expired.
-    assert_refusal(logged_in_at(NOW - hours + 59), 401, "session_ended").await;
+    assert_refusal(request_with_login_time(NOW - max_age + 59), 401, "session_ended").await;
     let issuer = TestIssuer::new();
-    let response = issuer.exchange(&logged_in_at(NOW - hours + 60)).await;
+    let response = issuer.exchange(&request_with_login_time(NOW - max_age + 60)).await;
     assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:14:20Z");
     assert_eq!(response.body["sessionEnd"], "2026-09-21T14:14:20Z");
 }
@@ -200,8 +200,8 @@ async fn session_expires_after_12_hours_without_leeway() {
 async fn session_max_age_is_configurable() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("maxAge: 12h", "maxAge: 1h"));
     issuer
-        .exchange(&logged_in_at(NOW - 3600))
+        .exchange(&request_with_login_time(NOW - 3600))
         .await
         .assert_refused(401, "session_ended");
-    issuer.exchange(&logged_in_at(NOW - 3000)).await.assert_issued();
+    issuer.exchange(&request_with_login_time(NOW - 3000)).await.assert_issued();
 }
