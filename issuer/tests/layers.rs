@@ -11,24 +11,24 @@ use std::path::Path;
 type ModulePath = Vec<String>;
 
 /// Reads the code under a directory, excluding tests.
-fn read(dir: &Path, module: &ModulePath, modules: &mut BTreeMap<ModulePath, String>) {
+fn read_modules(dir: &Path, parent: &ModulePath, modules: &mut BTreeMap<ModulePath, String>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
-        let mut own = module.clone();
+        let mut module = parent.clone();
         match name {
             "tests" => continue,
             "lib" | "main" => {}
-            _ => own.push(name.to_owned()),
+            _ => module.push(name.to_owned()),
         }
         if path.is_dir() {
-            read(&path, &own, modules);
+            read_modules(&path, &module, modules);
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
         let text = text.split("#[cfg(test)]\nmod tests").next().unwrap();
         let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-        modules.entry(own).or_default().extend(code);
+        modules.entry(module).or_default().extend(code);
     }
 }
 
@@ -67,9 +67,9 @@ fn resolve_path<'a>(
 /// Returns the paths that a module refers to.
 fn referenced_paths(module: &ModulePath, code: &str) -> BTreeSet<ModulePath> {
     let mut referenced = BTreeSet::new();
-    for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
-        if !code[..at].ends_with("::") {
-            resolve_path(&code[at..], module.clone(), &mut referenced);
+    for (offset, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+        if !code[..offset].ends_with("::") {
+            resolve_path(&code[offset..], module.clone(), &mut referenced);
         }
     }
     referenced
@@ -84,32 +84,32 @@ fn modules_have_no_import_cycles() {
     let mut cycles = Vec::new();
     for member in members {
         let mut modules = BTreeMap::new();
-        read(&root.join(member).join("src"), &ModulePath::new(), &mut modules);
+        read_modules(&root.join(member).join("src"), &ModulePath::new(), &mut modules);
         // For each directory, collect the imports between its modules.
         let mut dirs = BTreeMap::<_, BTreeMap<_, BTreeSet<_>>>::new();
-        for (own, code) in &modules {
-            for other in referenced_paths(own, code) {
-                let shared = own
+        for (importer, code) in &modules {
+            for imported in referenced_paths(importer, code) {
+                let common_len = importer
                     .iter()
-                    .zip(&other)
-                    .take_while(|(own, other)| own == other)
+                    .zip(&imported)
+                    .take_while(|(a, b)| a == b)
                     .count();
-                if own.len() > shared && other.len() > shared && modules.contains_key(&other[..=shared]) {
-                    let imports = dirs.entry(own[..shared].join("/")).or_default();
+                if importer.len() > common_len && imported.len() > common_len && modules.contains_key(&imported[..=common_len]) {
+                    let imports = dirs.entry(importer[..common_len].join("/")).or_default();
                     imports
-                        .entry(own[shared].clone())
+                        .entry(importer[common_len].clone())
                         .or_default()
-                        .insert(other[shared].clone());
+                        .insert(imported[common_len].clone());
                 }
             }
         }
         for (dir, mut remaining) in dirs {
             // A module is not in a cycle if it imports no remaining module, or no remaining module imports it.
-            while let Some(free) = remaining.keys().find(|name| {
-                !remaining[*name].iter().any(|other| remaining.contains_key(other))
-                    || !remaining.values().any(|of| of.contains(*name))
+            while let Some(acyclic_module) = remaining.keys().find(|name| {
+                !remaining[*name].iter().any(|import| remaining.contains_key(import))
+                    || !remaining.values().any(|imports| imports.contains(*name))
             }) {
-                remaining.remove(&free.clone());
+                remaining.remove(&acyclic_module.clone());
             }
             if !remaining.is_empty() {
                 cycles.push(format!("{member}/src/{dir}: {:?}", remaining.keys()));

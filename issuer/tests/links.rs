@@ -32,7 +32,7 @@ fn text_files(dir: &Path) -> Vec<(PathBuf, String)> {
 }
 
 /// Returns the lines of a document that are outside code blocks.
-fn prose(markdown: &str) -> impl Iterator<Item = &str> {
+fn prose_lines(markdown: &str) -> impl Iterator<Item = &str> {
     let mut is_code = false;
     markdown.lines().filter(move |line| {
         is_code ^= line.trim_start().starts_with("```");
@@ -44,7 +44,7 @@ fn prose(markdown: &str) -> impl Iterator<Item = &str> {
 fn anchors(markdown: &str) -> Vec<String> {
     let link_target = Regex::new(r"\]\([^)]*\)").unwrap();
     let mut anchors = Vec::new();
-    for heading in prose(markdown).filter(|line| line.starts_with('#')) {
+    for heading in prose_lines(markdown).filter(|line| line.starts_with('#')) {
         let text = link_target.replace_all(heading.trim_start_matches('#').trim(), "");
         let base = text.to_lowercase().replace(' ', "-");
         let base = base.replace(|c: char| !(c.is_alphanumeric() || c == '-' || c == '_'), "");
@@ -58,19 +58,19 @@ fn anchors(markdown: &str) -> Vec<String> {
 
 /// Returns the relative targets of a document's inline links, link definitions and HTML tags.
 fn links(markdown: &str) -> Vec<String> {
-    let text = prose(markdown).collect::<Vec<_>>().join("\n");
+    let text = prose_lines(markdown).collect::<Vec<_>>().join("\n");
     let text = Regex::new("`[^`\n]*`").unwrap().replace_all(&text, "code");
     let link = Regex::new(r#"(?m)(?:\]\(|^\[[^\]]+\]: +|\b(?:src|href)=")([^\s)"]+)"#).unwrap();
-    let targets = link.captures_iter(&text).map(|found| found[1].to_owned());
+    let targets = link.captures_iter(&text).map(|captures| captures[1].to_owned());
     targets.filter(|target| !target.contains(':')).collect()
 }
 
-/// Whether `link`, which is relative to the file `from`, leads to an existing file and heading.
-fn resolves(from: &Path, link: &str) -> bool {
+/// Whether `link`, which is relative to the file `source`, leads to an existing file and heading.
+fn resolves(source: &Path, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = match file {
-        "" => from.to_owned(),
-        file => from.with_file_name(file),
+        "" => source.to_owned(),
+        file => source.with_file_name(file),
     };
     let has_anchor = |text: String| anchors(&text).iter().any(|known| known == anchor);
     target.exists() && (anchor.is_empty() || fs::read_to_string(target).is_ok_and(has_anchor))
@@ -81,8 +81,8 @@ fn markdown_links_resolve() {
     let mut broken = Vec::new();
     for (path, text) in text_files(root()) {
         if path.extension() == Some("md".as_ref()) {
-            let dead = links(&text).into_iter().filter(|link| !resolves(&path, link));
-            broken.extend(dead.map(|link| format!("{}: {link}", path.display())));
+            let broken_links = links(&text).into_iter().filter(|link| !resolves(&path, link));
+            broken.extend(broken_links.map(|link| format!("{}: {link}", path.display())));
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
@@ -94,18 +94,18 @@ fn cited_pages_exist() {
     let citation =
         Regex::new(r"(?:^|[^\w/.-]|\.\./)((?:docs|deploy|issuer|plugin|tests)/[\w/-]+\.md(?:#[\w-]+)?)")
             .unwrap();
-    let (mut cited, mut broken) = (0, Vec::new());
+    let (mut citation_count, mut broken) = (0, Vec::new());
     for (path, text) in text_files(root()) {
         for line in text.lines().filter(|line| line.contains(".md")) {
-            for found in citation.captures_iter(line) {
-                cited += 1;
-                if !resolves(&root().join("README.md"), &found[1]) {
-                    broken.push(format!("{}: {}", path.display(), &found[1]));
+            for captures in citation.captures_iter(line) {
+                citation_count += 1;
+                if !resolves(&root().join("README.md"), &captures[1]) {
+                    broken.push(format!("{}: {}", path.display(), &captures[1]));
                 }
             }
         }
     }
-    assert!(cited > 0 && broken.is_empty(), "{broken:#?}");
+    assert!(citation_count > 0 && broken.is_empty(), "{broken:#?}");
 }
 
 #[test]

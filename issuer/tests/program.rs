@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-fn program(arguments: &[&str]) -> Command {
+fn issuer_command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_gatepass-issuer"));
     command.args(arguments);
     command
@@ -22,7 +22,7 @@ fn run(arguments: &[&str]) -> (Option<i32>, String, String) {
         status,
         stdout,
         stderr,
-    } = program(arguments).output().unwrap();
+    } = issuer_command(arguments).output().unwrap();
     (
         status.code(),
         String::from_utf8(stdout).unwrap(),
@@ -45,9 +45,9 @@ fn init(dir: &Path) -> String {
 }
 
 /// Like `init`, with a kubeconfig for a fake API server that has no revocations.
-fn init_outside_of_a_pod(dir: &Path) -> String {
+fn init_with_kubeconfig(dir: &Path) -> String {
     let config = init(dir);
-    let server = format!("http://{}", api_server());
+    let server = format!("http://{}", start_api_server());
     let kubeconfig = serde_json::json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "c",
         "clusters": [{"name": "c", "cluster": {"server": server}}],
@@ -58,9 +58,9 @@ fn init_outside_of_a_pod(dir: &Path) -> String {
     std::fs::write(&file, kubeconfig.to_string()).unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
     let yaml = std::fs::read_to_string(&config).unwrap();
-    let named = yaml.replace("  # kubeconfig: FILE", "  kubeconfig: api.kubeconfig #");
-    assert_ne!(named, yaml);
-    std::fs::write(&config, named).unwrap();
+    let patched_yaml = yaml.replace("  # kubeconfig: FILE", "  kubeconfig: api.kubeconfig #");
+    assert_ne!(patched_yaml, yaml);
+    std::fs::write(&config, patched_yaml).unwrap();
     config
 }
 
@@ -69,7 +69,7 @@ fn init_outside_of_a_pod(dir: &Path) -> String {
     clippy::disallowed_methods,
     reason = "the sleep keeps a watch open, as an API server does"
 )]
-fn api_server() -> std::net::SocketAddr {
+fn start_api_server() -> std::net::SocketAddr {
     const LIST: &str = r#"{"kind":"RevocationList","apiVersion":"gatepass.dev/v1alpha1","metadata":{"resourceVersion":"1"},"items":[]}"#;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -169,11 +169,11 @@ fn get(address: &str, path: &str) -> String {
     response
 }
 
-fn signal(name: &str, child: &Child) {
-    let sent = Command::new("kill")
+fn send_signal(name: &str, child: &Child) {
+    let status = Command::new("kill")
         .args([name, &child.id().to_string()])
         .status();
-    assert!(sent.unwrap().success());
+    assert!(status.unwrap().success());
 }
 
 /// Kills the issuer if a test fails. It would otherwise keep the test runner's output open.
@@ -181,25 +181,25 @@ struct KillOnDrop(Child);
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        let _has_exited_either_way = self.0.kill().and_then(|()| self.0.wait());
+        let _already_exited = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
 #[test]
 fn reports_result_of_sighup_reload() {
     let dir = tempfile::tempdir().unwrap();
-    let config = init_outside_of_a_pod(dir.path());
-    let mut serve = program(&["serve", "--config", &config]);
+    let config = init_with_kubeconfig(dir.path());
+    let mut serve = issuer_command(&["serve", "--config", &config]);
     let KillOnDrop(child) = &mut KillOnDrop(serve.stderr(Stdio::piped()).spawn().unwrap());
-    let (send, lines) = std::sync::mpsc::channel();
+    let (sender, lines) = std::sync::mpsc::channel();
     let stderr = BufReader::new(child.stderr.take().unwrap());
     std::thread::spawn(move || {
         stderr
             .lines()
             .map_while(Result::ok)
-            .try_for_each(|line| send.send(line))
+            .try_for_each(|line| sender.send(line))
     });
-    let until = |message: &str| -> Value {
+    let wait_for_log = |message: &str| -> Value {
         loop {
             let Ok(line) = lines.recv_timeout(Duration::from_secs(20)) else {
                 panic!("no log line has the message {message:?}");
@@ -210,100 +210,100 @@ fn reports_result_of_sighup_reload() {
             }
         }
     };
-    let listening = until("listening");
+    let listening = wait_for_log("listening");
     let health = listening["health"].as_str().unwrap();
     // The issuer listens before it has read the revocations.
     let deadline = Instant::now() + Duration::from_secs(180);
     while !get(health, "/readyz").starts_with("HTTP/1.1 200") {
         assert!(Instant::now() < deadline, "the issuer did not become ready");
     }
-    let configuration = |response: &str| -> Value {
+    let config_status = |response: &str| -> Value {
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         let body = response.split_once("\r\n\r\n").unwrap().1;
         serde_json::from_str::<Value>(body).unwrap()["configuration"].take()
     };
-    signal("-HUP", child);
-    until("reload requested: nothing has changed");
+    send_signal("-HUP", child);
+    wait_for_log("reload requested: nothing has changed");
 
     let yaml = std::fs::read_to_string(&config).unwrap();
     std::fs::write(&config, yaml.replace("ttl: 10m", "ttl: 2h")).unwrap();
-    signal("-HUP", child);
-    let refused = until("reload failed: the previous configuration stays active");
+    send_signal("-HUP", child);
+    let failure_line = wait_for_log("reload failed: the previous configuration stays active");
     assert!(
-        refused["error"]
+        failure_line["error"]
             .as_str()
             .unwrap()
             .contains("certificate.ttl: invalid value: string \"2h\"")
     );
-    assert_eq!(configuration(&get(health, "/readyz"))["refused"], true);
+    assert_eq!(config_status(&get(health, "/readyz"))["refused"], true);
 
-    let moved = yaml
+    let changed_yaml = yaml
         .replace("ttl: 10m", "ttl: 5m")
         .replace("file: \"-\"", "file: audit.jsonl");
-    std::fs::write(&config, moved).unwrap();
-    signal("-HUP", child);
-    until("reloaded");
+    std::fs::write(&config, changed_yaml).unwrap();
+    send_signal("-HUP", child);
+    wait_for_log("reloaded");
     assert_eq!(
-        until("changes to these keys require a restart")["keys"],
+        wait_for_log("changes to these keys require a restart")["keys"],
         "audit.file"
     );
-    let status = configuration(&get(health, "/readyz"));
+    let status = config_status(&get(health, "/readyz"));
     assert_eq!(
         (&status["refused"], &status["needsRestart"]),
         (&false.into(), &serde_json::json!(["audit.file"]))
     );
-    signal("-TERM", child);
+    send_signal("-TERM", child);
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
 #[test]
 fn serves_until_sigterm_or_sigint() {
     let dir = tempfile::tempdir().unwrap();
-    let config = init_outside_of_a_pod(dir.path());
-    for name in ["-TERM", "-INT"] {
-        let mut serve = program(&["serve", "--config", &config]);
+    let config = init_with_kubeconfig(dir.path());
+    for signal in ["-TERM", "-INT"] {
+        let mut serve = issuer_command(&["serve", "--config", &config]);
         let KillOnDrop(child) = &mut KillOnDrop(serve.stderr(Stdio::piped()).spawn().unwrap());
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut logged = || -> Value { serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap() };
+        let mut next_log_line = || -> Value { serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap() };
         assert!(
-            logged()["message"]
+            next_log_line()["message"]
                 .as_str()
                 .unwrap()
                 .contains("no identity provider is configured")
         );
         assert_eq!(
-            logged()["keys"],
+            next_log_line()["keys"],
             "audit.expected.usernames, audit.expected.groups"
         );
-        let listening = logged();
+        let listening = next_log_line();
         assert_eq!(listening["message"], "listening");
         let health = listening["health"].as_str().unwrap();
         assert!(get(health, "/livez").ends_with("ok\n"));
         // The issuer becomes ready once it has loaded the revocations.
-        let begun = Instant::now();
-        let ready = loop {
-            let ready = get(health, "/readyz");
-            if ready.starts_with("HTTP/1.1 200") {
-                break ready;
+        let start = Instant::now();
+        let readyz = loop {
+            let readyz = get(health, "/readyz");
+            if readyz.starts_with("HTTP/1.1 200") {
+                break readyz;
             }
-            assert!(begun.elapsed() < Duration::from_secs(180), "{ready}");
+            assert!(start.elapsed() < Duration::from_secs(180), "{readyz}");
         };
-        assert!(ready.contains("\"ready\":true"), "{ready}");
+        assert!(readyz.contains("\"ready\":true"), "{readyz}");
         assert!(get(health, "/metrics").contains("\ngatepass_revocations 0\n"));
         assert!(
             get(health, "/v1/cluster").starts_with("HTTP/1.1 404"),
-            "health has a listener of its own"
+            "the health listener must not serve the API"
         );
         // The main listener accepts only TLS.
-        let plain = TcpStream::connect(listening["address"].as_str().unwrap()).and_then(|mut stream| {
+        let plaintext_response = TcpStream::connect(listening["address"].as_str().unwrap()).and_then(|mut stream| {
             stream.write_all(b"GET /v1/cluster HTTP/1.1\r\nHost: h\r\n\r\n")?;
             let mut response = Vec::new();
             stream.read_to_end(&mut response).map(|_| response)
         });
-        assert!(plain.is_err() || !plain.unwrap().starts_with(b"HTTP"));
-        signal(name, child);
-        assert_eq!(logged()["message"], "shutting down: finishing requests in flight");
-        assert_eq!(logged()["message"], "shutdown complete");
+        assert!(plaintext_response.is_err() || !plaintext_response.unwrap().starts_with(b"HTTP"));
+        send_signal(signal, child);
+        assert_eq!(next_log_line()["message"], "shutting down: finishing requests in flight");
+        assert_eq!(next_log_line()["message"], "shutdown complete");
         assert_eq!(child.wait().unwrap().code(), Some(0));
     }
 }

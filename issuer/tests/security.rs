@@ -4,24 +4,24 @@ use std::fs;
 use std::path::Path;
 
 /// The directories that paths in the document can be relative to.
-const BASES: [&str; 5] = ["", "issuer", "tests/tests", "issuer/src", "plugin"];
+const BASE_DIRS: [&str; 5] = ["", "issuer", "tests/tests", "issuer/src", "plugin"];
 
 /// Appends the contents of a file, or of all files in a directory.
-fn add(path: &Path, text: &mut String) {
+fn append_contents(path: &Path, text: &mut String) {
     if let Ok(entries) = fs::read_dir(path) {
-        entries.flatten().for_each(|entry| add(&entry.path(), text));
+        entries.flatten().for_each(|entry| append_contents(&entry.path(), text));
     } else if !path.ends_with("attacks.md") {
         text.push_str(&fs::read_to_string(path).unwrap_or_default());
     }
 }
 
 /// Reads a directory, or a file together with the directory of the same name. Returns `None` if the path does not exist.
-fn read(root: &Path, name: &str) -> Option<String> {
-    let mut paths = BASES.iter().map(|base| root.join(base).join(name));
+fn read_reference(root: &Path, name: &str) -> Option<String> {
+    let mut paths = BASE_DIRS.iter().map(|base| root.join(base).join(name));
     let path = paths.find(|path| path.exists())?;
     let mut text = String::new();
-    add(&path, &mut text);
-    add(&path.with_extension(""), &mut text);
+    append_contents(&path, &mut text);
+    append_contents(&path.with_extension(""), &mut text);
     Some(text)
 }
 
@@ -29,9 +29,9 @@ fn read(root: &Path, name: &str) -> Option<String> {
 fn attack_table_references_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let document = fs::read_to_string(root.join("tests/attacks.md")).expect("tests/attacks.md is readable");
-    let mut all = String::new();
+    let mut all_sources = String::new();
     for dir in ["issuer", "plugin", "tests"] {
-        add(&root.join(dir), &mut all);
+        append_contents(&root.join(dir), &mut all_sources);
     }
     let tables = document
         .split("\n| attack | what answers it | tests |\n|---|---|---|\n")
@@ -44,31 +44,31 @@ fn attack_table_references_exist() {
         let cells: Vec<_> = row.trim_matches(['|', ' ']).split(" | ").collect();
         assert_eq!(cells.len(), 3, "{row}");
         for (cell, is_test) in [(cells[1], false), (cells[2], true)] {
-            let (mut file, mut place) = (String::new(), &all);
+            let (mut file_text, mut haystack) = (String::new(), &all_sources);
             let parts: Vec<_> = cell.split('`').collect();
             for part in parts.chunks_exact(2) {
-                let (before, name) = (part[0], part[1]);
+                let (separator, name) = (part[0], part[1]);
                 let is_file = [".rs", ".yaml", ".toml", ".md"]
                     .iter()
-                    .any(|end| name.ends_with(end));
+                    .any(|extension| name.ends_with(extension));
                 if is_file || name.contains('/') {
-                    place = &all;
-                    file = read(&root, name).unwrap_or_else(|| {
+                    haystack = &all_sources;
+                    file_text = read_reference(&root, name).unwrap_or_else(|| {
                         missing.push(name);
                         String::new()
                     });
                     continue;
                 }
                 // In "`file`: `name`, `name` and `name`", the names must be in that file.
-                match before {
-                    ": " => place = &file,
+                match separator {
+                    ": " => haystack = &file_text,
                     ", " | " and " => {}
-                    _ => place = &all,
+                    _ => haystack = &all_sources,
                 }
                 // A test name may be abbreviated with an ellipsis.
-                let is_whole = is_test && !name.starts_with('…');
-                let text = format!("{}{}", if is_whole { "fn " } else { "" }, name.trim_matches('…'));
-                if !place.contains(&text) {
+                let is_fn_prefix = is_test && !name.starts_with('…');
+                let needle = format!("{}{}", if is_fn_prefix { "fn " } else { "" }, name.trim_matches('…'));
+                if !haystack.contains(&needle) {
                     missing.push(name);
                 }
             }

@@ -32,10 +32,10 @@ use super::{ClientName, Limits, ListenerConfig, ListenerTls, RemoteAddr, proxy_p
 
 /// Maximum total size of a request's headers. The largest header is a gateway token, which contains up to [`gatepass_api::limit::NAMES`]
 /// bytes of group names, encoded in base64.
-const MAX_HEADER: usize = 80 * 1024;
-const MAX_HEADERS: usize = 64;
-/// The number of `Cookie` headers allowed in addition to `MAX_HEADERS`. Browsers keep at most this many cookies per domain. Over HTTP/2,
-/// each cookie is a separate header, including those of the parent domain.
+const MAX_HEADER_BYTES: usize = 80 * 1024;
+const MAX_HEADER_COUNT: usize = 64;
+/// The number of `Cookie` headers allowed in addition to `MAX_HEADER_COUNT`. Browsers keep at most this many cookies per domain. Over
+/// HTTP/2, each cookie is a separate header, including those of the parent domain.
 const MAX_COOKIES: usize = 180;
 /// Idle timeout for connections with a client certificate. It exceeds client-go's 90 s, because a request sent on a closing connection can
 /// be lost.
@@ -43,13 +43,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(100);
 /// Idle timeout for a TLS-terminating proxy's connections. It exceeds AWS ALB's maximum idle timeout of 4000 s, so that the proxy never
 /// sends a request on a connection that the issuer is closing.
 const PROXY_IDLE_TIMEOUT: Duration = Duration::from_mins(70);
-/// Maximum number of concurrent HTTP/2 requests per connection. `WINDOW` limits the inbound bytes buffered for all of them together, and
-/// `SEND_BUFFER` the outbound bytes for each.
+/// Maximum number of concurrent HTTP/2 requests per connection. `WINDOW_SIZE` limits the inbound bytes buffered for all of them together,
+/// and `SEND_BUFFER_SIZE` the outbound bytes for each.
 const MAX_STREAMS: u32 = 100;
-const WINDOW: u32 = 128 * 1024;
-const SEND_BUFFER: usize = 16 * 1024;
+const WINDOW_SIZE: u32 = 128 * 1024;
+const SEND_BUFFER_SIZE: usize = 16 * 1024;
 /// Interval between keepalive probes. Load balancers drop connections that are silent for minutes.
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// State shared by all connections of a listener.
 #[derive(Clone)]
@@ -70,12 +70,12 @@ struct Peer {
 }
 
 /// A connection that is serving requests.
-struct Served {
+struct ActiveConnection {
     handler: ConnectionHandler,
     peer: Peer,
     connection: Connection,
     /// Notified if a reload has added the peer to the terminating proxies, or removed it. The connection must then be replaced.
-    outdated: Notify,
+    proxy_status_changed: Notify,
 }
 
 impl ConnectionHandler {
@@ -87,7 +87,7 @@ impl ConnectionHandler {
         cancel_handle: CancelHandle,
     ) {
         let _unsupported = stream.set_nodelay(true);
-        let _unsupported = keep_alive(&stream);
+        let _unsupported = enable_tcp_keepalive(&stream);
         let Some(config) = self.tls.as_ref().map(|tls| tls.load_full()) else {
             let peer = Peer {
                 address: remote,
@@ -95,7 +95,7 @@ impl ConnectionHandler {
                 name: None,
             };
             let connection = Connection::new(None, Some(slot), cancel_handle);
-            return self.accepted(peer, connection).serve_http(stream).await;
+            return self.into_active(peer, connection).serve_http(stream).await;
         };
         // Box the handshake and its stream. Otherwise each would add its size to this future for the connection's lifetime.
         let handshake = Box::pin(handshake(stream, remote, config));
@@ -109,15 +109,15 @@ impl ConnectionHandler {
         };
         let certificate = client_certificate(&stream).and_then(ClientCertificate::parse);
         let connection = Connection::new(certificate, Some(slot), cancel_handle);
-        self.accepted(peer, connection).serve_http(stream).await;
+        self.into_active(peer, connection).serve_http(stream).await;
     }
 
-    fn accepted(self, peer: Peer, connection: Connection) -> Arc<Served> {
-        Arc::new(Served {
+    fn into_active(self, peer: Peer, connection: Connection) -> Arc<ActiveConnection> {
+        Arc::new(ActiveConnection {
             handler: self,
             peer,
             connection,
-            outdated: Notify::new(),
+            proxy_status_changed: Notify::new(),
         })
     }
 }
@@ -155,22 +155,22 @@ fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
     Some(stream.get_ref().1.peer_certificates()?.first()?)
 }
 
-impl Served {
+impl ActiveConnection {
     async fn serve_http(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
         let (cancel_handle, remote) = (self.connection.cancel_handle(), self.peer.address);
         let this = Arc::clone(&self);
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
-        let mut served = pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
+        let mut http_connection = pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
         // Check for cancellation first, so that a cancelled connection never starts another user's request.
         let result = tokio::select! {
             biased;
             () = cancel_handle.cancelled() => return,
-            result = served.as_mut() => result,
-            () = self.until_retired() => {
-                served.as_mut().graceful_shutdown();
+            result = http_connection.as_mut() => result,
+            () = self.until_drain_starts() => {
+                http_connection.as_mut().graceful_shutdown();
                 tokio::select! {
-                    result = served => result,
+                    result = http_connection => result,
                     () = cancel_handle.cancelled() => return,
                     () = sleep(self.handler.limits.shutdown_timeout) => {
                         return tracing::debug!(%remote, "timed out closing a connection");
@@ -203,21 +203,21 @@ impl Served {
                 Some(_) => header_timeout.max(IDLE_TIMEOUT),
                 None => header_timeout,
             })
-            .max_headers(MAX_HEADERS)
-            .max_buf_size(MAX_HEADER);
+            .max_headers(MAX_HEADER_COUNT)
+            .max_buf_size(MAX_HEADER_BYTES);
         http.http2()
             .timer(TokioTimer::new())
-            .keep_alive_interval(KEEP_ALIVE)
+            .keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .max_concurrent_streams(MAX_STREAMS)
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(WINDOW)
-            .max_send_buf_size(SEND_BUFFER)
-            .max_header_list_size(MAX_HEADER as u32);
+            .initial_stream_window_size(WINDOW_SIZE)
+            .initial_connection_window_size(WINDOW_SIZE)
+            .max_send_buf_size(SEND_BUFFER_SIZE)
+            .max_header_list_size(MAX_HEADER_BYTES as u32);
         if is_shared {
             // On a shared connection, one user's stalled upload must not exhaust the flow-control window, and one user's cancelled requests
             // must not close the connection.
             http.http2()
-                .initial_connection_window_size(MAX_STREAMS * WINDOW)
+                .initial_connection_window_size(MAX_STREAMS * WINDOW_SIZE)
                 .max_pending_accept_reset_streams(MAX_STREAMS as usize);
         }
         http
@@ -229,8 +229,8 @@ impl Served {
             self.connection.cancel_handle().mark_used();
         }
         // HTTP/2 does not limit the number of headers, and each one uses more memory than its size on the wire.
-        let cookies = request.headers().get_all(COOKIE).iter().take(MAX_COOKIES).count();
-        if request.headers().len() > MAX_HEADERS + cookies {
+        let cookie_count = request.headers().get_all(COOKIE).iter().take(MAX_COOKIES).count();
+        if request.headers().len() > MAX_HEADER_COUNT + cookie_count {
             return Ok(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response());
         }
         let client = self.client_address(&request);
@@ -252,7 +252,7 @@ impl Served {
         let (config, peer) = (self.handler.tls.as_ref().map(|tls| tls.load()), self.peer.address);
         let proxy = config.as_ref().and_then(|config| config.terminating_proxy(peer));
         if proxy.is_some() != self.peer.is_terminating_proxy {
-            self.outdated.notify_one();
+            self.proxy_status_changed.notify_one();
         }
         proxy.map_or(peer, |proxy| {
             proxy.trusted.client_address(peer, request.headers())
@@ -260,7 +260,7 @@ impl Served {
     }
 
     /// Waits until the connection should stop accepting requests.
-    async fn until_retired(&self) {
+    async fn until_drain_starts(&self) {
         let (cancel_handle, limits) = (self.connection.cancel_handle(), self.handler.limits);
         let is_shared = self.peer.is_terminating_proxy;
         let max_age = async {
@@ -277,7 +277,7 @@ impl Served {
         tokio::select! {
             () = max_age => {}
             () = cancel_handle.until_idle(idle_timeout) => {}
-            () = self.outdated.notified() => {}
+            () = self.proxy_status_changed.notified() => {}
             () = wait_for_stop(self.handler.stopping.clone()) => {
                 // hyper would close a connection that has not read anything yet, losing a request in transit. Wait for that request.
                 let first_request = async {
@@ -285,7 +285,7 @@ impl Served {
                         sleep(Duration::from_millis(5)).await;
                     }
                 };
-                let _none_came = timeout(limits.header_timeout, first_request).await;
+                let _timed_out = timeout(limits.header_timeout, first_request).await;
             }
         }
     }
@@ -293,8 +293,8 @@ impl Served {
 
 /// Enables TCP keepalive. HTTP/2 has its own pings, but shells use HTTP/1.1 and would otherwise stay open for hours after the client
 /// disappears.
-fn keep_alive(stream: &TcpStream) -> rustix::io::Result<()> {
-    sockopt::set_tcp_keepidle(stream, KEEP_ALIVE)?;
-    sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE)?;
+fn enable_tcp_keepalive(stream: &TcpStream) -> rustix::io::Result<()> {
+    sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_INTERVAL)?;
     sockopt::set_socket_keepalive(stream, true)
 }

@@ -30,9 +30,9 @@ pub(super) enum HeaderError {
 /// check, or if there is no header. The header is optional because other replicas connect directly, often from the proxy's network. The
 /// first byte distinguishes a header from a TLS handshake.
 pub(super) async fn read_source(stream: &mut TcpStream) -> Result<Option<SocketAddr>, HeaderError> {
-    let mut first = [0];
-    stream.peek(&mut first).await?;
-    let source = match first {
+    let mut first_byte = [0];
+    stream.peek(&mut first_byte).await?;
+    let source = match first_byte {
         [b'P'] => read_version_1(stream).await?,
         [b'\r'] => read_version_2(stream).await?,
         _ => None,
@@ -44,9 +44,9 @@ pub(super) async fn read_source(stream: &mut TcpStream) -> Result<Option<SocketA
 /// balancer, no user can connect.
 pub(super) async fn warn_if_present(stream: &TcpStream, peer: SocketAddr) {
     static COUNT: AtomicU64 = AtomicU64::new(0);
-    let mut start = [0; 6];
-    if stream.peek(&mut start).await.is_err()
-        || start != *b"PROXY " && !v2::PROTOCOL_PREFIX.starts_with(&start)
+    let mut prefix = [0; 6];
+    if stream.peek(&mut prefix).await.is_err()
+        || prefix != *b"PROXY " && !v2::PROTOCOL_PREFIX.starts_with(&prefix)
     {
         return;
     }
@@ -63,8 +63,8 @@ async fn read_version_1(mut stream: impl AsyncRead + Unpin) -> Result<Option<Soc
         line.push(stream.read_u8().await?);
     }
     Ok(match v1::Header::try_from(&line[..])?.addresses {
-        v1::Addresses::Tcp4(ends) => Some((ends.source_address, ends.source_port).into()),
-        v1::Addresses::Tcp6(ends) => Some((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Tcp4(addresses) => Some((addresses.source_address, addresses.source_port).into()),
+        v1::Addresses::Tcp6(addresses) => Some((addresses.source_address, addresses.source_port).into()),
         v1::Addresses::Unknown => None,
     })
 }
@@ -72,15 +72,15 @@ async fn read_version_1(mut stream: impl AsyncRead + Unpin) -> Result<Option<Soc
 async fn read_version_2(mut stream: impl AsyncRead + Unpin) -> Result<Option<SocketAddr>, HeaderError> {
     let mut bytes = vec![0; FIXED_LEN];
     stream.read_exact(&mut bytes).await?;
-    let rest = u16::from_be_bytes([bytes[FIXED_LEN - 2], bytes[FIXED_LEN - 1]]);
-    stream.take(rest.into()).read_to_end(&mut bytes).await?;
+    let remaining_len = u16::from_be_bytes([bytes[FIXED_LEN - 2], bytes[FIXED_LEN - 1]]);
+    stream.take(remaining_len.into()).read_to_end(&mut bytes).await?;
     let header = v2::Header::try_from(&bytes[..])?;
     Ok(match (header.command, header.addresses) {
-        (v2::Command::Proxy, v2::Addresses::IPv4(ends)) => {
-            Some((ends.source_address, ends.source_port).into())
+        (v2::Command::Proxy, v2::Addresses::IPv4(addresses)) => {
+            Some((addresses.source_address, addresses.source_port).into())
         }
-        (v2::Command::Proxy, v2::Addresses::IPv6(ends)) => {
-            Some((ends.source_address, ends.source_port).into())
+        (v2::Command::Proxy, v2::Addresses::IPv6(addresses)) => {
+            Some((addresses.source_address, addresses.source_port).into())
         }
         _ => None,
     })

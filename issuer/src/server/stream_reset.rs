@@ -26,11 +26,11 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
             return;
         }
         // Box the stream, which would otherwise take up space in the task twice.
-        let (stream, (reset, is_reset)) = (Box::pin(stream), watch::channel(false));
-        tokio::spawn(RESET.scope(reset, async {
+        let (stream, (reset_sender, reset_receiver)) = (Box::pin(stream), watch::channel(false));
+        tokio::spawn(RESET.scope(reset_sender, async {
             tokio::select! {
                 biased;
-                () = wait_for_stop(is_reset) => {}
+                () = wait_for_stop(reset_receiver) => {}
                 () = stream => {}
             }
         }));

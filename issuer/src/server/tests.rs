@@ -25,7 +25,7 @@ use tokio_rustls::rustls::{
 use super::*;
 
 /// The duration of the timeout that a test expects to expire.
-const SHORT: Duration = Duration::from_millis(300);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 fn limits() -> Limits {
     Limits {
@@ -38,28 +38,28 @@ fn limits() -> Limits {
     }
 }
 
-struct Running {
+struct TestServer {
     address: SocketAddr,
     stop: oneshot::Sender<()>,
-    served: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
-async fn run(router: Router, limits: Limits, tls: Option<Arc<ServerConfig>>) -> Running {
+async fn start_server(router: Router, limits: Limits, tls: Option<Arc<ServerConfig>>) -> TestServer {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel();
     let tls = tls.map(|tls| Arc::new(ArcSwap::new(ListenerConfig::without_proxies(tls))));
-    let served = tokio::spawn(serve(listener, tls, router, limits, async {
-        let _either = stopped.await;
+    let task = tokio::spawn(serve(listener, tls, router, limits, async {
+        let _sent_or_dropped = stopped.await;
     }));
-    Running {
+    TestServer {
         address,
         stop,
-        served,
+        task,
     }
 }
 
-fn hello() -> Router {
+fn hello_router() -> Router {
     Router::new().route("/", get(async || "hello"))
 }
 
@@ -71,38 +71,38 @@ async fn send(stream: &mut TcpStream, request: &str) -> String {
 }
 
 const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
-const GET_LAST: &str = "GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
+const GET_AND_CLOSE: &str = "GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn closes_connection_on_header_timeout() {
     let limits = Limits {
-        header_timeout: SHORT,
+        header_timeout: SHORT_TIMEOUT,
         ..limits()
     };
-    let running = run(hello(), limits, None).await;
-    for begun in ["", "GET / HTTP/1.1\r\nHost:"] {
-        let mut stream = TcpStream::connect(running.address).await.unwrap();
-        stream.write_all(begun.as_bytes()).await.unwrap();
+    let server = start_server(hello_router(), limits, None).await;
+    for partial_request in ["", "GET / HTTP/1.1\r\nHost:"] {
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        stream.write_all(partial_request.as_bytes()).await.unwrap();
         let mut rest = Vec::new();
-        let end = tokio::time::timeout(Duration::from_secs(5), stream.read_to_end(&mut rest));
-        end.await.expect("the server hangs up").unwrap();
+        let read = tokio::time::timeout(Duration::from_secs(5), stream.read_to_end(&mut rest));
+        read.await.expect("the server hangs up").unwrap();
         assert!(!String::from_utf8(rest).unwrap().contains("200"));
     }
 }
 
 #[tokio::test]
 async fn enables_tcp_keepalive() {
-    let running = run(hello(), limits(), None).await;
-    let mut client = TcpStream::connect(running.address).await.unwrap();
+    let server = start_server(hello_router(), limits(), None).await;
+    let mut client = TcpStream::connect(server.address).await.unwrap();
     client.write_all(GET.as_bytes()).await.unwrap();
     client.read_exact(&mut [0; 12]).await.unwrap();
-    let ends = [running.address, client.local_addr().unwrap()].map(|end| format!(":{:04X}", end.port()));
+    let ports = [server.address, client.local_addr().unwrap()].map(|address| format!(":{:04X}", address.port()));
     // `/proc/net/tcp` shows a pending keepalive timer as type 02.
     let has_keepalive_timer = || {
         let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
         connections.lines().any(|line| {
             let fields: Vec<_> = line.split_ascii_whitespace().collect();
-            fields[1].ends_with(&ends[0]) && fields[2].ends_with(&ends[1]) && fields[5].starts_with("02:")
+            fields[1].ends_with(&ports[0]) && fields[2].ends_with(&ports[1]) && fields[5].starts_with("02:")
         })
     };
     let timer_set = async {
@@ -117,8 +117,8 @@ async fn enables_tcp_keepalive() {
 
 #[tokio::test]
 async fn rejects_oversized_header() {
-    let running = run(hello(), limits(), None).await;
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    let server = start_server(hello_router(), limits(), None).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     let request = format!("GET / HTTP/1.1\r\nHost: h\r\nX: {}\r\n\r\n", "a".repeat(200_000));
     let response = send(&mut stream, &request).await;
     assert!(response.starts_with("HTTP/1.1 4"), "{response}");
@@ -127,17 +127,17 @@ async fn rejects_oversized_header() {
 #[tokio::test]
 async fn cancel_closes_upgraded_connection() {
     let shell = async |Extension(connection): Extension<Connection>, request: Request<Body>| {
-        let (switched, cancel_handle) = (hyper::upgrade::on(request), connection.cancel_handle().clone());
+        let (upgrade, cancel_handle) = (hyper::upgrade::on(request), connection.cancel_handle().clone());
         connection.set_tunnel(Box::pin(async move {
-            let mut client = hyper_util::rt::TokioIo::new(switched.await.unwrap());
+            let mut client = hyper_util::rt::TokioIo::new(upgrade.await.unwrap());
             client.write_all(b"$ ").await.unwrap();
             cancel_handle.cancel();
             std::future::pending().await
         }));
         StatusCode::SWITCHING_PROTOCOLS
     };
-    let running = run(Router::new().route("/", get(shell)), limits(), None).await;
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    let server = start_server(Router::new().route("/", get(shell)), limits(), None).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     let request = "GET / HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
     let response = tokio::time::timeout(Duration::from_secs(60), send(&mut stream, request));
     let response = response.await.expect("the server hangs up");
@@ -147,17 +147,17 @@ async fn cancel_closes_upgraded_connection() {
 /// HTTP/2 lets a client start a hundred requests on one connection.
 #[tokio::test]
 async fn limits_http2_request_memory() {
-    let read = async |Extension(connection): Extension<Connection>| match connection.lock_body().await {
+    let read_body = async |Extension(connection): Extension<Connection>| match connection.lock_body().await {
         Some(_guard) => std::future::pending().await,
         None => StatusCode::TOO_MANY_REQUESTS,
     };
-    let running = run(hello().route("/read", get(read)), limits(), None).await;
+    let server = start_server(hello_router().route("/read", get(read_body)), limits(), None).await;
     let client = Client::builder(TokioExecutor::new())
         .http2_only(true)
         .build_http();
-    let send = |path, headers: usize| {
-        let mut request = Request::get(format!("http://{}{path}", running.address));
-        for _ in 0..headers {
+    let send = |path, header_count: usize| {
+        let mut request = Request::get(format!("http://{}{path}", server.address));
+        for _ in 0..header_count {
             request = request.header("x", "y");
         }
         client.request(request.body(Body::empty()).unwrap())
@@ -174,28 +174,28 @@ async fn limits_http2_request_memory() {
             429
         );
     }
-    let waited = tokio::time::timeout(Duration::from_millis(200), requests.join_next()).await;
-    assert!(waited.is_err(), "one request is being read and four are queued");
+    let next_response = tokio::time::timeout(Duration::from_millis(200), requests.join_next()).await;
+    assert!(next_response.is_err(), "one request should hold the body lock, and four should be queued");
 }
 
 #[tokio::test]
 async fn closes_connection_on_handshake_timeout() {
-    let (tls, _) = serving(TlsVersion::V1_3);
+    let (tls, _) = server_tls(TlsVersion::V1_3);
     let limits = Limits {
-        handshake_timeout: SHORT,
+        handshake_timeout: SHORT_TIMEOUT,
         ..limits()
     };
-    let running = run(hello(), limits, Some(tls)).await;
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    let server = start_server(hello_router(), limits, Some(tls)).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     let mut byte = [0; 1];
-    let end = tokio::time::timeout(Duration::from_secs(5), stream.read(&mut byte));
-    assert_eq!(end.await.expect("the server hangs up").unwrap(), 0);
+    let read = tokio::time::timeout(Duration::from_secs(5), stream.read(&mut byte));
+    assert_eq!(read.await.expect("the server hangs up").unwrap(), 0);
 }
 
 #[tokio::test]
 async fn queues_connections_above_limit() {
-    let running = run(
-        hello(),
+    let server = start_server(
+        hello_router(),
         Limits {
             max_connections: 1,
             ..limits()
@@ -203,12 +203,12 @@ async fn queues_connections_above_limit() {
         None,
     )
     .await;
-    let first = TcpStream::connect(running.address).await.unwrap();
-    let mut second = TcpStream::connect(running.address).await.unwrap();
-    second.write_all(GET_LAST.as_bytes()).await.unwrap();
+    let first = TcpStream::connect(server.address).await.unwrap();
+    let mut second = TcpStream::connect(server.address).await.unwrap();
+    second.write_all(GET_AND_CLOSE.as_bytes()).await.unwrap();
     let mut response = [0; 12];
-    let waited = tokio::time::timeout(Duration::from_millis(200), second.read_exact(&mut response)).await;
-    assert!(waited.is_err(), "the first connection has the only slot");
+    let read = tokio::time::timeout(Duration::from_millis(200), second.read_exact(&mut response)).await;
+    assert!(read.is_err(), "the first connection should hold the only slot");
     drop(first);
     second.read_exact(&mut response).await.unwrap();
     assert_eq!(&response, b"HTTP/1.1 200");
@@ -221,13 +221,13 @@ async fn evicts_idle_unauthenticated_connections() {
         evicts_unauthenticated: true,
         ..limits()
     };
-    let running = run(hello(), limits, None).await;
+    let server = start_server(hello_router(), limits, None).await;
     let mut anonymous = Vec::new();
     for _ in 0..9 {
-        anonymous.push(TcpStream::connect(running.address).await.unwrap());
+        anonymous.push(TcpStream::connect(server.address).await.unwrap());
     }
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
-    let response = tokio::time::timeout(Duration::from_secs(30), send(&mut stream, GET_LAST)).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    let response = tokio::time::timeout(Duration::from_secs(30), send(&mut stream, GET_AND_CLOSE)).await;
     assert!(response.unwrap().starts_with("HTTP/1.1 200"));
 }
 
@@ -242,11 +242,11 @@ async fn serves_connection_burst_without_eviction() {
         evicts_unauthenticated: true,
         ..limits()
     };
-    let running = run(Router::new().route("/", get(slow)), limits, None).await;
+    let server = start_server(Router::new().route("/", get(slow)), limits, None).await;
     let mut clients = JoinSet::new();
     for _ in 0..8 {
-        let mut stream = TcpStream::connect(running.address).await.unwrap();
-        clients.spawn(async move { send(&mut stream, GET_LAST).await });
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        clients.spawn(async move { send(&mut stream, GET_AND_CLOSE).await });
     }
     while let Some(response) = clients.join_next().await {
         assert!(response.unwrap().starts_with("HTTP/1.1 200"));
@@ -256,7 +256,7 @@ async fn serves_connection_burst_without_eviction() {
 #[tokio::test]
 async fn authenticated_connections_free_their_slot() {
     let slots = Arc::new(Semaphore::new(3));
-    let keep = async move |Extension(connection): Extension<Connection>| {
+    let authenticate = async move |Extension(connection): Extension<Connection>| {
         let slot = Arc::clone(&slots).try_acquire_owned().unwrap();
         connection.mark_authenticated(slot, Arc::default());
     };
@@ -264,34 +264,34 @@ async fn authenticated_connections_free_their_slot() {
         max_connections: 1,
         ..limits()
     };
-    let running = run(hello().route("/keep", get(keep)), limits, None).await;
-    let others = async {
+    let server = start_server(hello_router().route("/keep", get(authenticate)), limits, None).await;
+    let fourth_request = async {
         let mut idle = Vec::new();
         for _ in 0..3 {
-            let mut stream = TcpStream::connect(running.address).await.unwrap();
+            let mut stream = TcpStream::connect(server.address).await.unwrap();
             let request = b"GET /keep HTTP/1.1\r\nHost: h\r\n\r\n";
             stream.write_all(request).await.unwrap();
             stream.read_exact(&mut [0; 12]).await.unwrap();
             idle.push(stream);
         }
-        let mut stream = TcpStream::connect(running.address).await.unwrap();
-        send(&mut stream, GET_LAST).await
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        send(&mut stream, GET_AND_CLOSE).await
     };
-    let response = tokio::time::timeout(Duration::from_secs(30), others).await;
+    let response = tokio::time::timeout(Duration::from_secs(30), fourth_request).await;
     assert!(response.unwrap().starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]
 async fn enforces_max_connection_age() {
     let limits = Limits {
-        max_connection_age: SHORT,
+        max_connection_age: SHORT_TIMEOUT,
         ..limits()
     };
-    let running = run(hello(), limits, None).await;
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
-    let begun = Instant::now();
+    let server = start_server(hello_router(), limits, None).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    let start = Instant::now();
     send(&mut stream, GET).await;
-    assert!(begun.elapsed() < Duration::from_secs(30));
+    assert!(start.elapsed() < Duration::from_secs(30));
 }
 
 #[tokio::test]
@@ -305,28 +305,28 @@ async fn shutdown_drains_accepted_connections() {
             "done"
         }
     };
-    let router = hello().route("/slow", post(slow));
-    let running = run(router, limits(), None).await;
-    let mut in_flight = TcpStream::connect(running.address).await.unwrap();
+    let router = hello_router().route("/slow", post(slow));
+    let server = start_server(router, limits(), None).await;
+    let mut in_flight = TcpStream::connect(server.address).await.unwrap();
     in_flight
         .write_all(b"POST /slow HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
         .await
         .unwrap();
     entered.notified().await;
-    let mut idle = TcpStream::connect(running.address).await.unwrap();
+    let mut idle = TcpStream::connect(server.address).await.unwrap();
     idle.write_all(GET.as_bytes()).await.unwrap();
     idle.read_exact(&mut [0; 12]).await.unwrap();
     // This client has connected but sent nothing, as if its request were in transit when shutdown begins.
-    let mut connected = TcpStream::connect(running.address).await.unwrap();
+    let mut silent_client = TcpStream::connect(server.address).await.unwrap();
 
-    running.stop.send(()).unwrap();
+    server.stop.send(()).unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(!running.served.is_finished(), "a request is in flight");
+    assert!(!server.task.is_finished(), "the server stopped with a request in flight");
     assert!(
-        TcpStream::connect(running.address).await.is_err(),
-        "new connections are refused"
+        TcpStream::connect(server.address).await.is_err(),
+        "new connections should be refused"
     );
-    assert!(send(&mut connected, GET).await.starts_with("HTTP/1.1 200"));
+    assert!(send(&mut silent_client, GET).await.starts_with("HTTP/1.1 200"));
     release.notify_one();
     let mut response = String::new();
     in_flight.read_to_string(&mut response).await.unwrap();
@@ -336,7 +336,7 @@ async fn shutdown_drains_accepted_connections() {
     );
     let mut rest = Vec::new();
     idle.read_to_end(&mut rest).await.unwrap();
-    tokio::time::timeout(Duration::from_secs(5), running.served)
+    tokio::time::timeout(Duration::from_secs(5), server.task)
         .await
         .expect("the server stops")
         .unwrap();
@@ -344,9 +344,9 @@ async fn shutdown_drains_accepted_connections() {
 
 #[tokio::test]
 async fn shutdown_times_out() {
-    let stuck = Router::new().route("/", get(async || std::future::pending::<&'static str>().await));
-    let running = run(
-        stuck,
+    let hanging_router = Router::new().route("/", get(async || std::future::pending::<&'static str>().await));
+    let server = start_server(
+        hanging_router,
         Limits {
             shutdown_timeout: Duration::from_millis(200),
             ..limits()
@@ -354,28 +354,28 @@ async fn shutdown_times_out() {
         None,
     )
     .await;
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(GET.as_bytes()).await.unwrap();
     tokio::time::sleep(Duration::from_millis(50)).await;
-    running.stop.send(()).unwrap();
-    tokio::time::timeout(Duration::from_secs(5), running.served)
+    server.stop.send(()).unwrap();
+    tokio::time::timeout(Duration::from_secs(5), server.task)
         .await
         .expect("the server stops")
         .unwrap();
 }
 
 /// Returns a TLS configuration for localhost, and a root store that trusts it.
-fn serving(min: TlsVersion) -> (Arc<ServerConfig>, RootCertStore) {
-    serving_to(ClientAuthMode::Disabled, min)
+fn server_tls(min_version: TlsVersion) -> (Arc<ServerConfig>, RootCertStore) {
+    server_tls_with_client_auth(ClientAuthMode::Disabled, min_version)
 }
 
-fn serving_to(clients: ClientAuthMode, min: TlsVersion) -> (Arc<ServerConfig>, RootCertStore) {
+fn server_tls_with_client_auth(client_auth: ClientAuthMode, min_version: TlsVersion) -> (Arc<ServerConfig>, RootCertStore) {
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()])
         .unwrap()
         .self_signed(&key)
         .unwrap();
-    let tls = server_config(&certificate.pem(), &key.serialize_pem(), min, clients).unwrap();
+    let tls = server_config(&certificate.pem(), &key.serialize_pem(), min_version, client_auth).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate.der().clone()).unwrap();
     (tls, roots)
@@ -386,10 +386,10 @@ async fn connect(
     roots: RootCertStore,
     version: &'static SupportedProtocolVersion,
 ) -> std::io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
-    connect_by(address, client(roots, version)).await
+    connect_with_config(address, client_config(roots, version)).await
 }
 
-fn client(roots: RootCertStore, version: &'static SupportedProtocolVersion) -> ClientConfig {
+fn client_config(roots: RootCertStore, version: &'static SupportedProtocolVersion) -> ClientConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
@@ -398,7 +398,7 @@ fn client(roots: RootCertStore, version: &'static SupportedProtocolVersion) -> C
         .with_no_client_auth()
 }
 
-async fn connect_by(
+async fn connect_with_config(
     address: SocketAddr,
     config: ClientConfig,
 ) -> std::io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
@@ -423,66 +423,66 @@ impl ResolvesClientCert for FixedCertificate {
 
 #[tokio::test]
 async fn gateway_handshake_checks_only_key_possession() {
-    let (own, other) = (
+    let (matching_key, other_key) = (
         rcgen::KeyPair::generate().unwrap(),
         rcgen::KeyPair::generate().unwrap(),
     );
     let mut certificate = rcgen::CertificateParams::new(["alice".to_owned()]).unwrap();
     certificate.not_after = rcgen::date_time_ymd(2001, 1, 1);
-    let certificate = certificate.self_signed(&own).unwrap();
-    let proven =
+    let certificate = certificate.self_signed(&matching_key).unwrap();
+    let echo_key_id =
         async |Extension(connection): Extension<Connection>| connection.key().unwrap_or("nothing").to_owned();
-    let router = Router::new().route("/", get(proven));
+    let router = Router::new().route("/", get(echo_key_id));
     for version in [&version::TLS13, &version::TLS12] {
-        let no_name = AnyClientVerifier::new([vec![0x30, 0]]);
-        let (tls, roots) = serving_to(ClientAuthMode::Any(no_name), TlsVersion::V1_2);
-        let running = run(router.clone(), limits(), Some(tls)).await;
-        let response = async |key: &rcgen::KeyPair| {
+        let verifier = AnyClientVerifier::new([vec![0x30, 0]]);
+        let (tls, roots) = server_tls_with_client_auth(ClientAuthMode::Any(verifier), TlsVersion::V1_2);
+        let server = start_server(router.clone(), limits(), Some(tls)).await;
+        let get_with_key = async |key: &rcgen::KeyPair| {
             let key = PrivatePkcs8KeyDer::from(key.serialize_der());
             let provider = rustls::crypto::aws_lc_rs::default_provider();
             let key = provider.key_provider.load_private_key(key.into()).unwrap();
-            let shown = CertifiedKey::new(vec![certificate.der().clone()], key);
-            let mut config = client(roots.clone(), version);
-            config.client_auth_cert_resolver = Arc::new(FixedCertificate(Arc::new(shown)));
-            let mut stream = connect_by(running.address, config).await?;
-            stream.write_all(GET_LAST.as_bytes()).await?;
+            let certified_key = CertifiedKey::new(vec![certificate.der().clone()], key);
+            let mut config = client_config(roots.clone(), version);
+            config.client_auth_cert_resolver = Arc::new(FixedCertificate(Arc::new(certified_key)));
+            let mut stream = connect_with_config(server.address, config).await?;
+            stream.write_all(GET_AND_CLOSE.as_bytes()).await?;
             let mut response = String::new();
             stream.read_to_string(&mut response).await?;
             std::io::Result::Ok(response)
         };
-        let text = response(&own).await.unwrap();
-        assert!(text.ends_with(&key_id(own.public_key_raw())), "{text}");
-        assert!(response(&other).await.is_err());
+        let text = get_with_key(&matching_key).await.unwrap();
+        assert!(text.ends_with(&key_id(matching_key.public_key_raw())), "{text}");
+        assert!(get_with_key(&other_key).await.is_err());
     }
 }
 
 #[tokio::test]
 async fn tls_reload_affects_only_new_connections() {
-    let ((old, old_roots), (new, new_roots)) = (serving(TlsVersion::V1_3), serving(TlsVersion::V1_3));
-    let tls = Arc::new(ArcSwap::new(ListenerConfig::without_proxies(old)));
+    let ((old_tls, old_roots), (new_tls, new_roots)) = (server_tls(TlsVersion::V1_3), server_tls(TlsVersion::V1_3));
+    let tls = Arc::new(ArcSwap::new(ListenerConfig::without_proxies(old_tls)));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let never = std::future::pending();
-    tokio::spawn(serve(listener, Some(Arc::clone(&tls)), hello(), limits(), never));
-    let mut open = connect(address, old_roots.clone(), &version::TLS13)
+    tokio::spawn(serve(listener, Some(Arc::clone(&tls)), hello_router(), limits(), never));
+    let mut old_connection = connect(address, old_roots.clone(), &version::TLS13)
         .await
         .unwrap();
-    tls.store(ListenerConfig::without_proxies(new));
-    open.write_all(GET_LAST.as_bytes()).await.unwrap();
+    tls.store(ListenerConfig::without_proxies(new_tls));
+    old_connection.write_all(GET_AND_CLOSE.as_bytes()).await.unwrap();
     let mut response = Vec::new();
-    open.read_to_end(&mut response).await.unwrap();
+    old_connection.read_to_end(&mut response).await.unwrap();
     assert!(response.starts_with(b"HTTP/1.1 200"));
     assert!(connect(address, old_roots, &version::TLS13).await.is_err());
     assert!(connect(address, new_roots, &version::TLS13).await.is_ok());
 }
 
-async fn handshake(min: TlsVersion, client: &'static SupportedProtocolVersion) -> bool {
-    let (tls, roots) = serving(min);
-    let running = run(hello(), limits(), Some(tls)).await;
-    let Ok(mut stream) = connect(running.address, roots, client).await else {
+async fn can_connect(min_version: TlsVersion, client_version: &'static SupportedProtocolVersion) -> bool {
+    let (tls, roots) = server_tls(min_version);
+    let server = start_server(hello_router(), limits(), Some(tls)).await;
+    let Ok(mut stream) = connect(server.address, roots, client_version).await else {
         return false;
     };
-    stream.write_all(GET_LAST.as_bytes()).await.unwrap();
+    stream.write_all(GET_AND_CLOSE.as_bytes()).await.unwrap();
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await.unwrap();
     response.starts_with(b"HTTP/1.1 200")
@@ -490,25 +490,25 @@ async fn handshake(min: TlsVersion, client: &'static SupportedProtocolVersion) -
 
 #[tokio::test]
 async fn enforces_minimum_tls_version() {
-    assert!(handshake(TlsVersion::V1_3, &version::TLS13).await);
-    assert!(!handshake(TlsVersion::V1_3, &version::TLS12).await);
-    assert!(handshake(TlsVersion::V1_2, &version::TLS13).await);
-    assert!(handshake(TlsVersion::V1_2, &version::TLS12).await);
+    assert!(can_connect(TlsVersion::V1_3, &version::TLS13).await);
+    assert!(!can_connect(TlsVersion::V1_3, &version::TLS12).await);
+    assert!(can_connect(TlsVersion::V1_2, &version::TLS13).await);
+    assert!(can_connect(TlsVersion::V1_2, &version::TLS12).await);
 }
 
 #[test]
 fn rejects_unusable_serving_key_pair() {
-    let (one, other) = (
+    let (key, other_key) = (
         rcgen::KeyPair::generate().unwrap(),
         rcgen::KeyPair::generate().unwrap(),
     );
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()])
         .unwrap()
-        .self_signed(&one)
+        .self_signed(&key)
         .unwrap();
     let tls = server_config(
         &certificate.pem(),
-        &other.serialize_pem(),
+        &other_key.serialize_pem(),
         TlsVersion::V1_3,
         ClientAuthMode::Disabled,
     );

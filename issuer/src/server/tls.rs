@@ -37,7 +37,7 @@ pub enum TlsError {
     #[error("{0}")]
     Rustls(#[from] rustls::Error),
     #[error("invalid client CA: {0}")]
-    Clients(#[from] VerifierBuilderError),
+    ClientCa(#[from] VerifierBuilderError),
 }
 
 /// The CA that signs client certificates, for listeners that require one.
@@ -106,7 +106,7 @@ pub enum ClientAuthMode {
 pub struct AnyClientVerifier {
     /// The CA names that the server advertises in the handshake. A browser prompts for a certificate only if it has one from these CAs.
     /// `break-glass drill` reads the names to check that the issuer trusts its break-glass CA.
-    hints: Vec<DistinguishedName>,
+    ca_names: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -114,7 +114,7 @@ impl AnyClientVerifier {
     /// `ca_names` are the CAs' names in DER.
     pub fn new(ca_names: impl IntoIterator<Item = Vec<u8>>) -> Self {
         Self {
-            hints: ca_names.into_iter().map(Into::into).collect(),
+            ca_names: ca_names.into_iter().map(Into::into).collect(),
             algorithms: rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms,
         }
     }
@@ -126,7 +126,7 @@ impl ClientCertVerifier for AnyClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.hints
+        &self.ca_names
     }
 
     fn verify_client_cert(
@@ -165,8 +165,8 @@ impl ClientCertVerifier for AnyClientVerifier {
 pub fn server_config(
     certificate: &str,
     key: &str,
-    min: TlsVersion,
-    clients: ClientAuthMode,
+    min_version: TlsVersion,
+    client_auth: ClientAuthMode,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let chain = CertificateDer::pem_slice_iter(certificate.as_bytes())
         .collect::<Result<Vec<_>, _>>()
@@ -175,7 +175,7 @@ pub fn server_config(
         return Err(TlsError::Certificate);
     }
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| TlsError::Key)?;
-    let versions: &[&rustls::SupportedProtocolVersion] = match min {
+    let versions: &[&rustls::SupportedProtocolVersion] = match min_version {
         TlsVersion::V1_2 => &[&rustls::version::TLS13, &rustls::version::TLS12],
         TlsVersion::V1_3 => &[&rustls::version::TLS13],
     };
@@ -183,11 +183,11 @@ pub fn server_config(
     let builder =
         ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(versions)?;
     let mut protocols = vec![b"http/1.1".to_vec()];
-    let builder = match clients {
+    let builder = match client_auth {
         ClientAuthMode::Disabled => builder.with_no_client_auth(),
-        ClientAuthMode::Any(clients) => {
+        ClientAuthMode::Any(verifier) => {
             protocols.insert(0, b"h2".to_vec());
-            builder.with_client_cert_verifier(Arc::new(clients))
+            builder.with_client_cert_verifier(Arc::new(verifier))
         }
         ClientAuthMode::SignedBy(ClientCa(certificates)) => {
             let mut roots = RootCertStore::empty();

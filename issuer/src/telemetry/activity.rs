@@ -24,7 +24,7 @@ const MAX_REFUSALS_PER_USER: usize = 3;
 #[derive(Debug, Default)]
 pub struct ActivityTracker {
     /// Keyed by session ID.
-    seen: Mutex<HashMap<String, SessionActivity>>,
+    sessions: Mutex<HashMap<String, SessionActivity>>,
     /// Newest first.
     refusals: Mutex<VecDeque<Refused>>,
 }
@@ -32,8 +32,8 @@ pub struct ActivityTracker {
 #[derive(Debug)]
 struct SessionActivity {
     credential: Arc<GatewayCredential>,
-    from: Vec<IpAddr>,
-    last: i64,
+    addresses: Vec<IpAddr>,
+    last_seen: i64,
 }
 
 /// The paths of open watches, logs and shells, by session id.
@@ -41,60 +41,60 @@ pub(crate) type OpenPaths = HashMap<String, Vec<String>>;
 
 impl ActivityTracker {
     /// Records an accepted request.
-    pub(crate) fn record_request(&self, credential: &Arc<GatewayCredential>, from: IpAddr, now: i64) {
-        let (session, from) = (credential.session_id().to_owned(), from.to_canonical());
-        let mut all = lock(&self.seen);
-        let seen = all.entry(session).or_insert_with(|| SessionActivity {
+    pub(crate) fn record_request(&self, credential: &Arc<GatewayCredential>, address: IpAddr, now: i64) {
+        let (session_id, address) = (credential.session_id().to_owned(), address.to_canonical());
+        let mut sessions = lock(&self.sessions);
+        let activity = sessions.entry(session_id).or_insert_with(|| SessionActivity {
             credential: Arc::clone(credential),
-            from: Vec::new(),
-            last: now,
+            addresses: Vec::new(),
+            last_seen: now,
         });
-        (seen.credential, seen.last) = (Arc::clone(credential), now);
-        if !seen.from.contains(&from) {
-            seen.from.insert(0, from);
-            seen.from.truncate(MAX_ADDRESSES);
+        (activity.credential, activity.last_seen) = (Arc::clone(credential), now);
+        if !activity.addresses.contains(&address) {
+            activity.addresses.insert(0, address);
+            activity.addresses.truncate(MAX_ADDRESSES);
         }
     }
 
     /// Records the rejection of an authenticated user's request.
-    pub(crate) fn record_refusal(&self, user: &str, from: IpAddr, why: &str, now: i64) {
-        let why = sanitize(why.trim_start_matches("Gatepass: "), 300).into_owned();
-        let (mut all, mut user_count) = (lock(&self.refusals), 1);
-        all.retain(|old| {
-            user_count += usize::from(old.user == user && old.why != why);
-            old.user != user || old.why != why && user_count <= MAX_REFUSALS_PER_USER
+    pub(crate) fn record_refusal(&self, user: &str, address: IpAddr, reason: &str, now: i64) {
+        let reason = sanitize(reason.trim_start_matches("Gatepass: "), 300).into_owned();
+        let (mut refusals, mut user_count) = (lock(&self.refusals), 1);
+        refusals.retain(|entry| {
+            user_count += usize::from(entry.user == user && entry.why != reason);
+            entry.user != user || entry.why != reason && user_count <= MAX_REFUSALS_PER_USER
         });
-        all.push_front(Refused {
+        refusals.push_front(Refused {
             time: rfc3339(now),
             user: user.to_owned(),
-            from: from.to_canonical().to_string(),
-            why,
+            from: address.to_canonical().to_string(),
+            why: reason,
         });
-        all.truncate(MAX_REFUSALS);
+        refusals.truncate(MAX_REFUSALS);
     }
 
-    pub(crate) fn forget_idle(&self, open: &OpenPaths, now: i64) {
-        lock(&self.seen).retain(|session, seen| now - seen.last < IDLE_TIMEOUT || open.contains_key(session));
+    pub(crate) fn forget_idle(&self, open_paths: &OpenPaths, now: i64) {
+        lock(&self.sessions).retain(|session, activity| now - activity.last_seen < IDLE_TIMEOUT || open_paths.contains_key(session));
     }
 
     /// Returns the sessions for which `is_authorized` is true, and the recent rejections.
     pub(crate) fn snapshot(
         &self,
-        mut open: OpenPaths,
+        mut open_paths: OpenPaths,
         is_authorized: impl Fn(&GatewayCredential) -> bool,
     ) -> People {
-        let all = lock(&self.seen);
-        let sessions = all
+        let activities = lock(&self.sessions);
+        let sessions = activities
             .iter()
-            .filter(|(_, seen)| is_authorized(&seen.credential))
-            .map(|(session, seen)| Present {
-                user: seen.credential.username.clone(),
+            .filter(|(_, activity)| is_authorized(&activity.credential))
+            .map(|(session, activity)| Present {
+                user: activity.credential.username.clone(),
                 session: session.clone(),
-                by: client_description(&seen.credential),
-                since: rfc3339(start(&seen.credential)),
-                last_seen: rfc3339(seen.last),
-                from: seen.from.iter().map(IpAddr::to_string).collect(),
-                open: open.remove(session).unwrap_or_default(),
+                by: client_description(&activity.credential),
+                since: rfc3339(session_start(&activity.credential)),
+                last_seen: rfc3339(activity.last_seen),
+                from: activity.addresses.iter().map(IpAddr::to_string).collect(),
+                open: open_paths.remove(session).unwrap_or_default(),
             });
         People {
             sessions: sessions.collect(),
@@ -104,7 +104,7 @@ impl ActivityTracker {
     }
 }
 
-fn start(credential: &GatewayCredential) -> i64 {
+fn session_start(credential: &GatewayCredential) -> i64 {
     match &credential.emergency {
         Some(session) => session.not_before,
         None => credential.parsed_marker().map_or(0, |marker| marker.login_time),
@@ -132,14 +132,14 @@ mod tests {
 
     #[test]
     fn limits_rejections_kept_per_user() {
-        let (tracker, from) = (ActivityTracker::default(), IpAddr::from([192, 0, 2, 1]));
-        tracker.record_refusal("alice", from, "revoked", 0);
-        for why in (0..500).chain([499]) {
-            tracker.record_refusal("mallory", from, &why.to_string(), 0);
+        let (tracker, address) = (ActivityTracker::default(), IpAddr::from([192, 0, 2, 1]));
+        tracker.record_refusal("alice", address, "revoked", 0);
+        for reason in (0..500).chain([499]) {
+            tracker.record_refusal("mallory", address, &reason.to_string(), 0);
         }
         let refused = tracker.snapshot(OpenPaths::new(), |_| true).refused;
         assert_eq!(
-            refused.iter().map(|one| &one.why).collect::<Vec<_>>(),
+            refused.iter().map(|refusal| &refusal.why).collect::<Vec<_>>(),
             ["499", "498", "497", "revoked"]
         );
     }

@@ -124,12 +124,12 @@ pub struct RefusalDetails<'a> {
 }
 
 impl<'a> RefusalDetails<'a> {
-    /// `left_out` is the number of earlier rejections that were dropped by rate limiting.
-    pub fn new(code: &'a Code, detail: &str, left_out: u64) -> Self {
+    /// `dropped_count` is the number of earlier rejections that were dropped by rate limiting.
+    pub fn new(code: &'a Code, detail: &str, dropped_count: u64) -> Self {
         Self {
             code,
             detail: sanitize(detail, MAX_DETAIL_LEN).into_owned(),
-            left_out: NonZeroU64::new(left_out),
+            left_out: NonZeroU64::new(dropped_count),
         }
     }
 }
@@ -265,7 +265,7 @@ impl<'a> Certificate<'a> {
 
 impl Record<'_> {
     /// Serializes the record as one line of JSON, including the newline.
-    fn line(&self) -> Result<Vec<u8>, Unavailable> {
+    fn to_json_line(&self) -> Result<Vec<u8>, Unavailable> {
         let mut line = serde_json::to_vec(self).map_err(|_| Unavailable)?;
         line.push(b'\n');
         Ok(line)

@@ -22,14 +22,14 @@ const MAX_LIST_LEN: usize = 64;
 /// Reports each finding once a day.
 #[derive(Debug)]
 pub struct FindingReporter {
-    seen: Mutex<ReportedFindings>,
+    history: Mutex<ReportedFindings>,
     metrics: Arc<Metrics>,
 }
 
 impl FindingReporter {
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self {
-            seen: Mutex::default(),
+            history: Mutex::default(),
             metrics,
         }
     }
@@ -39,13 +39,13 @@ impl FindingReporter {
         let mut reported = Vec::new();
         for finding in &analysis.findings {
             let is_new = self
-                .seen
+                .history
                 .lock()
                 .unwrap_or_else(|poisoned| poisoned.into_inner())
                 .is_new(*finding, analysis.credential_id, &event.user.username, now);
             if is_new {
                 self.metrics.finding_reported(*finding);
-                log(*finding, event, analysis, now);
+                log_finding(*finding, event, analysis, now);
                 reported.push(*finding);
             }
         }
@@ -53,29 +53,29 @@ impl FindingReporter {
     }
 }
 
-fn log(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) {
-    let short = |text: &str| sanitize(text, MAX_FIELD_LEN).into_owned();
+fn log_finding(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) {
+    let sanitize_field = |text: &str| sanitize(text, MAX_FIELD_LEN).into_owned();
     let groups = event.user.groups.iter();
     // Session markers contain a MAC, which must not be logged.
     let groups = groups.filter(|group| Marker::parse(group).is_none());
-    let groups: Vec<_> = groups.take(MAX_LIST_LEN).map(|group| short(group)).collect();
+    let groups: Vec<_> = groups.take(MAX_LIST_LEN).map(|group| sanitize_field(group)).collect();
     let source_ips: Vec<_> = event
         .source_ips
         .iter()
         .take(MAX_LIST_LEN)
-        .map(|ip| short(ip))
+        .map(|ip| sanitize_field(ip))
         .collect();
     tracing::warn!(
         finding = finding.name(),
         user = %sanitize(&event.user.username, MAX_NAME_LEN),
         groups = groups.join(","),
-        credential_id = short(analysis.credential_id),
+        credential_id = sanitize_field(analysis.credential_id),
         session = analysis.session,
         source_ips = source_ips.join(","),
-        user_agent = short(&event.user_agent),
-        verb = short(&event.verb),
+        user_agent = sanitize_field(&event.user_agent),
+        verb = sanitize_field(&event.verb),
         request_uri = %sanitize(&event.request_uri, MAX_NAME_LEN),
-        audit_id = short(&event.audit_id),
+        audit_id = sanitize_field(&event.audit_id),
         first_seen = rfc3339(event.received_at().unwrap_or(now)),
         "suspicious certificate use detected; see docs/monitoring.md#respond-to-a-finding"
     );
@@ -90,11 +90,11 @@ mod tests {
     #[test]
     fn sanitizes_logged_findings() {
         let log = tempfile::NamedTempFile::new().unwrap();
-        let lines = tracing_subscriber::fmt().json().flatten_event(true);
-        let lines = lines.with_writer(Arc::new(log.reopen().unwrap()));
+        let subscriber = tracing_subscriber::fmt().json().flatten_event(true);
+        let subscriber = subscriber.with_writer(Arc::new(log.reopen().unwrap()));
         // With only one dispatcher, tracing caches a log statement as disabled if another test's thread reaches it first.
-        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-        let _logging = tracing::subscriber::set_default(lines.finish());
+        let _second_dispatcher = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+        let _logging = tracing::subscriber::set_default(subscriber.finish());
         let id = "a".repeat(26);
         let event = json!({
             "userAgent": "x".repeat(300), "requestReceivedTimestamp": "2026-09-21T14:13:20.123456Z",

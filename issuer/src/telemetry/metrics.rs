@@ -36,7 +36,7 @@ impl Counters {
         Self { label, family }
     }
 
-    fn count(&self, value: &'static str) {
+    fn increment(&self, value: &'static str) {
         self.family.get_or_create(&[(self.label, value)]).inc();
     }
 }
@@ -62,10 +62,10 @@ pub struct Metrics {
     notifications: Counters,
     recordings: Counter,
     recording_failures: Counters,
-    open: Gauge,
-    seconds: Histogram,
-    events: Counter,
-    unreadable: Counter,
+    in_flight: Gauge,
+    latency: Histogram,
+    audit_events: Counter,
+    unreadable_events: Counter,
     lost_records: Counter,
 }
 
@@ -80,10 +80,10 @@ impl Default for Metrics {
             recordings: Counter::default(),
             recording_failures: Counters::new("outcome", ["refused", "closed", "continued"]),
             notifications: Counters::new("outcome", ["delivered", "retried", "failed"]),
-            open: Gauge::default(),
-            seconds: Histogram::new([0.005, 0.01, 0.025, 0.1, 0.5, 2.0, 10.0]),
-            events: Counter::default(),
-            unreadable: Counter::default(),
+            in_flight: Gauge::default(),
+            latency: Histogram::new([0.005, 0.01, 0.025, 0.1, 0.5, 2.0, 10.0]),
+            audit_events: Counter::default(),
+            unreadable_events: Counter::default(),
             lost_records: Counter::default(),
         }
     }
@@ -100,23 +100,23 @@ impl Metrics {
 
     /// Counts an issued certificate.
     pub fn certificate_issued(&self) {
-        self.certificates.count("issued");
+        self.certificates.increment("issued");
     }
 
     /// Counts a rejected certificate request.
     pub fn certificate_refused(&self, code: &Code) {
         let known = Code::ALL.iter().find(|known| *known == code);
-        self.certificates.count(known.map_or("other", Code::as_str));
+        self.certificates.increment(known.map_or("other", Code::as_str));
     }
 
     /// Counts an ID token that lacks a mapped claim.
     pub fn missing_claim(&self, kind: NameKind) {
-        self.missing_claims.count(kind.key());
+        self.missing_claims.increment(kind.key());
     }
 
     /// Counts an authorization webhook decision. `None` is an error, in which case the API server's `failurePolicy` applies.
     pub fn webhook_decision(&self, decision: Option<&Decision>) {
-        self.decisions.count(match decision {
+        self.decisions.increment(match decision {
             Some(Decision::Deny(_)) => "deny",
             Some(Decision::NoOpinion) => "no_opinion",
             None => "error",
@@ -125,32 +125,32 @@ impl Metrics {
 
     /// Adjusts the gateway's in-flight gauge.
     pub fn add_in_flight(&self, delta: i64) {
-        self.open.inc_by(delta);
+        self.in_flight.inc_by(delta);
     }
 
     /// Counts an API server response to a gateway request. `seconds` is its latency, or `None` for long-running requests such as
     /// watches.
     pub fn gateway_response(&self, seconds: Option<f64>) {
-        self.requests.count("answered");
+        self.requests.increment("answered");
         if let Some(seconds) = seconds {
-            self.seconds.observe(seconds);
+            self.latency.observe(seconds);
         }
     }
 
     /// Counts a request that the gateway rejected or failed to serve.
     pub fn gateway_rejection(&self, is_failure: bool) {
-        self.requests.count(if is_failure { "failed" } else { "refused" });
+        self.requests.increment(if is_failure { "failed" } else { "refused" });
     }
 
-    /// Counts `all` received audit events, of which `unreadable` could not be parsed.
-    pub fn audit_events(&self, all: usize, unreadable: usize) {
-        self.events.inc_by(all as u64);
-        self.unreadable.inc_by(unreadable as u64);
+    /// Counts `total` received audit events, of which `unreadable` could not be parsed.
+    pub fn audit_events(&self, total: usize, unreadable: usize) {
+        self.audit_events.inc_by(total as u64);
+        self.unreadable_events.inc_by(unreadable as u64);
     }
 
     /// Counts a reported finding.
     pub fn finding_reported(&self, finding: Finding) {
-        self.findings.count(finding.name());
+        self.findings.increment(finding.name());
     }
 
     pub fn recording_started(&self) {
@@ -159,12 +159,12 @@ impl Metrics {
 
     /// `outcome` is what happened to the shell: `refused`, `closed` or `continued`.
     pub fn recording_failed(&self, outcome: &'static str) {
-        self.recording_failures.count(outcome);
+        self.recording_failures.increment(outcome);
     }
 
     /// Counts a notification, or a retry of one.
     pub fn notification(&self, outcome: NotificationOutcome) {
-        self.notifications.count(match outcome {
+        self.notifications.increment(match outcome {
             NotificationOutcome::Delivered => "delivered",
             NotificationOutcome::Retried => "retried",
             NotificationOutcome::Failed => "failed",
@@ -173,52 +173,52 @@ impl Metrics {
 
     /// Renders all metrics as text. `now` is in Unix seconds.
     pub fn render(&self, revocations: &RevocationCache, now: i64) -> String {
-        let mut all = Registry::with_prefix("gatepass");
+        let mut registry = Registry::with_prefix("gatepass");
         let help = "Certificate requests by outcome: `issued`, or the error code";
-        all.register("certificates", help, self.certificates.family.clone());
+        registry.register("certificates", help, self.certificates.family.clone());
         let help = "ID tokens that lack a mapped claim; some identity providers omit the groups claim when it is empty";
-        all.register("missing_claims", help, self.missing_claims.family.clone());
+        registry.register("missing_claims", help, self.missing_claims.family.clone());
         let help = "Authorization webhook requests by decision";
-        all.register("authorize", help, self.decisions.family.clone());
+        registry.register("authorize", help, self.decisions.family.clone());
         let help = "Suspicious certificate uses by finding, counted once a day per certificate and user";
-        all.register("findings", help, self.findings.family.clone());
+        registry.register("findings", help, self.findings.family.clone());
         let help =
             "Gateway requests by outcome: answered by the API server, refused by the issuer, or failed";
-        all.register("gateway_requests", help, self.requests.family.clone());
+        registry.register("gateway_requests", help, self.requests.family.clone());
         let help = "In-flight gateway requests, including watches and shells";
-        all.register("gateway_open_requests", help, self.open.clone());
+        registry.register("gateway_open_requests", help, self.in_flight.clone());
         let help = "API server response latency in seconds, excluding long-running requests";
-        all.register("gateway_seconds", help, self.seconds.clone());
+        registry.register("gateway_seconds", help, self.latency.clone());
         let help = "Audit events received from API servers";
-        all.register("audit_events", help, self.events.clone());
+        registry.register("audit_events", help, self.audit_events.clone());
         let help = "Received audit events that could not be parsed";
-        all.register("audit_events_unreadable", help, self.unreadable.clone());
+        registry.register("audit_events_unreadable", help, self.unreadable_events.clone());
         let help = "The issuer's own audit records that were dropped or could not be written";
-        all.register("audit_records_lost", help, self.lost_records.clone());
+        registry.register("audit_records_lost", help, self.lost_records.clone());
         let help =
             "Webhook notifications by outcome: delivered, retried (once per attempt), or failed and lost";
-        all.register("notifications", help, self.notifications.family.clone());
-        all.register(
+        registry.register("notifications", help, self.notifications.family.clone());
+        registry.register(
             "recordings",
             "Session recordings that were started",
             self.recordings.clone(),
         );
         let help = "Failures to record a shell, by outcome: the shell was refused, closed, or continued. Counts storage failures, the \
                     limit on shells per replica, and recording.maxSize";
-        all.register("recording_failures", help, self.recording_failures.family.clone());
+        registry.register("recording_failures", help, self.recording_failures.family.clone());
         let count = ConstGauge::new(revocations.count() as i64);
-        all.register("revocations", "Revocations in this replica's cache", count);
+        registry.register("revocations", "Revocations in this replica's cache", count);
         let problems = ConstGauge::new(revocations.invalid_count() as i64);
         let help = "Invalid revocations, which are not enforced";
-        all.register("revocation_problems", help, problems);
+        registry.register("revocation_problems", help, problems);
         let age = ConstGauge::new(revocations.age(now).map_or(f64::INFINITY, |age| age as f64));
         let help =
             "Seconds since the revocation cache was last known to be current; infinite before the first sync";
-        all.register("revocation_view_age_seconds", help, age);
+        registry.register("revocation_view_age_seconds", help, age);
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        all.register("build", "The version of the running issuer", version);
+        registry.register("build", "The version of the running issuer", version);
         let mut text = String::new();
-        encode(&mut text, &all).expect("writing to a String cannot fail");
+        encode(&mut text, &registry).expect("writing to a String cannot fail");
         // Prometheus 2 compares `le` labels as strings, and existing series have these bounds without a decimal point.
         text.replace(r#"le="2.0""#, r#"le="2""#)
             .replace(r#"le="10.0""#, r#"le="10""#)
@@ -255,17 +255,17 @@ mod tests {
     }
 
     #[test]
-    fn shipped_monitoring_uses_existing_metrics() {
+    fn chart_references_only_existing_metrics() {
         let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), NOW);
-        let metric = regex_lite::Regex::new(r"gatepass_\w+(\{[^}]*)?").unwrap();
-        for shipped in [
+        let metric_pattern = regex_lite::Regex::new(r"gatepass_\w+(\{[^}]*)?").unwrap();
+        for manifest in [
             include_str!("../../../deploy/chart/alerts.yaml"),
             include_str!("../../../deploy/chart/templates/monitoring.yaml"),
         ] {
-            let kind: Vec<_> = metric.find_iter(shipped).collect();
-            assert!(kind.len() > 3);
-            for one in kind {
-                assert!(text.lines().any(|line| line.starts_with(one.as_str())), "{one:?}");
+            let selectors: Vec<_> = metric_pattern.find_iter(manifest).collect();
+            assert!(selectors.len() > 3);
+            for selector in selectors {
+                assert!(text.lines().any(|line| line.starts_with(selector.as_str())), "{selector:?}");
             }
         }
     }

@@ -56,7 +56,7 @@ pub async fn keys(agent: &Path) -> Result<Vec<Key>, Error> {
 pub async fn sign(agent: &Path, point: &[u8], message: &[u8]) -> Result<[u8; 64], Error> {
     let no_flags = [0; 4];
     let request = [
-        &strings(&[&strings(&[P256, CURVE, point]), message])[..],
+        &encode_strings(&[&encode_strings(&[P256, CURVE, point]), message])[..],
         &no_flags,
     ]
     .concat();
@@ -65,7 +65,7 @@ pub async fn sign(agent: &Path, point: &[u8], message: &[u8]) -> Result<[u8; 64]
 
 /// The fingerprint of a P-256 key.
 pub fn fingerprint(point: &[u8]) -> String {
-    fingerprint_of(&strings(&[P256, CURVE, point]))
+    fingerprint_of(&encode_strings(&[P256, CURVE, point]))
 }
 
 fn fingerprint_of(key: &[u8]) -> String {
@@ -93,27 +93,27 @@ fn is_busy(error: &io::Error) -> bool {
         || (cfg!(windows) && error.raw_os_error() == Some(ERROR_PIPE_BUSY))
 }
 
-async fn call(agent: &Path, (request, expected): (u8, u8), content: &[u8]) -> Result<Vec<u8>, Error> {
+async fn call(agent: &Path, (request_type, expected_type): (u8, u8), content: &[u8]) -> Result<Vec<u8>, Error> {
     let mut agent = connect(agent).await?;
     agent
-        .write_all(&strings(&[&[&[request], content].concat()]))
+        .write_all(&encode_strings(&[&[&[request_type], content].concat()]))
         .await?;
     let length = agent.read_u32().await? as usize;
     if !(1..=MAX_RESPONSE_BYTES).contains(&length) {
         return Err(Error::Malformed);
     }
-    let (number, mut response) = (agent.read_u8().await?, vec![0; length - 1]);
+    let (response_type, mut response) = (agent.read_u8().await?, vec![0; length - 1]);
     agent.read_exact(&mut response).await?;
-    (number == expected).then_some(response).ok_or(Error::Refused)
+    (response_type == expected_type).then_some(response).ok_or(Error::Refused)
 }
 
 fn read_keys(response: &[u8]) -> Option<Vec<Key>> {
     let (mut rest, mut keys) = (response.get(4..)?, Vec::new());
     while !rest.is_empty() {
-        let (mut key, comment) = (string(&mut rest)?, string(&mut rest)?);
-        let (fingerprint, kind) = (fingerprint_of(key), string(&mut key)?);
+        let (mut key, comment) = (read_string(&mut rest)?, read_string(&mut rest)?);
+        let (fingerprint, kind) = (fingerprint_of(key), read_string(&mut key)?);
         let point = (kind == P256)
-            .then(|| string(&mut key).and(string(&mut key)))
+            .then(|| read_string(&mut key).and(read_string(&mut key)))
             .flatten();
         let [kind, comment] = [kind, comment].map(|text| String::from_utf8_lossy(text).into_owned());
         keys.push(Key {
@@ -127,20 +127,20 @@ fn read_keys(response: &[u8]) -> Option<Vec<Key>> {
 }
 
 fn read_signature(mut response: &[u8]) -> Option<[u8; 64]> {
-    let mut signature = string(&mut response)?;
-    string(&mut signature).filter(|kind| *kind == P256)?;
-    let (mut numbers, mut both) = (string(&mut signature)?, [0; 64]);
-    for half in both.chunks_mut(32) {
+    let mut signature = read_string(&mut response)?;
+    read_string(&mut signature).filter(|kind| *kind == P256)?;
+    let (mut mpints, mut scalars) = (read_string(&mut signature)?, [0; 64]);
+    for half in scalars.chunks_mut(32) {
         // An mpint has minimal length, with a leading zero byte if its high bit is set.
-        let number = string(&mut numbers)?;
-        let number = number.strip_prefix(&[0]).unwrap_or(number);
-        half[32_usize.checked_sub(number.len())?..].copy_from_slice(number);
+        let mpint = read_string(&mut mpints)?;
+        let mpint = mpint.strip_prefix(&[0]).unwrap_or(mpint);
+        half[32_usize.checked_sub(mpint.len())?..].copy_from_slice(mpint);
     }
-    Some(both)
+    Some(scalars)
 }
 
 /// Encodes each part as a length-prefixed SSH string.
-fn strings(parts: &[&[u8]]) -> Vec<u8> {
+fn encode_strings(parts: &[&[u8]]) -> Vec<u8> {
     let length = |part: &[u8]| {
         u32::try_from(part.len())
             .expect("a message is far shorter than 4 GiB")
@@ -153,10 +153,10 @@ fn strings(parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Consumes one length-prefixed SSH string.
-fn string<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (length, rest) = from.split_first_chunk()?;
-    *from = rest;
-    from.split_off(..u32::from_be_bytes(*length) as usize)
+fn read_string<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = input.split_first_chunk()?;
+    *input = rest;
+    input.split_off(..u32::from_be_bytes(*length) as usize)
 }
 
 #[cfg(test)]
@@ -164,13 +164,13 @@ mod tests {
     use super::*;
 
     fn signature(r: &[u8], s: &[u8]) -> Vec<u8> {
-        strings(&[&strings(&[P256, &strings(&[r, s])])])
+        encode_strings(&[&encode_strings(&[P256, &encode_strings(&[r, s])])])
     }
 
     /// Responds to a list request with SSH_AGENT_FAILURE.
     async fn refuse(mut client: impl AsyncRead + AsyncWrite + Unpin) {
         client.read_exact(&mut [0; 5]).await.unwrap();
-        client.write_all(&strings(&[&[5]])).await.unwrap();
+        client.write_all(&encode_strings(&[&[5]])).await.unwrap();
     }
 
     #[cfg(unix)]
@@ -216,21 +216,21 @@ mod tests {
 
     #[test]
     fn normalizes_signature_scalars_to_32_bytes() {
-        let read = read_signature(&signature(&[&[0][..], &[255; 32]].concat(), &[7; 31])).unwrap();
-        assert_eq!(read[..], [&[255; 32][..], &[0], &[7; 31]].concat());
+        let scalars = read_signature(&signature(&[&[0][..], &[255; 32]].concat(), &[7; 31])).unwrap();
+        assert_eq!(scalars[..], [&[255; 32][..], &[0], &[7; 31]].concat());
         assert_eq!(read_signature(&signature(&[1; 33], &[1; 32])), None);
     }
 
     #[test]
     fn rejects_truncated_response() {
-        let signed = signature(&[1; 32], &[2; 32]);
-        assert!((0..signed.len()).all(|end| read_signature(&signed[..end]).is_none()));
-        let listed = [
+        let sign_response = signature(&[1; 32], &[2; 32]);
+        assert!((0..sign_response.len()).all(|end| read_signature(&sign_response[..end]).is_none()));
+        let list_response = [
             &[0, 0, 0, 1],
-            &strings(&[&strings(&[P256, CURVE, &[4; 65]]), b"card"])[..],
+            &encode_strings(&[&encode_strings(&[P256, CURVE, &[4; 65]]), b"card"])[..],
         ]
         .concat();
-        assert_eq!(read_keys(&listed).unwrap()[0].point, Some(vec![4; 65]));
-        assert!((5..listed.len()).all(|end| read_keys(&listed[..end]).is_none()));
+        assert_eq!(read_keys(&list_response).unwrap()[0].point, Some(vec![4; 65]));
+        assert!((5..list_response.len()).all(|end| read_keys(&list_response[..end]).is_none()));
     }
 }

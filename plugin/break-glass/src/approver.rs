@@ -108,14 +108,14 @@ pub fn approve_request(
         request: request.hash(),
         signers,
     };
-    let is_last = round_two.signers.len() == share.kit().threshold();
+    let completes_quorum = round_two.signers.len() == share.kit().threshold();
     let pending = PendingApproval {
         share,
         request,
         nonces,
         commitments,
     };
-    match is_last {
+    match completes_quorum {
         true => pending
             .sign(&round_two)
             .map(Approval::Signed)
@@ -131,7 +131,7 @@ impl PendingApproval {
     /// Signs in round two. An invalid message does not consume the nonces, so the caller can retry with the correct one.
     #[expect(clippy::result_large_err, reason = "the error holds the state for a retry")]
     pub fn sign(self, round_two: &RoundTwo) -> Result<HolderResponse, (Self, ApprovalError)> {
-        match self.package(round_two) {
+        match self.signing_package(round_two) {
             Err(error) => Err((self, error)),
             Ok(package) => match round2::sign(&package, &self.nonces, self.share.key()) {
                 Ok(share) => Ok(self.response(Some(share))),
@@ -140,14 +140,14 @@ impl PendingApproval {
         }
     }
 
-    fn package(&self, round_two: &RoundTwo) -> Result<SigningPackage, ApprovalError> {
+    fn signing_package(&self, round_two: &RoundTwo) -> Result<SigningPackage, ApprovalError> {
         let RoundTwo { request, signers } = round_two;
         if *request != self.request.hash() {
             return Err(ApprovalError::RequestMismatch);
         }
         let kit = self.share.kit();
-        let own = signers.get(self.share.key().identifier()) == Some(&self.commitments);
-        if !own || signers.len() != kit.threshold() {
+        let has_own_commitment = signers.get(self.share.key().identifier()) == Some(&self.commitments);
+        if !has_own_commitment || signers.len() != kit.threshold() {
             return Err(ApprovalError::Quorum);
         }
         Ok(SigningPackage::new(signers.clone(), &self.request.message(kit)?))

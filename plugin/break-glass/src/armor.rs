@@ -52,17 +52,17 @@ pub enum ArmorError {
     TooLong,
     /// The body does not match the type that the label names.
     #[error(
-        "failed to parse the {label} message ({why}); it may come from a different version of the plugin"
+        "failed to parse the {label} message ({detail}); it may come from a different version of the plugin"
     )]
     Content {
         label: Escaped,
         /// The parser's error, which may quote the message.
-        why: Escaped,
+        detail: Escaped,
     },
-    #[error("expected a {wanted} message, but found {found}")]
-    WrongLabel { found: Escaped, wanted: &'static str },
-    #[error("no {wanted} message found")]
-    NotFound { wanted: &'static str },
+    #[error("expected a {expected} message, but found {found}")]
+    WrongLabel { found: Escaped, expected: &'static str },
+    #[error("no {expected} message found")]
+    NotFound { expected: &'static str },
 }
 
 const BEGIN: &str = "BEGIN GATEPASS ";
@@ -77,7 +77,7 @@ const MAX_MESSAGE_SIZE: usize = 256 * 1024;
 pub struct Reader {
     label: String,
     /// The base64 read so far, if a message has started.
-    open: Option<String>,
+    pending_base64: Option<String>,
 }
 
 /// The classification of one input line.
@@ -94,70 +94,70 @@ pub enum ParsedLine {
 impl Reader {
     /// Processes one line.
     pub fn line(&mut self, line: &str) -> ParsedLine {
-        let mut found = ParsedLine::Other;
+        let mut parsed = ParsedLine::Other;
         let line: String = line.chars().filter_map(normalize).collect();
         for part in line.split('-') {
             let part = part.trim_matches([' ', '>']);
             if let Some(label) = part.strip_prefix(BEGIN) {
                 self.label = format!("GATEPASS {label}");
-                self.open = Some(String::new());
-                found = ParsedLine::Partial;
+                self.pending_base64 = Some(String::new());
+                parsed = ParsedLine::Partial;
             } else if part.starts_with(END) {
-                if self.open.take().is_some() {
+                if self.pending_base64.take().is_some() {
                     return ParsedLine::Block(Err(ArmorError::Damaged));
                 }
-                if matches!(found, ParsedLine::Other) {
-                    found = ParsedLine::Partial;
+                if matches!(parsed, ParsedLine::Other) {
+                    parsed = ParsedLine::Partial;
                 }
-            } else if let Some(part) = self.content(part) {
-                found = self.add(part).map_or(ParsedLine::Partial, ParsedLine::Block);
+            } else if let Some(part) = self.find_base64(part) {
+                parsed = self.push_base64(part).map_or(ParsedLine::Partial, ParsedLine::Block);
             }
         }
-        match found {
+        match parsed {
             ParsedLine::Other if self.is_in_block() => ParsedLine::Partial,
-            found => found,
+            parsed => parsed,
         }
     }
 
     /// Returns the base64 message content in `part`, if any. The start of a message is recognized by `eyJ` (base64 for `{"`), which
     /// distinguishes it from the encrypted part of a share file.
-    fn content<'p>(&self, part: &'p str) -> Option<&'p str> {
+    fn find_base64<'p>(&self, part: &'p str) -> Option<&'p str> {
         /// The number of base64 characters that must decode to ASCII. It is small enough that no chat program wraps a line within them.
         const PREFIX_LENGTH: usize = 24;
-        if self.open.as_ref().is_some_and(|open| !open.is_empty()) {
+        if self.pending_base64.as_ref().is_some_and(|base64| !base64.is_empty()) {
             return (!part.is_empty()).then_some(part);
         }
-        let is_word = |at: &usize| *at == 0 || part[..*at].ends_with(' ');
-        let mut words = part.match_indices("eyJ").map(|(at, _)| at).filter(is_word);
+        let starts_word = |offset: &usize| *offset == 0 || part[..*offset].ends_with(' ');
+        let mut words = part.match_indices("eyJ").map(|(offset, _)| offset).filter(starts_word);
         let word = &part[words.next()?..];
         let json = BASE64.decode(word.get(..PREFIX_LENGTH)?.as_bytes()).ok()?;
         json.is_ascii().then_some(word)
     }
 
     /// Appends base64, and returns the message if it is now complete.
-    fn add(&mut self, part: &str) -> Option<Result<Block, ArmorError>> {
-        let open = self.open.get_or_insert_default();
-        open.extend(part.split(' '));
-        let text = match open.len() > MAX_MESSAGE_SIZE {
+    fn push_base64(&mut self, part: &str) -> Option<Result<Block, ArmorError>> {
+        let base64 = self.pending_base64.get_or_insert_default();
+        base64.extend(part.split(' '));
+        let json = match base64.len() > MAX_MESSAGE_SIZE {
             true => Err(ArmorError::TooLong),
-            false => Ok(decode_complete(open)?),
+            false => Ok(decode_complete(base64)?),
         };
-        self.open = None;
+        self.pending_base64 = None;
         let label = mem::take(&mut self.label);
-        Some(text.map(|json| Block { label, json }))
+        Some(json.map(|json| Block { label, json }))
     }
 
     /// Whether a message has started but is not yet complete.
     pub fn is_in_block(&self) -> bool {
-        self.open.is_some()
+        self.pending_base64.is_some()
     }
 }
 
 /// Decodes `base64` if it holds a complete JSON object.
 fn decode_complete(base64: &str) -> Option<Vec<u8>> {
     let decode = |base64: &str| BASE64.decode(base64.as_bytes()).ok();
-    let end = decode(base64.get(base64.len().checked_sub(4)?..)?)?;
-    let json = end.ends_with(b"}").then(|| decode(base64))??;
+    let last_bytes = decode(base64.get(base64.len().checked_sub(4)?..)?)?;
+    let json = last_bytes.ends_with(b"}").then(|| decode(base64))??;
     let is_complete = serde_json::from_slice::<IgnoredAny>(&json).is_ok();
     is_complete.then_some(json)
 }
@@ -177,14 +177,14 @@ impl Block {
     pub fn read<T: Armored>(&self) -> Result<T, ArmorError> {
         let label = || Escaped::new(&self.label);
         T::from_json(&self.json).map_err(|error| match self.label.as_str() {
-            own if own == T::LABEL => ArmorError::Content {
+            actual if actual == T::LABEL => ArmorError::Content {
                 label: label(),
-                why: Escaped::new(&error.to_string()),
+                detail: Escaped::new(&error.to_string()),
             },
-            "" => ArmorError::NotFound { wanted: T::LABEL },
+            "" => ArmorError::NotFound { expected: T::LABEL },
             _ => ArmorError::WrongLabel {
                 found: label(),
-                wanted: T::LABEL,
+                expected: T::LABEL,
             },
         })
     }
@@ -193,11 +193,11 @@ impl Block {
 /// Returns all messages in a file, in order.
 pub fn blocks(text: &str) -> Result<Vec<Block>, ArmorError> {
     let mut reader = Reader::default();
-    let found = text.lines().filter_map(|line| match reader.line(line) {
-        ParsedLine::Block(text) => Some(text),
+    let results = text.lines().filter_map(|line| match reader.line(line) {
+        ParsedLine::Block(result) => Some(result),
         ParsedLine::Partial | ParsedLine::Other => None,
     });
-    let blocks: Result<Vec<_>, _> = found.collect();
+    let blocks: Result<Vec<_>, _> = results.collect();
     match reader.is_in_block() {
         true => Err(ArmorError::Damaged),
         false => blocks,
@@ -209,7 +209,7 @@ pub fn read<T: Armored>(text: &str) -> Result<T, ArmorError> {
     let mut messages = blocks(text)?.into_iter().map(|block| block.read());
     let first = messages
         .next()
-        .unwrap_or(Err(ArmorError::NotFound { wanted: T::LABEL }));
+        .unwrap_or(Err(ArmorError::NotFound { expected: T::LABEL }));
     first.or_else(|error| messages.find_map(Result::ok).ok_or(error))
 }
 
@@ -248,11 +248,11 @@ mod tests {
         let (text, begin) = (note().armor(), "-----BEGIN GATEPASS NOTE-----");
         assert!(text.lines().all(|line| line.len() <= 64), "{text}");
         let quoted: String = text.lines().map(|line| format!("> {line} \r\n")).collect();
-        let around = format!("alice, 03:12\nhere:\n\n{quoted}\nthanks\n");
+        let in_chat = format!("alice, 03:12\nhere:\n\n{quoted}\nthanks\n");
         let without_end = &text[..text.find("-----END").unwrap()];
-        for changed in [
+        for reformatted in [
             &text,
-            &around,
+            &in_chat,
             &format!("[03:12] alice: {text}"),
             &text.replace('\n', "\n\n"),
             &text.replace('\n', " "),
@@ -266,10 +266,10 @@ mod tests {
             &without_end.to_owned(),
             &without_end.replace(begin, "alice:"),
         ] {
-            assert_eq!(read::<Note>(changed).unwrap(), note(), "{changed}");
+            assert_eq!(read::<Note>(reformatted).unwrap(), note(), "{reformatted}");
         }
-        for two in [format!("{text}{around}"), without_end.repeat(2)] {
-            assert_eq!(blocks(&two).unwrap().len(), 2);
+        for two_messages in [format!("{text}{in_chat}"), without_end.repeat(2)] {
+            assert_eq!(blocks(&two_messages).unwrap().len(), 2);
         }
     }
 
@@ -277,9 +277,9 @@ mod tests {
     fn ignores_surrounding_lines() {
         let text = note().armor();
         let mut reader = Reader::default();
-        let found = format!("yes\n{text}yes\n-----END GATEPASS NOTE-----\neyJ\nYWdl");
-        let found: Vec<_> = found.lines().map(|line| reader.line(line)).collect();
-        let kinds = found.iter().map(|found| match found {
+        let input = format!("yes\n{text}yes\n-----END GATEPASS NOTE-----\neyJ\nYWdl");
+        let parsed: Vec<_> = input.lines().map(|line| reader.line(line)).collect();
+        let kinds = parsed.iter().map(|parsed| match parsed {
             ParsedLine::Block(_) => 'T',
             ParsedLine::Partial => 'p',
             ParsedLine::Other => '.',
@@ -292,12 +292,12 @@ mod tests {
         let text = note().armor();
         assert!(matches!(read::<Note>("hello"), Err(ArmorError::NotFound { .. })));
         assert!(matches!(read::<Other>(&text), Err(ArmorError::WrongLabel { .. })));
-        let cut: String = text.lines().take(2).collect::<Vec<_>>().join("\n");
-        assert!(matches!(read::<Note>(&cut), Err(ArmorError::Damaged)));
-        let changed = text.replacen("4eHh", "!!!!", 1);
-        assert!(matches!(read::<Note>(&changed), Err(ArmorError::Damaged)));
-        let endless = format!("{cut}\n{}", "AAAA\n".repeat(MAX_MESSAGE_SIZE / 4));
-        assert!(matches!(read::<Note>(&endless), Err(ArmorError::TooLong)));
+        let truncated: String = text.lines().take(2).collect::<Vec<_>>().join("\n");
+        assert!(matches!(read::<Note>(&truncated), Err(ArmorError::Damaged)));
+        let corrupted = text.replacen("4eHh", "!!!!", 1);
+        assert!(matches!(read::<Note>(&corrupted), Err(ArmorError::Damaged)));
+        let oversized = format!("{truncated}\n{}", "AAAA\n".repeat(MAX_MESSAGE_SIZE / 4));
+        assert!(matches!(read::<Note>(&oversized), Err(ArmorError::TooLong)));
     }
 
     #[test]

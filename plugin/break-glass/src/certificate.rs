@@ -42,7 +42,7 @@ pub const MIN_LIFETIME_SECONDS: u32 = 600;
 
 /// RFC 5280, section 4.1: `TBSCertificate`.
 #[derive(Sequence)]
-struct Unsigned {
+struct TbsCertificate {
     #[asn1(context_specific = "0", tag_mode = "EXPLICIT")]
     version: u8,
     serial: Uint,
@@ -57,8 +57,8 @@ struct Unsigned {
 
 /// RFC 5280, section 4.1: `Certificate`.
 #[derive(Sequence)]
-struct Signed {
-    unsigned: Any,
+struct SignedCertificate {
+    tbs: Any,
     algorithm: AlgorithmIdentifierOwned,
     signature: BitString,
 }
@@ -128,7 +128,7 @@ impl Ca<'_> {
     }
 
     /// The CA's subject, DER-encoded.
-    pub(crate) fn name(&self) -> der::Result<Vec<u8>> {
+    pub(crate) fn subject_der(&self) -> der::Result<Vec<u8>> {
         self.subject()?.to_der()
     }
 
@@ -138,7 +138,7 @@ impl Ca<'_> {
             ca: true,
             path_len_constraint: Some(0),
         };
-        let unsigned = Unsigned {
+        let tbs = TbsCertificate {
             version: V3,
             serial: serial(&sha256(&[&self.key]))?,
             algorithm: ed25519(),
@@ -153,16 +153,16 @@ impl Ca<'_> {
                 extension(true, &constraints)?,
                 extension(true, &KeyUsage(KeyUsages::KeyCertSign.into()))?,
                 // Go's verifier checks a leaf's extended key usages against its CA's, so this limits the CA to client certificates.
-                extension(false, &clients_only())?,
+                extension(false, &client_auth_usage())?,
             ],
         };
-        unsigned.to_der()
+        tbs.to_der()
     }
 
     /// The to-be-signed part of a client certificate.
     pub(crate) fn tbs_leaf(&self, leaf: &Leaf<'_>) -> der::Result<Vec<u8>> {
         let user = format!("{USER_PREFIX}{}", leaf.user);
-        let unsigned = Unsigned {
+        let tbs = TbsCertificate {
             version: V3,
             serial: serial(leaf.serial)?,
             algorithm: ed25519(),
@@ -181,10 +181,10 @@ impl Ca<'_> {
             },
             extensions: vec![
                 extension(true, &KeyUsage(KeyUsages::DigitalSignature.into()))?,
-                extension(false, &clients_only())?,
+                extension(false, &client_auth_usage())?,
             ],
         };
-        unsigned.to_der()
+        tbs.to_der()
     }
 
     /// Verifies a client certificate (DER).
@@ -193,8 +193,8 @@ impl Ca<'_> {
     /// that vary between requests, rebuilds the certificate from them, and requires identical bytes. The comparison also rejects
     /// alternative encodings of a valid certificate, which would have a different credential ID and so evade revocation.
     pub(crate) fn verify_leaf(&self, der: &[u8]) -> Result<VerifiedLeaf, LeafError> {
-        let (unsigned, signature) = self.verify_signature(der).ok_or(LeafError::Signature)?;
-        let (leaf, serial) = read_leaf(&unsigned).ok_or(LeafError::Form)?;
+        let (tbs, signature) = self.verify_signature(der).ok_or(LeafError::Signature)?;
+        let (leaf, serial) = read_leaf(&tbs).ok_or(LeafError::Form)?;
         let rebuilt = self.tbs_leaf(&Leaf {
             user: &leaf.user,
             key: &leaf.key,
@@ -202,7 +202,7 @@ impl Ca<'_> {
             not_before: leaf.not_before,
             not_after: leaf.not_after,
         });
-        let rebuilt = rebuilt.and_then(|unsigned| assemble(&unsigned, &signature));
+        let rebuilt = rebuilt.and_then(|tbs| assemble(&tbs, &signature));
         if !rebuilt.is_ok_and(|rebuilt| *rebuilt == *der) {
             return Err(LeafError::Form);
         }
@@ -215,23 +215,23 @@ impl Ca<'_> {
 
     /// Returns the signed part of a certificate and its signature, if this CA made the signature.
     fn verify_signature(&self, der: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-        let certificate = Signed::from_der(der).ok()?;
-        let (unsigned, signature) = (
-            certificate.unsigned.to_der().ok()?,
+        let certificate = SignedCertificate::from_der(der).ok()?;
+        let (tbs, signature) = (
+            certificate.tbs.to_der().ok()?,
             certificate.signature.raw_bytes(),
         );
         let key = UnparsedPublicKey::new(&ED25519, self.key);
-        key.verify(&unsigned, signature).ok()?;
-        Some((unsigned, signature.to_vec()))
+        key.verify(&tbs, signature).ok()?;
+        Some((tbs, signature.to_vec()))
     }
 }
 
 /// Reads the fields that vary between client certificates. The second value is the serial number, padded to 32 bytes for [`Leaf`].
-fn read_leaf(unsigned: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
-    let unsigned = Unsigned::from_der(unsigned).ok()?;
-    let user = unsigned.subject.first()?.get(0)?;
+fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
+    let tbs = TbsCertificate::from_der(tbs).ok()?;
+    let user = tbs.subject.first()?.get(0)?;
     let user = Utf8StringRef::try_from(&user.value).ok()?;
-    let unix = |time: Time| time.to_unix_duration().as_secs().try_into().ok();
+    let unix_seconds = |time: Time| time.to_unix_duration().as_secs().try_into().ok();
     let leaf = VerifiedLeaf {
         user: user
             .as_str()
@@ -239,22 +239,22 @@ fn read_leaf(unsigned: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
             .to_owned()
             .try_into()
             .ok()?,
-        key: unsigned.key.subject_public_key.raw_bytes().try_into().ok()?,
-        not_before: unix(unsigned.validity.not_before)?,
-        not_after: unix(unsigned.validity.not_after)?,
+        key: tbs.key.subject_public_key.raw_bytes().try_into().ok()?,
+        not_before: unix_seconds(tbs.validity.not_before)?,
+        not_after: unix_seconds(tbs.validity.not_after)?,
     };
-    let serial = [unsigned.serial.as_bytes(), &[0; 16]].concat();
+    let serial = [tbs.serial.as_bytes(), &[0; 16]].concat();
     Some((leaf, serial.try_into().ok()?))
 }
 
-/// Builds a certificate from its to-be-signed part and the signature.
-pub(crate) fn assemble(unsigned: &[u8], signature: &[u8]) -> der::Result<CertificateDer<'static>> {
-    let signed = Signed {
-        unsigned: Any::from_der(unsigned)?,
+/// Builds a certificate from its to-be-signed (TBS) part and the signature.
+pub(crate) fn assemble(tbs: &[u8], signature: &[u8]) -> der::Result<CertificateDer<'static>> {
+    let certificate = SignedCertificate {
+        tbs: Any::from_der(tbs)?,
         algorithm: ed25519(),
         signature: BitString::from_bytes(signature)?,
     };
-    Ok(signed.to_der()?.into())
+    Ok(certificate.to_der()?.into())
 }
 
 /// Encodes a certificate as PEM (RFC 7468, section 5.1).
@@ -278,7 +278,7 @@ fn extension<T: AssociatedOid + Encode>(critical: bool, value: &T) -> der::Resul
     })
 }
 
-fn clients_only() -> ExtendedKeyUsage {
+fn client_auth_usage() -> ExtendedKeyUsage {
     ExtendedKeyUsage(vec![rfc5280::ID_KP_CLIENT_AUTH])
 }
 
@@ -297,9 +297,9 @@ fn serial(hash: &[u8; 32]) -> der::Result<Uint> {
 }
 
 fn validity(not_before: i64, not_after: i64) -> der::Result<Validity> {
-    let time = |unix: i64| {
-        let since = u64::try_from(unix).map_err(|_| der::ErrorKind::DateTime)?;
-        DateTime::from_unix_duration(Duration::from_secs(since)).map(Time::from)
+    let time = |unix_seconds: i64| {
+        let seconds = u64::try_from(unix_seconds).map_err(|_| der::ErrorKind::DateTime)?;
+        DateTime::from_unix_duration(Duration::from_secs(seconds)).map(Time::from)
     };
     Ok(Validity::new(time(not_before)?, time(not_after)?))
 }

@@ -44,7 +44,7 @@ pub enum RecipientError {
     Unknown,
     /// A passphrase was combined with another recipient.
     #[error("a share file can be encrypted to keys or with a passphrase, but not both")]
-    Mixed,
+    PassphraseWithKeys,
 }
 
 /// An identity file cannot be used.
@@ -88,7 +88,7 @@ impl Key {
             .ok_or(RecipientError::Unknown)
     }
 
-    fn recipient(self, prompter: &Arc<dyn Prompter>) -> Result<Box<dyn age::Recipient>, age::EncryptError> {
+    fn into_recipient(self, prompter: &Arc<dyn Prompter>) -> Result<Box<dyn age::Recipient>, age::EncryptError> {
         Ok(match self {
             Self::X25519(key) => Box::new(key),
             Self::Tag(key) => Box::new(key),
@@ -119,7 +119,7 @@ impl Recipients {
         match strings {
             [] => Err(RecipientError::Unknown),
             [only] if only.as_ref() == PASSPHRASE => Ok(Self(vec![PASSPHRASE.into()])),
-            keys if keys.iter().any(|text| text.as_ref() == PASSPHRASE) => Err(RecipientError::Mixed),
+            keys if keys.iter().any(|text| text.as_ref() == PASSPHRASE) => Err(RecipientError::PassphraseWithKeys),
             keys => {
                 let keys = keys.iter().map(|text| Ok(Key::parse(text.as_ref())?.to_string()));
                 Ok(Self(keys.collect::<Result<_, _>>()?))
@@ -165,7 +165,7 @@ impl Recipients {
         prompter: &Arc<dyn Prompter>,
     ) -> Result<Vec<Box<dyn age::Recipient>>, age::EncryptError> {
         let keys = self.0.iter().filter_map(|text| Key::parse(text).ok());
-        keys.map(|key| key.recipient(prompter)).collect()
+        keys.map(|key| key.into_recipient(prompter)).collect()
     }
 }
 
@@ -173,10 +173,10 @@ impl TryFrom<Vec<String>> for Recipients {
     type Error = RecipientError;
 
     fn try_from(strings: Vec<String>) -> Result<Self, RecipientError> {
-        let is_text = |text: &String| text.is_ascii() && is_one_line(text);
+        let is_printable = |text: &String| text.is_ascii() && is_one_line(text);
         match Self::parse(&strings) {
             // A kit is valid for 20 years. It must keep working for the other holders if one holder's key type is no longer supported.
-            Err(RecipientError::Unknown) if !strings.is_empty() && strings.iter().all(is_text) => {
+            Err(RecipientError::Unknown) if !strings.is_empty() && strings.iter().all(is_printable) => {
                 Ok(Self(strings))
             }
             recipients => recipients,
@@ -196,28 +196,28 @@ pub fn read_identities(
     file: &[u8],
     prompter: &Arc<dyn Prompter>,
 ) -> Result<Vec<Box<dyn age::Identity>>, IdentityError> {
-    let failed = |reason: &dyn fmt::Display| IdentityError {
+    let identity_error = |reason: &dyn fmt::Display| IdentityError {
         file: Escaped::new(name),
         reason: error_summary(reason),
     };
     let callbacks = PrompterCallbacks(Arc::clone(prompter));
-    let copy = ArmoredReader::new(Cursor::new(file.to_vec()));
+    let reader = ArmoredReader::new(Cursor::new(file.to_vec()));
     if let Ok(Some(key)) =
-        encrypted::Identity::from_buffer(copy, Some(name.into()), callbacks.clone(), Some(MAX_WORK_FACTOR))
+        encrypted::Identity::from_buffer(reader, Some(name.into()), callbacks.clone(), Some(MAX_WORK_FACTOR))
     {
         return Ok(vec![Box::new(key)]);
     }
     if let Ok(key) = age::ssh::Identity::from_buffer(file, Some(name.into())) {
         if let age::ssh::Identity::Unsupported(reason) = &key {
-            return Err(failed(&fmt::from_fn(|f| reason.display(f, Some(name)))));
+            return Err(identity_error(&fmt::from_fn(|f| reason.display(f, Some(name)))));
         }
         return Ok(vec![Box::new(key.with_callbacks(callbacks))]);
     }
-    let file = IdentityFile::from_buffer(file).map_err(|error| failed(&error))?;
+    let file = IdentityFile::from_buffer(file).map_err(|error| identity_error(&error))?;
     let keys = file.with_callbacks(callbacks).into_identities();
-    let keys = keys.map_err(|error| failed(&error))?;
+    let keys = keys.map_err(|error| identity_error(&error))?;
     match keys.is_empty() {
-        true => Err(failed(&"it contains no key")),
+        true => Err(identity_error(&"it contains no key")),
         false => Ok(keys.into_iter().map(|key| key as _).collect()),
     }
 }

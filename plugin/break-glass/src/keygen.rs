@@ -60,7 +60,7 @@ pub fn generate(
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<(Kit, Vec<Share>), KeygenError> {
     spec.check()?;
-    let (keys, public) = keys(spec.holders.len(), spec.threshold, rng)?;
+    let (keys, public_keys) = run_dkg(spec.holders.len(), spec.threshold, rng)?;
     let payload = Payload {
         version: VERSION,
         cluster: spec.cluster,
@@ -69,11 +69,11 @@ pub fn generate(
         server_ca: spec.server_ca,
         created: spec.created,
         holders: spec.holders,
-        keys: public,
+        keys: public_keys,
     };
     // All holders sign, which proves that every share works.
     let kit = Kit::sign(&payload, |message| {
-        sign_together(&keys, &payload.keys, message, rng)
+        sign_with_keys(&keys, &payload.keys, message, rng)
     })?;
     let shares = payload.holders.iter().zip(keys);
     let shares = shares.map(|(holder, key)| Share::new(kit.clone(), holder.name.clone(), key));
@@ -81,45 +81,45 @@ pub fn generate(
 }
 
 /// Runs the distributed key generation from the FROST paper, with all participants in one process. RFC 9591 does not specify this step.
-fn keys(
-    holders: usize,
+fn run_dkg(
+    holder_count: usize,
     threshold: u16,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<(Vec<KeyPackage>, PublicKeyPackage), FrostError> {
-    let max_signers = u16::try_from(holders).map_err(|_| FrostError::InvalidMaxSigners)?;
-    let (mut secrets, mut packages) = (BTreeMap::new(), BTreeMap::new());
-    for at in 0..holders {
-        let own_id = identifier(at)?;
+    let max_signers = u16::try_from(holder_count).map_err(|_| FrostError::InvalidMaxSigners)?;
+    let (mut round1_secrets, mut round1_packages) = (BTreeMap::new(), BTreeMap::new());
+    for index in 0..holder_count {
+        let own_id = identifier(index)?;
         let (secret, package) = dkg::part1(own_id, max_signers, threshold, &mut *rng)?;
-        secrets.insert(own_id, secret);
-        packages.insert(own_id, package);
+        round1_secrets.insert(own_id, secret);
+        round1_packages.insert(own_id, package);
     }
-    let (mut secrets_2, mut received) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for (own_id, secret) in secrets {
-        let (secret, parts) = dkg::part2(secret, &all_but(own_id, &packages))?;
-        secrets_2.insert(own_id, secret);
-        for (to, part) in parts {
-            received.entry(to).or_default().insert(own_id, part);
+    let (mut round2_secrets, mut received) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    for (own_id, secret) in round1_secrets {
+        let (secret, round2_packages) = dkg::part2(secret, &packages_from_others(own_id, &round1_packages))?;
+        round2_secrets.insert(own_id, secret);
+        for (recipient, package) in round2_packages {
+            received.entry(recipient).or_default().insert(own_id, package);
         }
     }
-    let (mut keys, mut public) = (Vec::new(), None);
-    for (own_id, secret) in secrets_2 {
-        let parts = received.remove(&own_id).unwrap_or_default();
-        let (key, public_keys) = dkg::part3(&secret, &all_but(own_id, &packages), &parts)?;
+    let (mut keys, mut public_package) = (Vec::new(), None);
+    for (own_id, secret) in round2_secrets {
+        let round2_packages = received.remove(&own_id).unwrap_or_default();
+        let (key, public_keys) = dkg::part3(&secret, &packages_from_others(own_id, &round1_packages), &round2_packages)?;
         keys.push(key);
-        public = Some(public_keys);
+        public_package = Some(public_keys);
     }
-    Ok((keys, public.ok_or(FrostError::IncorrectNumberOfPackages)?))
+    Ok((keys, public_package.ok_or(FrostError::IncorrectNumberOfPackages)?))
 }
 
-fn all_but<T: Clone>(own_id: Identifier, packages: &BTreeMap<Identifier, T>) -> BTreeMap<Identifier, T> {
-    let others = packages.iter().filter(|(from, _)| **from != own_id);
-    others.map(|(from, package)| (*from, package.clone())).collect()
+fn packages_from_others<T: Clone>(own_id: Identifier, packages: &BTreeMap<Identifier, T>) -> BTreeMap<Identifier, T> {
+    let others = packages.iter().filter(|(sender, _)| **sender != own_id);
+    others.map(|(sender, package)| (*sender, package.clone())).collect()
 }
 
-pub(crate) fn sign_together(
+pub(crate) fn sign_with_keys(
     keys: &[KeyPackage],
-    public: &PublicKeyPackage,
+    public_keys: &PublicKeyPackage,
     message: &[u8],
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Signature, FrostError> {
@@ -134,5 +134,5 @@ pub(crate) fn sign_together(
     for (key, nonce) in nonces {
         shares.insert(*key.identifier(), round2::sign(&package, &nonce, key)?);
     }
-    aggregate(&package, &shares, public)
+    aggregate(&package, &shares, public_keys)
 }

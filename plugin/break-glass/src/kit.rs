@@ -18,7 +18,7 @@ use crate::{
 /// A kit whose signatures were verified.
 #[derive(Clone, Debug)]
 pub struct Kit {
-    file: File,
+    file: KitFile,
     payload: Payload,
     certificate: CertificateDer<'static>,
 }
@@ -56,7 +56,7 @@ pub struct Holder {
 /// The serialized form of a kit. It keeps the payload as the exact bytes that were signed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct File {
+struct KitFile {
     /// The [`Payload`] as JSON, exactly as the quorum signed it.
     payload: String,
     signature: Signature,
@@ -64,7 +64,7 @@ struct File {
     authority_signature: Signature,
 }
 
-impl Armored for File {
+impl Armored for KitFile {
     const LABEL: &'static str = "GATEPASS KIT";
 }
 
@@ -116,7 +116,7 @@ impl Kit {
     /// Reads a kit, from its own file or from a share file, and verifies it.
     pub fn parse(text: &str) -> Result<Self, KitError> {
         match armor::read(text) {
-            Err(ArmorError::Content { why, .. }) => Err(KitError::Content(why)),
+            Err(ArmorError::Content { detail, .. }) => Err(KitError::Content(detail)),
             // Share files from early versions contained no kit.
             Err(ArmorError::NotFound { .. }) if text.contains(encryption::AGE_HEADER) => {
                 Err(KitError::Content(Escaped::new("the share file contains no kit")))
@@ -125,34 +125,34 @@ impl Kit {
         }
     }
 
-    /// Creates a signed kit. `sign` is called for [`message`] and for the CA certificate.
+    /// Creates a signed kit. `sign` is called for [`signed_message`] and for the CA certificate.
     pub(crate) fn sign(
         payload: &Payload,
         mut sign: impl FnMut(&[u8]) -> Result<Signature, frost_ed25519::Error>,
     ) -> Result<Self, KitError> {
         let text = serde_json::to_string(payload).expect("a kit serializes to JSON");
-        let unsigned = payload.ca()?.tbs_certificate()?;
+        let tbs = payload.ca()?.tbs_certificate()?;
         let mut sign = |message: &[u8]| sign(message).map_err(|error| KitError::Invalid(error.to_string()));
-        Self::verify(File {
-            signature: sign(&message(&text))?,
-            authority_signature: sign(&unsigned)?,
+        Self::verify(KitFile {
+            signature: sign(&signed_message(&text))?,
+            authority_signature: sign(&tbs)?,
             payload: text,
         })
     }
 
-    fn verify(file: File) -> Result<Self, KitError> {
+    fn verify(file: KitFile) -> Result<Self, KitError> {
         let payload: Payload = serde_json::from_str(&file.payload)
             // The error may quote the payload, which is untrusted until its signature is verified.
             .map_err(|error| KitError::Content(Escaped::new(&error.to_string())))?;
         payload.check()?;
         let key = payload.keys.verifying_key();
-        let verified =
+        let verify =
             |message: &[u8], signature| key.verify(message, signature).map_err(|_| KitError::Signature);
-        verified(&message(&file.payload), &file.signature)?;
-        let unsigned = payload.ca()?.tbs_certificate()?;
-        verified(&unsigned, &file.authority_signature)?;
+        verify(&signed_message(&file.payload), &file.signature)?;
+        let tbs = payload.ca()?.tbs_certificate()?;
+        verify(&tbs, &file.authority_signature)?;
         Ok(Self {
-            certificate: certificate::assemble(&unsigned, &signature_bytes(&file.authority_signature))?,
+            certificate: certificate::assemble(&tbs, &signature_bytes(&file.authority_signature))?,
             payload,
             file,
         })
@@ -209,7 +209,7 @@ impl Kit {
     /// The CA's subject (DER), as an API server lists it among its accepted client CAs.
     pub fn ca_subject(&self) -> Vec<u8> {
         self.ca()
-            .name()
+            .subject_der()
             .expect("the subject was encoded when the kit was verified")
     }
 
@@ -236,12 +236,12 @@ impl Kit {
     /// The holders with their FROST identifiers.
     pub fn holders(&self) -> impl Iterator<Item = (Identifier, &Name)> {
         let numbered = self.payload.holders.iter().enumerate();
-        numbered.filter_map(|(at, holder)| Some((identifier(at).ok()?, &holder.name)))
+        numbered.filter_map(|(index, holder)| Some((identifier(index).ok()?, &holder.name)))
     }
 }
 
 /// The bytes that a kit's signature covers. The prefix is a domain separator: the signature is not valid for a certificate or a drill.
-fn message(payload: &str) -> Vec<u8> {
+fn signed_message(payload: &str) -> Vec<u8> {
     [b"gatepass/kit/v2\0", payload.as_bytes()].concat()
 }
 
@@ -251,8 +251,8 @@ pub(crate) fn signature_bytes(signature: &Signature) -> Vec<u8> {
 }
 
 /// The FROST identifier of the holder at a zero-based index.
-pub(crate) fn identifier(at: usize) -> Result<Identifier, frost_ed25519::Error> {
-    let number = u16::try_from(at + 1).unwrap_or_default();
+pub(crate) fn identifier(index: usize) -> Result<Identifier, frost_ed25519::Error> {
+    let number = u16::try_from(index + 1).unwrap_or_default();
     Identifier::try_from(number)
 }
 
@@ -349,8 +349,8 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
             holders.len()
         )));
     }
-    for (at, Holder { name, lock }) in holders.iter().enumerate() {
-        for other in &holders[..at] {
+    for (index, Holder { name, lock }) in holders.iter().enumerate() {
+        for other in &holders[..index] {
             if *name == other.name {
                 return Err(KitError::Invalid(format!("duplicate holder name: {name}")));
             }

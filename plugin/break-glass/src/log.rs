@@ -63,12 +63,12 @@ pub enum Event {
 }
 
 impl From<&Grant> for Event {
-    fn from(granted: &Grant) -> Self {
+    fn from(grant: &Grant) -> Self {
         Self::Granted {
-            request: granted.request.clone(),
-            signers: granted.signers.clone(),
-            shares: granted.shares.clone(),
-            credential: granted
+            request: grant.request.clone(),
+            signers: grant.signers.clone(),
+            shares: grant.shares.clone(),
+            credential: grant
                 .certificate
                 .as_ref()
                 .map(|certificate| certificate.credential_id.clone()),
@@ -139,15 +139,15 @@ impl Entry {
 }
 
 /// Parses a log. An unreadable line yields its line number as the error.
-fn entries(log: &str) -> impl Iterator<Item = Result<Entry, usize>> {
+fn parse_entries(log: &str) -> impl Iterator<Item = Result<Entry, usize>> {
     let lines = log.lines().zip(1..).filter(|(line, _)| !line.is_empty());
     lines.map(|(line, number)| serde_json::from_str(line).map_err(|_| number))
 }
 
 /// Returns the time of each holder's latest verified drill with this kit.
 pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
-    let mut last = BTreeMap::new();
-    for entry in entries(log).flatten() {
+    let mut drill_times = BTreeMap::new();
+    for entry in parse_entries(log).flatten() {
         let (Event::Signed { request, .. } | Event::Granted { request, .. }) = &entry.event else {
             continue;
         };
@@ -159,12 +159,12 @@ pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
             && let Proof::SignedBy(holders) = entry.proof(std::slice::from_ref(kit))
         {
             for holder in holders {
-                let newest = last.entry(holder).or_insert(time);
+                let newest = drill_times.entry(holder).or_insert(time);
                 *newest = time.max(*newest);
             }
         }
     }
-    last
+    drill_times
 }
 
 /// A chronological report of one or more logs.
@@ -179,7 +179,7 @@ impl Report {
     /// Adds a log. `name` identifies it in the report.
     pub fn add(&mut self, name: &str, log: &str, kits: &[Kit]) {
         let name = Escaped::new(name);
-        for entry in entries(log) {
+        for entry in parse_entries(log) {
             let entry = match entry {
                 Ok(entry) => entry,
                 Err(number) => {
@@ -229,7 +229,7 @@ impl fmt::Display for Report {
 fn describe_event(event: &Event) -> String {
     match event {
         Event::Made { kit, cluster } => {
-            format!("kit {} was created for {}", short(kit), Escaped::new(cluster))
+            format!("kit {} was created for {}", short_hash(kit), Escaped::new(cluster))
         }
         Event::Asked(request) => format!("requested {}", describe_request(request)),
         Event::Declined(request) => format!("a holder declined {}", describe_request(request)),
@@ -253,17 +253,17 @@ fn describe_event(event: &Event) -> String {
 }
 
 fn describe_request(request: &Request) -> String {
-    let by = &request.terms().by;
+    let requester = &request.terms().by;
     match &request.terms().ask {
         RequestKind::Certificate { reason, .. } => format!(
-            "access as {USER_PREFIX}{by} until {} UTC, reason: {reason}",
+            "access as {USER_PREFIX}{requester} until {} UTC, reason: {reason}",
             format_time(request.validity().unwrap_or_default().1)
         ),
-        RequestKind::Drill {} => format!("a drill by {by}"),
+        RequestKind::Drill {} => format!("a drill by {requester}"),
     }
 }
 
 /// A hash prefix that is long enough for visual comparison.
-fn short(hash: &Hash) -> String {
+fn short_hash(hash: &Hash) -> String {
     hash.to_string().chars().take(8).collect()
 }

@@ -56,11 +56,11 @@ impl TryFrom<String> for Name {
     type Error = NameError;
 
     fn try_from(text: String) -> Result<Self, NameError> {
-        let first = text.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
-        let all = text
+        let starts_alphanumeric = text.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
+        let has_valid_chars = text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '@' | '-'));
-        match first && all && text.len() <= 64 {
+        match starts_alphanumeric && has_valid_chars && text.len() <= 64 {
             true => Ok(Self(text)),
             false => Err(NameError::Name(Escaped::new(&text))),
         }
@@ -113,7 +113,7 @@ mod tests {
         for good in ["alice", "a", "0", "Alice.B_c@example-1"] {
             assert!(Name::try_from(good.to_owned()).is_ok(), "{good}");
         }
-        let long = "a".repeat(65);
+        let too_long = "a".repeat(65);
         for bad in [
             "",
             "-a",
@@ -124,7 +124,7 @@ mod tests {
             "a\n",
             "ä",
             "a\u{202e}",
-            &long,
+            &too_long,
         ] {
             assert!(Name::try_from(bad.to_owned()).is_err(), "{bad}");
         }
@@ -144,7 +144,7 @@ mod tests {
             assert_eq!(reason.as_str(), good);
             assert_eq!(Escaped::new(good).to_string(), good);
         }
-        let long = "a".repeat(501);
+        let too_long = "a".repeat(501);
         for bad in [
             "",
             " ",
@@ -164,10 +164,10 @@ mod tests {
             // An emoji variation selector that does not follow an emoji.
             "a\u{fe0f}b",
             "\u{26a0}\u{fe0f}\u{fe0f}",
-            &long,
+            &too_long,
         ] {
-            let refused = Reason::try_from(bad.to_owned()).unwrap_err().to_string();
-            assert!(plainly(&refused).all(|(_, plain)| plain), "{refused:?}");
+            let message = Reason::try_from(bad.to_owned()).unwrap_err().to_string();
+            assert!(plainly(&message).all(|(_, plain)| plain), "{message:?}");
         }
         let json = serde_json::to_string("a\u{202e}").unwrap();
         assert!(serde_json::from_str::<Reason>(&json).is_err());
@@ -226,12 +226,12 @@ mod tests {
             '\u{ffff}',
         ];
         for c in invisible {
-            let shown = format!("\\u{{{:x}}}", u32::from(c));
-            assert!(!is_plain(c), "{shown}");
-            let gap = format!("IdP down {c} {c} {c} words abandon");
-            assert!(Reason::try_from(gap).is_err(), "{shown}");
-            assert!(Reason::try_from(format!("a{c}b")).is_err(), "{shown}");
-            assert_eq!(Escaped::new(&format!("a{c}b")).to_string(), format!("a{shown}b"));
+            let escaped = format!("\\u{{{:x}}}", u32::from(c));
+            assert!(!is_plain(c), "{escaped}");
+            let padded_reason = format!("IdP down {c} {c} {c} words abandon");
+            assert!(Reason::try_from(padded_reason).is_err(), "{escaped}");
+            assert!(Reason::try_from(format!("a{c}b")).is_err(), "{escaped}");
+            assert_eq!(Escaped::new(&format!("a{c}b")).to_string(), format!("a{escaped}b"));
         }
     }
 }

@@ -171,24 +171,24 @@ impl Request {
             not_before,
             not_after,
         };
-        let unsigned = kit.ca().tbs_leaf(&leaf);
-        unsigned.map_err(|_| RequestError::Terms("the request has an invalid timestamp"))
+        let tbs = kit.ca().tbs_leaf(&leaf);
+        tbs.map_err(|_| RequestError::Terms("the request has an invalid timestamp"))
     }
 
     /// The rows to show to an approver, safe for a terminal. Display [`Self::words`] separately below them: the rows are untrusted input,
     /// while the words are computed locally.
     pub fn describe(&self, kit: &Kit) -> Vec<(&'static str, String)> {
-        let by = &self.terms.by;
+        let requester = &self.terms.by;
         let payload = kit.payload();
         let cluster = ("cluster", Escaped::new(&payload.cluster).to_string());
         match &self.terms.ask {
             RequestKind::Certificate { reason, seconds, .. } => vec![
-                ("who", format!("{by} (not verified: confirm by voice)")),
+                ("who", format!("{requester} (not verified: confirm by voice)")),
                 // Not truncated, because approvers must see everything they approve. `Reason` already excludes control characters.
                 ("why", quoted(reason)),
                 cluster,
                 ("server", Escaped::new(&payload.server).to_string()),
-                ("gives", format!("user {USER_PREFIX}{by}, group {GROUP}")),
+                ("gives", format!("user {USER_PREFIX}{requester}, group {GROUP}")),
                 (
                     "for",
                     format!(
@@ -200,7 +200,7 @@ impl Request {
             ],
             RequestKind::Drill {} => vec![
                 ("DRILL", "gives no access".to_owned()),
-                ("who", by.to_string()),
+                ("who", requester.to_string()),
                 cluster,
             ],
         }
@@ -233,9 +233,9 @@ fn quoted(reason: &Reason) -> String {
 const TIME_FORMAT: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day] [hour]:[minute]");
 
 /// Formats a time for users to compare and type: UTC, to the minute.
-pub fn format_time(unix: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(unix)
+pub fn format_time(unix_seconds: i64) -> String {
+    OffsetDateTime::from_unix_timestamp(unix_seconds)
         .ok()
         .and_then(|time| time.to_offset(UtcOffset::UTC).format(TIME_FORMAT).ok())
-        .unwrap_or_else(|| format!("{unix} s after 1970"))
+        .unwrap_or_else(|| format!("{unix_seconds} s after 1970"))
 }

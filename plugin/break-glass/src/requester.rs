@@ -25,7 +25,7 @@ pub struct Ceremony<'k> {
     kit: &'k Kit,
     request: Request,
     /// The holders who sign in this process. They sign only in `finish`, after all remote holders have signed.
-    local: Vec<(KeyPackage, SigningNonces)>,
+    local_keys: Vec<(KeyPackage, SigningNonces)>,
     signers: Signers,
     shares: SignatureShares,
     is_round_two: bool,
@@ -110,30 +110,30 @@ impl<'k> Ceremony<'k> {
     /// Creates a request. `shares` has one share for each holder who approved on this machine.
     pub fn begin(
         kit: &'k Kit,
-        by: Name,
+        requester: Name,
         time: i64,
-        ask: RequestKind,
+        kind: RequestKind,
         shares: &[Share],
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Self, CeremonyError> {
-        let (mut local, mut signers) = (Vec::new(), Signers::new());
+        let (mut local_keys, mut signers) = (Vec::new(), Signers::new());
         for share in shares {
             let (nonces, commitments) = round1::commit(share.key().signing_share(), rng);
             signers.insert(*share.key().identifier(), commitments);
-            local.push((share.key().clone(), nonces));
+            local_keys.push((share.key().clone(), nonces));
         }
         let request = Request::new(Terms {
             kit: kit.hash(),
-            by,
+            by: requester,
             time,
-            ask,
+            ask: kind,
             signers: signers.clone(),
         });
         request.message(kit)?;
         Ok(Self {
             kit,
             request,
-            local,
+            local_keys,
             signers,
             shares: SignatureShares::new(),
             is_round_two: false,
@@ -147,17 +147,17 @@ impl<'k> Ceremony<'k> {
     /// Advances the ceremony and returns the next action.
     pub fn step(&mut self) -> NextStep {
         let threshold = self.kit.threshold();
-        let missing = |count: usize, is_missing: &dyn Fn(&Identifier) -> bool| {
-            let of = self.kit.holders().filter(|(id, _)| is_missing(id));
+        let wait_for = |count: usize, is_missing: &dyn Fn(&Identifier) -> bool| {
+            let holders = self.kit.holders().filter(|(id, _)| is_missing(id));
             NextStep::Wait {
                 more: threshold - count,
-                of: of.map(|(_, name)| name.clone()).collect(),
+                of: holders.map(|(_, name)| name.clone()).collect(),
             }
         };
         if self.signers.len() < threshold {
-            return missing(self.signers.len(), &|id| !self.signers.contains_key(id));
+            return wait_for(self.signers.len(), &|id| !self.signers.contains_key(id));
         }
-        if self.shares.len() + self.local.len() == threshold {
+        if self.shares.len() + self.local_keys.len() == threshold {
             return NextStep::Finish;
         }
         if !self.is_round_two {
@@ -168,7 +168,7 @@ impl<'k> Ceremony<'k> {
             });
         }
         let is_local = |id: &Identifier| self.request.terms().signers.contains_key(id);
-        missing(self.shares.len() + self.local.len(), &|id| {
+        wait_for(self.shares.len() + self.local_keys.len(), &|id| {
             self.signers.contains_key(id) && !is_local(id) && !self.shares.contains_key(id)
         })
     }
@@ -194,7 +194,7 @@ impl<'k> Ceremony<'k> {
         let threshold = self.kit.threshold();
         let mut signers = self.signers.clone();
         match signers.get(&id) {
-            Some(before) if *before == response.commitments => {}
+            Some(recorded) if *recorded == response.commitments => {}
             None if signers.len() < threshold => drop(signers.insert(id, response.commitments)),
             // The signature share was made with a different commitment than the one recorded for this holder.
             Some(_) if response.share.is_some() => return Err(CeremonyError::InvalidShare(holder())),
@@ -231,12 +231,12 @@ impl<'k> Ceremony<'k> {
 
     /// Signs with the local shares and aggregates the signature.
     pub fn finish(mut self) -> Result<Grant, CeremonyError> {
-        if self.shares.len() + self.local.len() != self.kit.threshold() {
+        if self.shares.len() + self.local_keys.len() != self.kit.threshold() {
             return Err(CeremonyError::Incomplete);
         }
         let message = self.request.message(self.kit)?;
         let package = SigningPackage::new(self.signers.clone(), &message);
-        for (key, nonces) in self.local {
+        for (key, nonces) in self.local_keys {
             self.shares
                 .insert(*key.identifier(), round2::sign(&package, &nonces, &key)?);
         }

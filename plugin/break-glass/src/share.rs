@@ -104,8 +104,8 @@ impl Share {
     /// Returns the contents of the share file. `prompter` asks for a new passphrase, or for any input that an age plugin needs.
     pub fn encrypt(&self, prompter: &Arc<dyn Prompter>) -> Result<String, ShareError> {
         let mut holders = self.kit.payload().holders.iter();
-        let own = holders.find(|holder| holder.name == self.holder);
-        let holder_keys = &own.ok_or(ShareError::KitMismatch)?.lock;
+        let holder = holders.find(|holder| holder.name == self.holder);
+        let holder_keys = &holder.ok_or(ShareError::KitMismatch)?.lock;
         let encryptor = match holder_keys.is_passphrase() {
             true => {
                 let mut recipient =
@@ -144,26 +144,26 @@ impl Share {
     ) -> Result<Self, ShareError> {
         let kit = Kit::parse(file)?;
         let ciphertext = &file[file.find(AGE_HEADER).ok_or(ShareError::NotAShare)?..];
-        let ciphertext =
+        let decryptor =
             Decryptor::new_buffered(ArmoredReader::new(ciphertext.as_bytes())).map_err(decrypt_error)?;
-        let plain = if ciphertext.is_scrypt() {
+        let reader = if decryptor.is_scrypt() {
             let mut passphrase = prompter
                 .secret("passphrase for the share file")
                 .ok_or(ShareError::NoPassphrase)?;
             let mut key = scrypt::Identity::new(SecretString::from(mem::take(&mut *passphrase)));
             key.set_max_work_factor(MAX_WORK_FACTOR);
-            let plain = ciphertext.decrypt([&key as &dyn age::Identity].into_iter());
-            plain.map_err(|error| match error {
+            let reader = decryptor.decrypt([&key as &dyn age::Identity].into_iter());
+            reader.map_err(|error| match error {
                 DecryptError::DecryptionFailed => ShareError::WrongPassphrase,
                 other => decrypt_error(other),
             })
         } else {
-            ciphertext
+            decryptor
                 .decrypt(keys.iter().map(AsRef::as_ref))
                 .map_err(decrypt_error)
         };
         let mut plaintext = Zeroizing::new(Vec::with_capacity(MAX_PLAINTEXT_SIZE));
-        plain?
+        reader?
             .take(MAX_PLAINTEXT_SIZE as u64)
             .read_to_end(&mut plaintext)
             .map_err(|error| decrypt_error(error.into()))?;
@@ -181,9 +181,9 @@ impl Share {
     /// Whether the secret matches the public key that the kit lists for this holder.
     fn matches_kit(&self) -> bool {
         let keys = &self.kit.payload().keys;
-        let own = VerifyingShare::from(*self.key.signing_share());
+        let verifying_share = VerifyingShare::from(*self.key.signing_share());
         self.kit.identifier(&self.holder) == Some(*self.key.identifier())
-            && keys.verifying_shares().get(self.key.identifier()) == Some(&own)
+            && keys.verifying_shares().get(self.key.identifier()) == Some(&verifying_share)
             && self.key.verifying_key() == keys.verifying_key()
     }
 
@@ -213,12 +213,12 @@ fn prompt_new_passphrase(prompter: &dyn Prompter, holder: &Name) -> Result<Secre
     let question = format!(
         "new passphrase for the share file of {holder} (at least {MIN_PASSPHRASE_LENGTH} characters)"
     );
-    let mut chosen = prompter.secret(&question).ok_or(ShareError::NoPassphrase)?;
-    let again = prompter
+    let mut passphrase = prompter.secret(&question).ok_or(ShareError::NoPassphrase)?;
+    let confirmation = prompter
         .secret("confirm the passphrase")
         .ok_or(ShareError::NoPassphrase)?;
-    match chosen.chars().count() >= MIN_PASSPHRASE_LENGTH && *chosen == *again {
-        true => Ok(SecretString::from(mem::take(&mut *chosen))),
+    match passphrase.chars().count() >= MIN_PASSPHRASE_LENGTH && *passphrase == *confirmation {
+        true => Ok(SecretString::from(mem::take(&mut *passphrase))),
         false => Err(ShareError::BadPassphrase),
     }
 }

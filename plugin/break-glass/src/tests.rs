@@ -29,7 +29,7 @@ const NOW: i64 = 1_797_000_000;
 struct ScriptedPrompter(Mutex<Vec<&'static str>>);
 
 impl ScriptedPrompter {
-    fn secrets(secrets: &[&'static str]) -> Arc<dyn Prompter> {
+    fn with_secrets(secrets: &[&'static str]) -> Arc<dyn Prompter> {
         Arc::new(Self(Mutex::new(secrets.iter().rev().copied().collect())))
     }
 }
@@ -75,7 +75,7 @@ fn spec(threshold: u16, holders: &[(&str, &[&str])]) -> KitSpec {
 }
 
 /// Generates a kit for alice, bob, carol and dave.
-fn quorum(threshold: u16) -> (Kit, Vec<Share>) {
+fn generate_kit(threshold: u16) -> (Kit, Vec<Share>) {
     let passphrase: &[&str] = &["passphrase"];
     generate(
         spec(
@@ -87,8 +87,8 @@ fn quorum(threshold: u16) -> (Kit, Vec<Share>) {
     .unwrap()
 }
 
-fn certificate(reason: &str, seconds: u32) -> RequestKind {
-    let key = point();
+fn certificate_request(reason: &str, seconds: u32) -> RequestKind {
+    let key = generate_public_key();
     RequestKind::Certificate {
         reason: Reason::try_from(reason.to_owned()).unwrap(),
         seconds,
@@ -97,25 +97,25 @@ fn certificate(reason: &str, seconds: u32) -> RequestKind {
 }
 
 /// A new public key: an uncompressed P-256 point.
-fn point() -> Vec<u8> {
+fn generate_public_key() -> Vec<u8> {
     use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
     let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).unwrap();
     key.public_key().as_ref().to_vec()
 }
 
-fn open<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
+fn begin_ceremony<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
     Ceremony::begin(
         kit,
         name("alice"),
         NOW,
-        certificate("IdP down", 3600),
+        certificate_request("IdP down", 3600),
         local_shares,
         &mut OsRng,
     )
     .unwrap()
 }
 
-fn drill<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
+fn begin_drill<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
     Ceremony::begin(
         kit,
         name("alice"),
@@ -128,7 +128,7 @@ fn drill<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
 }
 
 /// Responds as the holder who completes the quorum.
-fn response(share: &Share, request: &Request) -> HolderResponse {
+fn approve_and_sign(share: &Share, request: &Request) -> HolderResponse {
     match approve_request(share.clone(), request.clone(), &mut OsRng).unwrap() {
         Approval::Signed(response) => response,
         Approval::Committed(..) => panic!("the quorum needs more than one further holder"),
@@ -136,10 +136,10 @@ fn response(share: &Share, request: &Request) -> HolderResponse {
 }
 
 /// Completes a ceremony with two local holders and one remote holder.
-fn grant(kit: &Kit, shares: &[Share]) -> Grant {
-    let mut ceremony = open(kit, &shares[..2]);
+fn complete_ceremony(kit: &Kit, shares: &[Share]) -> Grant {
+    let mut ceremony = begin_ceremony(kit, &shares[..2]);
     ceremony
-        .add_response(&response(&shares[2], ceremony.request()))
+        .add_response(&approve_and_sign(&shares[2], ceremony.request()))
         .unwrap();
     assert_eq!(ceremony.step(), NextStep::Finish);
     ceremony.finish().unwrap()
@@ -147,21 +147,21 @@ fn grant(kit: &Kit, shares: &[Share]) -> Grant {
 
 #[test]
 fn single_remote_holder_signs_in_one_round() {
-    let (kit, shares) = quorum(3);
-    let mut ceremony = open(&kit, &shares[..2]);
-    let missing = NextStep::Wait {
+    let (kit, shares) = generate_kit(3);
+    let mut ceremony = begin_ceremony(&kit, &shares[..2]);
+    let expected = NextStep::Wait {
         more: 1,
         of: vec![name("carol"), name("dave")],
     };
-    assert_eq!(ceremony.step(), missing);
+    assert_eq!(ceremony.step(), expected);
     ceremony
-        .add_response(&response(&shares[3], ceremony.request()))
+        .add_response(&approve_and_sign(&shares[3], ceremony.request()))
         .unwrap();
     assert_eq!(ceremony.step(), NextStep::Finish);
-    let granted = ceremony.finish().unwrap();
-    assert_eq!(granted.holders, ["alice", "bob", "dave"].map(name));
+    let grant = ceremony.finish().unwrap();
+    assert_eq!(grant.holders, ["alice", "bob", "dave"].map(name));
     assert!(
-        granted
+        grant
             .certificate
             .unwrap()
             .credential_id
@@ -171,23 +171,23 @@ fn single_remote_holder_signs_in_one_round() {
 
 #[test]
 fn local_quorum_needs_no_messages() {
-    let (kit, shares) = quorum(2);
-    let mut ceremony = open(&kit, &shares[1..3]);
+    let (kit, shares) = generate_kit(2);
+    let mut ceremony = begin_ceremony(&kit, &shares[1..3]);
     assert_eq!(ceremony.step(), NextStep::Finish);
     assert_eq!(ceremony.finish().unwrap().holders, ["bob", "carol"].map(name));
 }
 
 #[test]
 fn multiple_remote_holders_commit_before_signing() {
-    let (kit, shares) = quorum(2);
-    let mut ceremony = open(&kit, &[]);
+    let (kit, shares) = generate_kit(2);
+    let mut ceremony = begin_ceremony(&kit, &[]);
     let pending = [&shares[1], &shares[3]].map(|share| {
         let approval = approve_request(share.clone(), ceremony.request().clone(), &mut OsRng).unwrap();
-        let Approval::Committed(pending, first) = approval else {
+        let Approval::Committed(pending, commitment) = approval else {
             panic!("a holder signed before all had committed");
         };
-        assert!(first.share.is_none());
-        ceremony.add_response(&first).unwrap();
+        assert!(commitment.share.is_none());
+        ceremony.add_response(&commitment).unwrap();
         pending
     });
     let NextStep::Send(round_two) = ceremony.step() else {
@@ -195,7 +195,7 @@ fn multiple_remote_holders_commit_before_signing() {
     };
     for pending in pending {
         assert!(matches!(ceremony.step(), NextStep::Wait { .. }));
-        let signed_response = pending.sign(&round_two).map_err(|(_, refusal)| refusal).unwrap();
+        let signed_response = pending.sign(&round_two).map_err(|(_, error)| error).unwrap();
         ceremony.add_response(&signed_response).unwrap();
     }
     assert_eq!(ceremony.step(), NextStep::Finish);
@@ -204,61 +204,61 @@ fn multiple_remote_holders_commit_before_signing() {
 
 #[test]
 fn drill_issues_no_certificate() {
-    let (kit, shares) = quorum(2);
-    let drill = drill(&kit, &shares[..2]);
+    let (kit, shares) = generate_kit(2);
+    let drill = begin_drill(&kit, &shares[..2]);
     assert!(drill.finish().unwrap().certificate.is_none());
 }
 
 #[test]
 fn share_decrypts_only_with_its_holders_secret() {
-    let [alices, bobs] = [(); 2].map(|()| age::x25519::Identity::generate());
-    let (alice_key, bob_key) = (alices.to_public().to_string(), bobs.to_public().to_string());
+    let [alice_identity, bob_identity] = [(); 2].map(|()| age::x25519::Identity::generate());
+    let (alice_key, bob_key) = (alice_identity.to_public().to_string(), bob_identity.to_public().to_string());
     let holders: [(&str, &[&str]); 3] = [
         ("alice", &[&alice_key]),
         ("bob", &[&bob_key]),
         ("carol", &["passphrase"]),
     ];
     let (kit, shares) = generate(spec(2, &holders), &mut OsRng).unwrap();
-    let no_secrets = ScriptedPrompter::secrets(&[]);
+    let no_secrets = ScriptedPrompter::with_secrets(&[]);
     let file = shares[0].encrypt(&no_secrets).unwrap();
     assert_eq!(
         Kit::parse(&file).unwrap().hash(),
         kit.hash(),
         "the kit is readable without decryption"
     );
-    let [alices, bobs] = [alices, bobs].map(|key| {
+    let [alice_identity, bob_identity] = [alice_identity, bob_identity].map(|key| {
         use age::secrecy::ExposeSecret as _;
         read_identities("key", key.to_string().expose_secret().as_bytes(), &no_secrets).unwrap()
     });
     assert_eq!(
-        Share::decrypt(&file, &alices, no_secrets.as_ref())
+        Share::decrypt(&file, &alice_identity, no_secrets.as_ref())
             .unwrap()
             .holder(),
         &name("alice")
     );
     assert!(matches!(
-        Share::decrypt(&file, &bobs, no_secrets.as_ref()),
+        Share::decrypt(&file, &bob_identity, no_secrets.as_ref()),
         Err(ShareError::WrongKey)
     ));
 
     let passphrase = "plausible dogmatic walnut";
     let file = shares[2]
-        .encrypt(&ScriptedPrompter::secrets(&[passphrase, passphrase]))
+        .encrypt(&ScriptedPrompter::with_secrets(&[passphrase, passphrase]))
         .unwrap();
-    let open =
-        |typed: &[&'static str]| Share::decrypt(&file, &alices, ScriptedPrompter::secrets(typed).as_ref());
-    assert_eq!(open(&[passphrase]).unwrap().holder(), &name("carol"));
+    let decrypt =
+        |typed: &[&'static str]| Share::decrypt(&file, &alice_identity, ScriptedPrompter::with_secrets(typed).as_ref());
+    assert_eq!(decrypt(&[passphrase]).unwrap().holder(), &name("carol"));
     assert!(matches!(
-        open(&["plausible dogmatic"]),
+        decrypt(&["plausible dogmatic"]),
         Err(ShareError::WrongPassphrase)
     ));
-    assert!(matches!(open(&[]), Err(ShareError::NoPassphrase)));
+    assert!(matches!(decrypt(&[]), Err(ShareError::NoPassphrase)));
     for typed in [
         ["too short", "too short"],
         [passphrase, "another one that is long"],
     ] {
         assert!(matches!(
-            shares[2].encrypt(&ScriptedPrompter::secrets(&typed)),
+            shares[2].encrypt(&ScriptedPrompter::with_secrets(&typed)),
             Err(ShareError::BadPassphrase)
         ));
     }
@@ -268,8 +268,8 @@ fn share_decrypts_only_with_its_holders_secret() {
 fn abbreviates_only_ssh_or_long_keys() {
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk alice@work";
     let age = age::x25519::Identity::generate().to_public().to_string();
-    let long = format!("age1fake1{}mpy778", "q".repeat(88));
-    let fingerprints = Recipients::parse(&[ssh, &age, &long]).unwrap().fingerprints();
+    let long_key = format!("age1fake1{}mpy778", "q".repeat(88));
+    let fingerprints = Recipients::parse(&[ssh, &age, &long_key]).unwrap().fingerprints();
     // The output of `ssh-keygen -lf` for the SSH key.
     let fingerprint = "SHA256:Vfa4y8ZWZ6jAcPuRPv2TDi2PZTn4ooEBiP23OdRaWYg";
     // The output of `sha256sum` for the long key.
@@ -284,10 +284,10 @@ fn kit_tolerates_unknown_recipient_type() {
     spec.holders[2].lock = Recipients::try_from(vec!["age0old1qqqq".to_owned()]).unwrap();
     let (kit, _) = generate(spec, &mut OsRng).unwrap();
     assert_eq!(Kit::parse(&kit.write()).unwrap().hash(), kit.hash());
-    for deceptive in ["", "age0 \u{202e}", "two\nlines", "age0  old"] {
+    for unsafe_key in ["", "age0 \u{202e}", "two\nlines", "age0  old"] {
         assert!(
-            Recipients::try_from(vec![deceptive.to_owned()]).is_err(),
-            "{deceptive:?}"
+            Recipients::try_from(vec![unsafe_key.to_owned()]).is_err(),
+            "{unsafe_key:?}"
         );
     }
 }
@@ -295,7 +295,7 @@ fn kit_tolerates_unknown_recipient_type() {
 #[test]
 fn rejects_invalid_keys_without_echoing_them() {
     let secret = "AGE-SECRET-KEY-1QQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQ";
-    for wrong in [
+    for invalid_key in [
         "",
         secret,
         "age1mistyped",
@@ -303,17 +303,17 @@ fn rejects_invalid_keys_without_echoing_them() {
         "sk-ssh-ed25519@openssh.com AAAA",
         "-----BEGIN OPENSSH PRIVATE KEY-----",
     ] {
-        let error = Recipients::parse(&[wrong]).unwrap_err();
-        assert_eq!(error, RecipientError::Unknown, "{wrong}");
-        assert!(wrong.is_empty() || !error.to_string().contains(wrong), "{error}");
+        let error = Recipients::parse(&[invalid_key]).unwrap_err();
+        assert_eq!(error, RecipientError::Unknown, "{invalid_key}");
+        assert!(invalid_key.is_empty() || !error.to_string().contains(invalid_key), "{error}");
     }
     assert_eq!(
         Recipients::parse(&["passphrase", "passphrase"]),
-        Err(RecipientError::Mixed)
+        Err(RecipientError::PassphraseWithKeys)
     );
-    let prompter = ScriptedPrompter::secrets(&[]);
-    for wrong in ["", "nonsense", "ssh-ed25519 AAAA"] {
-        let error = read_identities("a\u{1b}b", wrong.as_bytes(), &prompter)
+    let prompter = ScriptedPrompter::with_secrets(&[]);
+    for invalid_key in ["", "nonsense", "ssh-ed25519 AAAA"] {
+        let error = read_identities("a\u{1b}b", invalid_key.as_bytes(), &prompter)
             .err()
             .unwrap()
             .to_string();
@@ -326,51 +326,51 @@ fn rejects_invalid_keys_without_echoing_them() {
 
 #[test]
 fn detects_forged_log_entries() {
-    let (kit, shares) = quorum(3);
-    let entry = |event| {
+    let (kit, shares) = generate_kit(3);
+    let log_line = |event| {
         let time = time::OffsetDateTime::from_unix_timestamp(NOW).unwrap();
         Entry { time, event }.line()
     };
-    let granted = grant(&kit, &shares);
+    let grant = complete_ceremony(&kit, &shares);
     let report = |log: &str, kits: &[Kit]| {
         let mut report = Report::default();
         report.add("log", log, kits);
         report
     };
     let kits = [kit.clone()];
-    let honest = entry(Event::from(&granted));
-    let shown = report(&honest, &kits).to_string();
+    let genuine_log = log_line(Event::from(&grant));
+    let output = report(&genuine_log, &kits).to_string();
     assert!(
-        shown.contains("THE GLASS WAS BROKEN") && shown.contains("verified: signed by alice, bob, carol"),
-        "{shown}"
+        output.contains("THE GLASS WAS BROKEN") && output.contains("verified: signed by alice, bob, carol"),
+        "{output}"
     );
-    let without = report(&honest, &[]);
+    let report_without_kit = report(&genuine_log, &[]);
     assert!(
-        without.findings().is_empty() && without.to_string().contains("not verified"),
-        "{without}"
+        report_without_kit.findings().is_empty() && report_without_kit.to_string().contains("not verified"),
+        "{report_without_kit}"
     );
 
-    let other = open(&kit, &shares[..2]).request().clone();
+    let other_request = begin_ceremony(&kit, &shares[..2]).request().clone();
     let Event::Granted {
         request,
         signers,
-        shares: signed,
+        shares: signature_shares,
         credential,
-    } = Event::from(&granted)
+    } = Event::from(&grant)
     else {
         panic!("expected a Granted event");
     };
-    let granted = |request, credential| Event::Granted {
+    let granted_event = |request, credential| Event::Granted {
         request,
         signers: signers.clone(),
-        shares: signed.clone(),
+        shares: signature_shares.clone(),
         credential,
     };
     // Swapped signature shares still add up to a valid signature, so each share must be verified separately.
-    let mut swapped = signed.clone();
+    let mut swapped = signature_shares.clone();
     let [first, second] = [&shares[0], &shares[1]].map(|share| *share.key().identifier());
-    swapped.insert(first, signed[&second]);
-    swapped.insert(second, signed[&first]);
+    swapped.insert(first, signature_shares[&second]);
+    swapped.insert(second, signature_shares[&first]);
     let swapped = Event::Granted {
         request: request.clone(),
         signers: signers.clone(),
@@ -381,44 +381,44 @@ fn detects_forged_log_entries() {
         request: request.clone(),
         holder: name(holder),
         signers: signers.clone(),
-        share: *signed.values().next().unwrap(),
+        share: *signature_shares.values().next().unwrap(),
     };
-    assert!(report(&entry(signed_by("alice")), &kits).findings().is_empty());
-    for (what, log) in [
-        ("signatures under other names", entry(swapped)),
-        ("another request", entry(granted(other, credential))),
+    assert!(report(&log_line(signed_by("alice")), &kits).findings().is_empty());
+    for (case, log) in [
+        ("signatures under other names", log_line(swapped)),
+        ("another request", log_line(granted_event(other_request, credential))),
         (
             "another certificate",
-            entry(granted(request.clone(), Some("X509SHA256=00".into()))),
+            log_line(granted_event(request.clone(), Some("X509SHA256=00".into()))),
         ),
-        ("another holder's signature", entry(signed_by("bob"))),
-        ("an unknown holder", entry(signed_by("mallory"))),
-        ("half a line", honest[..honest.len() / 2].to_owned()),
+        ("another holder's signature", log_line(signed_by("bob"))),
+        ("an unknown holder", log_line(signed_by("mallory"))),
+        ("half a line", genuine_log[..genuine_log.len() / 2].to_owned()),
     ] {
-        assert_eq!(report(&log, &kits).findings().len(), 1, "{what}");
+        assert_eq!(report(&log, &kits).findings().len(), 1, "{case}");
     }
 }
 
 #[test]
 fn last_drills_include_only_this_kits_drills() {
-    let (kit, shares) = quorum(2);
-    let log = |kit: &Kit, ask, shares: &[Share]| {
-        let granted = Ceremony::begin(kit, name("alice"), NOW, ask, shares, &mut OsRng)
+    let (kit, shares) = generate_kit(2);
+    let log_line = |kit: &Kit, kind, shares: &[Share]| {
+        let grant = Ceremony::begin(kit, name("alice"), NOW, kind, shares, &mut OsRng)
             .unwrap()
             .finish()
             .unwrap();
         let time = time::OffsetDateTime::from_unix_timestamp(NOW).unwrap();
         Entry {
             time,
-            event: Event::from(&granted),
+            event: Event::from(&grant),
         }
         .line()
     };
-    let drilled = |log: &str| last_drills(log, &kit).into_keys().collect::<Vec<_>>();
+    let drilled_holders = |log: &str| last_drills(log, &kit).into_keys().collect::<Vec<_>>();
     let log_of_drills =
-        log(&kit, RequestKind::Drill {}, &shares[..2]) + &log(&kit, RequestKind::Drill {}, &shares[1..3]);
-    assert_eq!(drilled(&log_of_drills), ["alice", "bob", "carol"].map(name));
-    assert!(drilled(&log(&kit, certificate("IdP down", 3600), &shares[..2])).is_empty());
-    let (other, others) = quorum(2);
-    assert!(drilled(&log(&other, RequestKind::Drill {}, &others[..2])).is_empty());
+        log_line(&kit, RequestKind::Drill {}, &shares[..2]) + &log_line(&kit, RequestKind::Drill {}, &shares[1..3]);
+    assert_eq!(drilled_holders(&log_of_drills), ["alice", "bob", "carol"].map(name));
+    assert!(drilled_holders(&log_line(&kit, certificate_request("IdP down", 3600), &shares[..2])).is_empty());
+    let (other_kit, other_shares) = generate_kit(2);
+    assert!(drilled_holders(&log_line(&other_kit, RequestKind::Drill {}, &other_shares[..2])).is_empty());
 }

@@ -16,8 +16,8 @@ impl<const N: usize> Words<N> {
     pub(crate) fn from_hash(hash: &[u8; 32]) -> Self {
         Self(std::array::from_fn(|word| {
             (0..11).fold(0, |bits, bit| {
-                let at = word * 11 + bit;
-                bits << 1 | u16::from(hash[at / 8] >> (7 - at % 8) & 1)
+                let position = word * 11 + bit;
+                bits << 1 | u16::from(hash[position / 8] >> (7 - position % 8) & 1)
             })
         }))
     }

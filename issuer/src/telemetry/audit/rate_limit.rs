@@ -25,8 +25,8 @@ impl LogRateLimiter {
         let window = windows.entry(kind).or_default();
         let mut dropped = 0;
         if window.time != now {
-            let last = mem::replace(window, Window { time: now, lines: 0 });
-            dropped = last.lines.saturating_sub(MAX_PER_SECOND);
+            let previous = mem::replace(window, Window { time: now, lines: 0 });
+            dropped = previous.lines.saturating_sub(MAX_PER_SECOND);
         }
         window.lines += 1;
         (window.lines <= MAX_PER_SECOND).then_some(dropped)
@@ -41,16 +41,16 @@ mod tests {
 
     #[test]
     fn reports_lines_dropped_over_the_limit() {
-        let limit = LogRateLimiter::default();
-        let passed = |kind, now| {
+        let limiter = LogRateLimiter::default();
+        let log_burst = |kind, now| {
             (0..2000)
-                .filter_map(|_| limit.allow(kind, now))
+                .filter_map(|_| limiter.allow(kind, now))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(passed("anonymous", NOW), [0; 10]);
-        assert_eq!(limit.allow("known", NOW), Some(0), "each kind has its own limit");
+        assert_eq!(log_burst("anonymous", NOW), [0; 10]);
+        assert_eq!(limiter.allow("known", NOW), Some(0), "each kind has its own limit");
         assert_eq!(
-            passed("anonymous", NOW + 60),
+            log_burst("anonymous", NOW + 60),
             [[1990].as_slice(), &[0; 9]].concat()
         );
     }

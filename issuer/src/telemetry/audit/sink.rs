@@ -12,12 +12,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::{LogRateLimiter, Receipt, Record, Unavailable};
 
 /// The maximum number of queued records. When the queue is full, certificate requests are rejected, which bounds memory use.
-const QUEUE: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 /// How many queued records may be best-effort. The rest of the queue is reserved for certificates, so that a flood of best-effort
 /// records cannot block logins.
-const MAX_BEST_EFFORT: usize = QUEUE / 2;
+const MAX_BEST_EFFORT: usize = QUEUE_CAPACITY / 2;
 /// The maximum number of records per write.
-const BATCH: usize = 256;
+const MAX_BATCH_SIZE: usize = 256;
 /// How long a request waits for its record to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -44,7 +44,8 @@ impl Sink for io::Stdout {
 
 struct Entry {
     line: Vec<u8>,
-    written: Option<oneshot::Sender<bool>>,
+    /// Reports whether the write succeeded. `None` for a best-effort record.
+    result_sender: Option<oneshot::Sender<bool>>,
     /// The queue permit of a best-effort record.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -63,12 +64,12 @@ pub struct AuditLog {
 impl AuditLog {
     /// Starts the writer thread. It exits once the last clone of the log is dropped and the queue is empty.
     pub fn start(sink: impl Sink) -> io::Result<(Self, std::thread::JoinHandle<()>)> {
-        let (queue, entries) = sync_channel(QUEUE);
+        let (queue, entries) = sync_channel(QUEUE_CAPACITY);
         let lost = Counter::default();
         let failures = lost.clone();
         let writer = std::thread::Builder::new()
             .name("audit".into())
-            .spawn(move || write_all(sink, &entries, &failures))?;
+            .spawn(move || run_writer(sink, &entries, &failures))?;
         Ok((
             Self {
                 queue: Arc::new(queue),
@@ -82,10 +83,10 @@ impl AuditLog {
 
     /// Writes a record and waits until it is stored.
     pub async fn record(&self, record: &Record<'_>) -> Result<Receipt, Unavailable> {
-        let (written, confirmation) = oneshot::channel();
+        let (result_sender, confirmation) = oneshot::channel();
         let entry = Entry {
-            line: record.line()?,
-            written: Some(written),
+            line: record.to_json_line()?,
+            result_sender: Some(result_sender),
             _permit: None,
         };
         self.queue.try_send(entry).map_err(|_| Unavailable)?;
@@ -99,9 +100,9 @@ impl AuditLog {
     /// must keep working when the disk is full.
     pub fn record_best_effort(&self, record: &Record<'_>) {
         let permit = Arc::clone(&self.best_effort_slots).try_acquire_owned().ok();
-        let entry = permit.zip(record.line().ok()).map(|(permit, line)| Entry {
+        let entry = permit.zip(record.to_json_line().ok()).map(|(permit, line)| Entry {
             line,
-            written: None,
+            result_sender: None,
             _permit: Some(permit),
         });
         if entry.is_none_or(|entry| self.queue.try_send(entry).is_err()) {
@@ -113,23 +114,23 @@ impl AuditLog {
     }
 }
 
-fn write_all(mut sink: impl Sink, entries: &Receiver<Entry>, lost: &Counter) {
+fn run_writer(mut sink: impl Sink, entries: &Receiver<Entry>, lost: &Counter) {
     // A failed write can leave half a line. A newline then separates it from the next record.
-    let mut torn = false;
+    let mut write_failed = false;
     while let Ok(first) = entries.recv() {
         let mut batch = vec![first];
-        batch.extend(entries.try_iter().take(BATCH - 1));
-        let mut lines = if torn { b"\n".to_vec() } else { Vec::new() };
+        batch.extend(entries.try_iter().take(MAX_BATCH_SIZE - 1));
+        let mut lines = if write_failed { b"\n".to_vec() } else { Vec::new() };
         lines.extend(batch.iter().flat_map(|entry| &entry.line));
         let result = sink.write_lines(&lines);
-        torn = result.is_err();
+        write_failed = result.is_err();
         if let Err(error) = result {
             lost.inc_by(batch.len() as u64);
             tracing::error!(%error, records = batch.len(), "failed to write audit records; no certificates are issued until this is fixed");
         }
-        for waiting in batch.into_iter().filter_map(|entry| entry.written) {
+        for sender in batch.into_iter().filter_map(|entry| entry.result_sender) {
             // If the request has stopped waiting, its certificate is never released.
-            let _gone = waiting.send(!torn);
+            let _receiver_dropped = sender.send(!write_failed);
         }
     }
 }

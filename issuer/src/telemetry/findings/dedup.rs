@@ -23,7 +23,7 @@ impl ReportedFindings {
     /// Returns `true` if the finding has not been reported in the last day, and records it as reported at `now` (Unix seconds).
     pub(super) fn is_new(&mut self, finding: Finding, credential_id: &str, username: &str, now: i64) -> bool {
         let hash = self.hasher.hash_one((finding, credential_id, username));
-        if self.reported.get(&hash).is_some_and(|at| now - at < DAY) {
+        if self.reported.get(&hash).is_some_and(|reported_at| now - reported_at < DAY) {
             return false;
         }
         if self.reported.len() >= MAX_ENTRIES {
@@ -42,8 +42,8 @@ mod tests {
 
     #[test]
     fn reports_each_finding_once_a_day() {
-        let mut seen = ReportedFindings::default();
-        let mut is_new = |finding, id, user, after| seen.is_new(finding, id, user, NOW + after);
+        let mut findings = ReportedFindings::default();
+        let mut is_new = |finding, id, user, elapsed| findings.is_new(finding, id, user, NOW + elapsed);
         use Finding::{ForeignCertificate, UnexpectedGroup};
         assert!(is_new(ForeignCertificate, "a", "u", 0));
         assert!(!is_new(ForeignCertificate, "a", "u", DAY - 1));
@@ -56,11 +56,11 @@ mod tests {
 
     #[test]
     fn bounds_memory_without_hiding_findings() {
-        let mut seen = ReportedFindings::default();
+        let mut findings = ReportedFindings::default();
         for id in 0..=MAX_ENTRIES {
-            assert!(seen.is_new(Finding::ForeignCertificate, &id.to_string(), "u", NOW));
+            assert!(findings.is_new(Finding::ForeignCertificate, &id.to_string(), "u", NOW));
         }
-        assert_eq!(seen.reported.len(), 1);
-        assert!(seen.is_new(Finding::ForeignCertificate, "0", "u", NOW));
+        assert_eq!(findings.reported.len(), 1);
+        assert!(findings.is_new(Finding::ForeignCertificate, "0", "u", NOW));
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Modifies a serialized request, as an attacker who relays it could.
-fn changed(request: &Request, from: &str, to: &str) -> Request {
+fn tamper(request: &Request, from: &str, to: &str) -> Request {
     let text = String::from(request.clone());
     assert!(text.contains(from), "{from}: {text}");
     Request::try_from(text.replace(from, to)).unwrap()
@@ -20,11 +20,11 @@ fn changed(request: &Request, from: &str, to: &str) -> Request {
 
 #[test]
 fn cannot_sign_below_threshold() {
-    let (kit, shares) = quorum(3);
-    let ceremony = open(&kit, &shares[..2]);
+    let (kit, shares) = generate_kit(3);
+    let ceremony = begin_ceremony(&kit, &shares[..2]);
     assert!(matches!(ceremony.finish(), Err(CeremonyError::Incomplete)));
     // Signing also fails if the attacker bypasses the plugin's threshold check and calls FROST directly.
-    let message = open(&kit, &[]).request().message(&kit).unwrap();
+    let message = begin_ceremony(&kit, &[]).request().message(&kit).unwrap();
     let mut nonces = std::collections::BTreeMap::new();
     let mut signers = std::collections::BTreeMap::new();
     for share in &shares[..2] {
@@ -37,33 +37,33 @@ fn cannot_sign_below_threshold() {
         assert!(round2::sign(&package, &nonces[share.key().identifier()], share.key()).is_err());
     }
     // One holder cannot sign twice, either locally or remotely.
-    let twice = open(&kit, &[shares[0].clone(), shares[0].clone()]);
-    let refused = approve_request(shares[0].clone(), twice.request().clone(), &mut OsRng);
-    assert!(matches!(refused, Err(ApprovalError::AlreadyApproved(_))));
-    assert!(twice.finish().is_err());
+    let duplicate_ceremony = begin_ceremony(&kit, &[shares[0].clone(), shares[0].clone()]);
+    let result = approve_request(shares[0].clone(), duplicate_ceremony.request().clone(), &mut OsRng);
+    assert!(matches!(result, Err(ApprovalError::AlreadyApproved(_))));
+    assert!(duplicate_ceremony.finish().is_err());
 }
 
 #[test]
 fn rejects_kit_that_one_user_could_use_alone() {
-    let key = |key: &age::x25519::Identity| key.to_public().to_string();
-    let (one, two) = (
-        key(&age::x25519::Identity::generate()),
-        key(&age::x25519::Identity::generate()),
+    let public_key = |identity: &age::x25519::Identity| identity.to_public().to_string();
+    let (key1, key2) = (
+        public_key(&age::x25519::Identity::generate()),
+        public_key(&age::x25519::Identity::generate()),
     );
-    let (one, two): (&[&str], &[&str]) = (&[&one], &[&two]);
+    let (key1, key2): (&[&str], &[&str]) = (&[&key1], &[&key2]);
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk";
-    let (work, home): (&[&str], &[&str]) = (&[&format!("{ssh} alice@work")], &[&format!("{ssh} bob@home")]);
+    let (ssh_work, ssh_home): (&[&str], &[&str]) = (&[&format!("{ssh} alice@work")], &[&format!("{ssh} bob@home")]);
     for (threshold, holders, expected) in [
-        (1, vec![("alice", one), ("bob", two)], "must be at least 2"),
-        (0, vec![("alice", one), ("bob", two)], "must be at least 2"),
-        (3, vec![("alice", one), ("bob", two)], "invalid quorum of 3 of 2"),
+        (1, vec![("alice", key1), ("bob", key2)], "must be at least 2"),
+        (0, vec![("alice", key1), ("bob", key2)], "must be at least 2"),
+        (3, vec![("alice", key1), ("bob", key2)], "invalid quorum of 3 of 2"),
         (
             2,
-            vec![("alice", one), ("alice", two)],
+            vec![("alice", key1), ("alice", key2)],
             "duplicate holder name: alice",
         ),
-        (2, vec![("alice", one), ("bob", one)], "have the same key"),
-        (2, vec![("alice", work), ("bob", home)], "have the same key"),
+        (2, vec![("alice", key1), ("bob", key1)], "have the same key"),
+        (2, vec![("alice", ssh_work), ("bob", ssh_home)], "have the same key"),
     ] {
         let error = spec(threshold, &holders).check().unwrap_err().to_string();
         assert!(error.contains(expected), "{expected}: {error}");
@@ -85,36 +85,36 @@ fn gateway_kit_stays_backward_compatible() {
 
 #[test]
 fn rejects_modified_kit() {
-    let (kit, _) = quorum(2);
+    let (kit, _) = generate_kit(2);
     let file: serde_json::Value = armor::blocks(&kit.write()).unwrap()[0]
-        .read::<Anything>()
+        .read::<RawKit>()
         .unwrap()
         .0;
-    let (other, _) = quorum(2);
-    let others: serde_json::Value = armor::blocks(&other.write()).unwrap()[0]
-        .read::<Anything>()
+    let (other_kit, _) = generate_kit(2);
+    let other_file: serde_json::Value = armor::blocks(&other_kit.write()).unwrap()[0]
+        .read::<RawKit>()
         .unwrap()
         .0;
     let payload = file["payload"].as_str().unwrap();
-    let changed = |field: &str, value: &str| {
+    let parse_with = |field: &str, value: &str| {
         let mut file = file.clone();
         file[field] = value.into();
-        Kit::parse(&Anything(file).armor())
+        Kit::parse(&RawKit(file).armor())
     };
-    assert!(changed("payload", payload).is_ok());
-    let elsewhere = payload.replace("server.example", "mallory.example");
-    assert!(matches!(changed("payload", &elsewhere), Err(KitError::Signature)));
+    assert!(parse_with("payload", payload).is_ok());
+    let other_server = payload.replace("server.example", "mallory.example");
+    assert!(matches!(parse_with("payload", &other_server), Err(KitError::Signature)));
     for signature in ["signature", "authoritySignature"] {
-        let others = others[signature].as_str().unwrap();
+        let other_signature = other_file[signature].as_str().unwrap();
         assert!(
-            matches!(changed(signature, others), Err(KitError::Signature)),
+            matches!(parse_with(signature, other_signature), Err(KitError::Signature)),
             "{signature}"
         );
     }
-    let older = payload.replace(r#""version":2"#, r#""version":1"#);
-    let error = changed("payload", &older).unwrap_err().to_string();
+    let old_version = payload.replace(r#""version":2"#, r#""version":1"#);
+    let error = parse_with("payload", &old_version).unwrap_err().to_string();
     assert!(error.contains("init --rotate"), "{error}");
-    let error = changed("payload", "{\"\\u001b\":1}").unwrap_err().to_string();
+    let error = parse_with("payload", "{\"\\u001b\":1}").unwrap_err().to_string();
     assert!(!error.contains('\u{1b}'), "{error}");
     // An attacker with a quorum of shares could sign these payloads, so validation must reject them regardless of the signature.
     for (from, to, expected) in [
@@ -128,7 +128,7 @@ fn rejects_modified_kit() {
         ("https://server", "http://server", "not a valid https URL"),
     ] {
         assert!(payload.contains(from), "{from}: {payload}");
-        let error = changed("payload", &payload.replace(from, to))
+        let error = parse_with("payload", &payload.replace(from, to))
             .unwrap_err()
             .to_string();
         assert!(error.contains(expected), "{expected}: {error}");
@@ -139,63 +139,63 @@ fn rejects_modified_kit() {
 fn legacy_files_fail_with_rotation_hint() {
     let signature = BASE64.encode(&[0_u8; 64]);
     let payload = BASE64.encode(br#"{"version":1,"revision":1}"#);
-    let kit = Anything(serde_json::json!({
+    let kit = RawKit(serde_json::json!({
         "payload": payload, "signature": signature, "authoritySignature": signature,
     }));
     let share = "-----BEGIN AGE ENCRYPTED FILE-----\nYWdl\n-----END AGE ENCRYPTED FILE-----\n";
-    for older in [share, &kit.armor()] {
-        let error = Kit::parse(older).unwrap_err().to_string();
+    for legacy_file in [share, &kit.armor()] {
+        let error = Kit::parse(legacy_file).unwrap_err().to_string();
         assert!(error.contains("init --rotate"), "{error}");
     }
 }
 
 /// A kit message with arbitrary JSON content.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Anything(serde_json::Value);
+struct RawKit(serde_json::Value);
 
-impl armor::Armored for Anything {
+impl armor::Armored for RawKit {
     const LABEL: &'static str = "GATEPASS KIT";
 }
 
 #[test]
 fn rejects_share_file_with_mismatched_parts() {
-    let (own_quorum, other_quorum) = (quorum(2), quorum(2));
+    let (own_quorum, other_quorum) = (generate_kit(2), generate_kit(2));
     let passphrase = "plausible dogmatic walnut";
     let encrypt = |share: &Share| {
         share
-            .encrypt(&ScriptedPrompter::secrets(&[passphrase, passphrase]))
+            .encrypt(&ScriptedPrompter::with_secrets(&[passphrase, passphrase]))
             .unwrap()
     };
-    let open = |file: &str| Share::decrypt(file, &[], ScriptedPrompter::secrets(&[passphrase]).as_ref());
-    let (bobs, others) = (encrypt(&own_quorum.1[1]), encrypt(&other_quorum.1[1]));
-    assert!(open(&bobs).is_ok());
-    let begin = "-----BEGIN AGE";
+    let decrypt = |file: &str| Share::decrypt(file, &[], ScriptedPrompter::with_secrets(&[passphrase]).as_ref());
+    let (bob_file, other_file) = (encrypt(&own_quorum.1[1]), encrypt(&other_quorum.1[1]));
+    assert!(decrypt(&bob_file).is_ok());
+    let age_header = "-----BEGIN AGE";
     // Replace the kit with another one, such as that of a cluster that mallory wants to access.
     let swapped = format!(
         "{}{}",
-        &others[..others.find(begin).unwrap()],
-        &bobs[bobs.find(begin).unwrap()..]
+        &other_file[..other_file.find(age_header).unwrap()],
+        &bob_file[bob_file.find(age_header).unwrap()..]
     );
-    let refused = open(&swapped).unwrap_err();
-    assert!(matches!(refused, ShareError::KitMismatch), "{refused:?}");
+    let error = decrypt(&swapped).unwrap_err();
+    assert!(matches!(error, ShareError::KitMismatch), "{error:?}");
     // Bob's real share under carol's name is rejected, and so is a share from another quorum.
-    let claimed = Share::new(own_quorum.0.clone(), name("carol"), own_quorum.1[1].key().clone());
-    assert!(matches!(open(&encrypt(&claimed)), Err(ShareError::KitMismatch)));
-    let foreign = Share::new(own_quorum.0.clone(), name("bob"), other_quorum.1[1].key().clone());
-    assert!(matches!(open(&encrypt(&foreign)), Err(ShareError::KitMismatch)));
+    let renamed_share = Share::new(own_quorum.0.clone(), name("carol"), own_quorum.1[1].key().clone());
+    assert!(matches!(decrypt(&encrypt(&renamed_share)), Err(ShareError::KitMismatch)));
+    let foreign_share = Share::new(own_quorum.0.clone(), name("bob"), other_quorum.1[1].key().clone());
+    assert!(matches!(decrypt(&encrypt(&foreign_share)), Err(ShareError::KitMismatch)));
     assert!(matches!(
-        open(&bobs[..bobs.find(begin).unwrap()]),
+        decrypt(&bob_file[..bob_file.find(age_header).unwrap()]),
         Err(ShareError::NotAShare)
     ));
-    let cut = &bobs[..bobs.len() - 200];
-    assert!(open(cut).is_err());
+    let truncated = &bob_file[..bob_file.len() - 200];
+    assert!(decrypt(truncated).is_err());
 }
 
 #[test]
 fn rejects_request_with_invalid_terms() {
-    let (kit, shares) = quorum(3);
-    let ceremony = open(&kit, &shares[..2]);
-    let refused = |request: Request, expected: &str| {
+    let (kit, shares) = generate_kit(3);
+    let ceremony = begin_ceremony(&kit, &shares[..2]);
+    let assert_rejected = |request: Request, expected: &str| {
         let error = approve_request(shares[2].clone(), request, &mut OsRng)
             .err()
             .unwrap()
@@ -203,36 +203,36 @@ fn rejects_request_with_invalid_terms() {
         assert!(error.contains(expected), "{expected}: {error}");
     };
     let request = ceremony.request();
-    refused(
-        changed(request, r#""seconds":3600"#, r#""seconds":3601"#),
+    assert_rejected(
+        tamper(request, r#""seconds":3600"#, r#""seconds":3601"#),
         "more than an hour",
     );
-    refused(
-        changed(request, r#""seconds":3600"#, r#""seconds":0"#),
+    assert_rejected(
+        tamper(request, r#""seconds":3600"#, r#""seconds":0"#),
         "less than ten minutes",
     );
-    refused(
-        changed(
+    assert_rejected(
+        tamper(
             request,
             &format!(r#""time":{NOW}"#),
             r#""time":9223372036854775807"#,
         ),
         "an invalid timestamp",
     );
-    refused(
-        changed(request, &format!(r#""time":{NOW}"#), r#""time":-1"#),
+    assert_rejected(
+        tamper(request, &format!(r#""time":{NOW}"#), r#""time":-1"#),
         "an invalid timestamp",
     );
-    refused(
-        changed(request, r#""key":"B"#, r#""key":"A"#),
+    assert_rejected(
+        tamper(request, r#""key":"B"#, r#""key":"A"#),
         "an invalid public key",
     );
-    refused(
-        changed(request, &kit.hash().to_string(), &"00".repeat(32)),
+    assert_rejected(
+        tamper(request, &kit.hash().to_string(), &"00".repeat(32)),
         "created with a different kit",
     );
-    let unknown_signer = changed(request, r#""0200000"#, r#""0900000"#);
-    refused(unknown_signer, "signers that do not match");
+    let unknown_signer = tamper(request, r#""0200000"#, r#""0900000"#);
+    assert_rejected(unknown_signer, "signers that do not match");
     // A request cannot carry a group, another name or an extension.
     let text = String::from(request.clone());
     for (from, to) in [
@@ -249,7 +249,7 @@ fn rejects_request_with_invalid_terms() {
             &kit,
             name("alice"),
             NOW,
-            certificate("IdP down", seconds),
+            certificate_request("IdP down", seconds),
             &[],
             &mut OsRng,
         );
@@ -262,24 +262,24 @@ fn rejects_request_with_invalid_terms() {
 
 #[test]
 fn tampered_request_yields_no_signature() {
-    let (kit, shares) = quorum(3);
+    let (kit, shares) = generate_kit(3);
     for (from, to) in [
         (r#""reason":"IdP down""#, r#""reason":"a drill!""#),
         (r#""seconds":3600"#, r#""seconds":600"#),
         (r#""by":"alice""#, r#""by":"mallory""#),
     ] {
-        let mut ceremony = open(&kit, &shares[..2]);
-        let shown = changed(ceremony.request(), from, to);
-        assert_ne!(shown.words(), ceremony.request().words(), "{to}");
-        let mut tampered = response(&shares[2], &shown);
+        let mut ceremony = begin_ceremony(&kit, &shares[..2]);
+        let tampered_request = tamper(ceremony.request(), from, to);
+        assert_ne!(tampered_request.words(), ceremony.request().words(), "{to}");
+        let mut response = approve_and_sign(&shares[2], &tampered_request);
         assert!(matches!(
-            ceremony.add_response(&tampered),
+            ceremony.add_response(&response),
             Err(CeremonyError::RequestMismatch { .. })
         ));
         // A man in the middle shows each side the request that it expects.
-        tampered.request = ceremony.request().hash();
+        response.request = ceremony.request().hash();
         assert!(matches!(
-            ceremony.add_response(&tampered),
+            ceremony.add_response(&response),
             Err(CeremonyError::InvalidShare(_))
         ));
         assert!(matches!(ceremony.step(), NextStep::Wait { more: 1, .. }));
@@ -288,22 +288,22 @@ fn tampered_request_yields_no_signature() {
 
 #[test]
 fn forged_responses_do_not_block_genuine_one() {
-    let (kit, shares) = quorum(3);
-    let mut ceremony = open(&kit, &shares[..2]);
-    let good = response(&shares[2], ceremony.request());
-    let old = grant(&kit, &shares);
+    let (kit, shares) = generate_kit(3);
+    let mut ceremony = begin_ceremony(&kit, &shares[..2]);
+    let genuine = approve_and_sign(&shares[2], ceremony.request());
+    let earlier_grant = complete_ceremony(&kit, &shares);
     let replayed = HolderResponse {
-        request: good.request,
+        request: genuine.request,
         holder: name("carol"),
-        commitments: old.signers[shares[2].key().identifier()],
-        share: old.shares.get(shares[2].key().identifier()).copied(),
+        commitments: earlier_grant.signers[shares[2].key().identifier()],
+        share: earlier_grant.shares.get(shares[2].key().identifier()).copied(),
     };
     let altered_response = |change: &dyn Fn(&mut HolderResponse)| {
-        let mut response = good.clone();
+        let mut response = genuine.clone();
         change(&mut response);
         response
     };
-    for (what, response) in [
+    for (case, response) in [
         ("a replayed response", replayed),
         (
             "no signature",
@@ -318,18 +318,18 @@ fn forged_responses_do_not_block_genuine_one() {
             altered_response(&|response| response.holder = name("mallory")),
         ),
     ] {
-        assert!(ceremony.add_response(&response).is_err(), "{what}");
+        assert!(ceremony.add_response(&response).is_err(), "{case}");
     }
-    let of_alice = altered_response(&|response| response.holder = name("alice"));
+    let in_alices_name = altered_response(&|response| response.holder = name("alice"));
     assert!(matches!(
-        ceremony.add_response(&of_alice),
+        ceremony.add_response(&in_alices_name),
         Err(CeremonyError::LocalHolder(_))
     ));
-    ceremony.add_response(&good).unwrap();
+    ceremony.add_response(&genuine).unwrap();
     // A surplus response is harmless.
-    let late = response(&shares[3], ceremony.request());
+    let late_response = approve_and_sign(&shares[3], ceremony.request());
     assert!(matches!(
-        ceremony.add_response(&late),
+        ceremony.add_response(&late_response),
         Err(CeremonyError::NotNeeded(_))
     ));
     assert_eq!(
@@ -340,8 +340,8 @@ fn forged_responses_do_not_block_genuine_one() {
 
 #[test]
 fn recovers_from_forged_commitment() {
-    let (kit, shares) = quorum(3);
-    let mut ceremony = open(&kit, &shares[..1]);
+    let (kit, shares) = generate_kit(3);
+    let mut ceremony = begin_ceremony(&kit, &shares[..1]);
     let commit = |share: &Share, ceremony: &Ceremony<'_>| match approve_request(
         share.clone(),
         ceremony.request().clone(),
@@ -349,26 +349,26 @@ fn recovers_from_forged_commitment() {
     )
     .unwrap()
     {
-        Approval::Committed(pending, first) => (pending, first),
+        Approval::Committed(pending, commitment) => (pending, commitment),
         Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
     };
     let (_, mut forged) = commit(&shares[3], &ceremony);
     forged.holder = name("bob");
     ceremony.add_response(&forged).unwrap();
-    let (bob, first) = commit(&shares[1], &ceremony);
+    let (bob, commitment) = commit(&shares[1], &ceremony);
     // The requester is prompted, and confirms the response with bob by voice.
     assert!(matches!(
-        ceremony.add_response(&first),
+        ceremony.add_response(&commitment),
         Err(CeremonyError::ConflictingResponse(_))
     ));
-    ceremony.replace_response(&first).unwrap();
-    let (carol, first) = commit(&shares[2], &ceremony);
-    ceremony.add_response(&first).unwrap();
+    ceremony.replace_response(&commitment).unwrap();
+    let (carol, commitment) = commit(&shares[2], &ceremony);
+    ceremony.add_response(&commitment).unwrap();
     let NextStep::Send(round_two) = ceremony.step() else {
         panic!("expected round two after all holders committed");
     };
     let sign = |pending: Box<crate::approver::PendingApproval>, round_two: &RoundTwo| {
-        pending.sign(round_two).map_err(|(_, refusal)| refusal)
+        pending.sign(round_two).map_err(|(_, error)| error)
     };
     // A forged signature must be rejected without a prompt, because replacing the response would restart the ceremony.
     let genuine = sign(bob, &round_two).unwrap();
@@ -381,15 +381,15 @@ fn recovers_from_forged_commitment() {
     drop(carol);
 
     // Carol's process has exited, so she approves again. Bob must then do the same.
-    let (carol, first) = commit(&shares[2], &ceremony);
+    let (carol, commitment) = commit(&shares[2], &ceremony);
     assert!(matches!(
-        ceremony.add_response(&first),
+        ceremony.add_response(&commitment),
         Err(CeremonyError::ConflictingResponse(_))
     ));
-    ceremony.replace_response(&first).unwrap();
+    ceremony.replace_response(&commitment).unwrap();
     assert!(matches!(ceremony.step(), NextStep::Wait { more: 1, .. }));
-    let (bob, first) = commit(&shares[1], &ceremony);
-    ceremony.add_response(&first).unwrap();
+    let (bob, commitment) = commit(&shares[1], &ceremony);
+    ceremony.add_response(&commitment).unwrap();
     let NextStep::Send(round_two) = ceremony.step() else {
         panic!("expected round two after all holders committed again");
     };
@@ -403,74 +403,74 @@ fn recovers_from_forged_commitment() {
 
 #[test]
 fn round_two_signs_only_the_approved_request() {
-    let (kit, shares) = quorum(2);
-    let mut ceremony = open(&kit, &[]);
-    let other = open(&kit, &[]);
-    let wait = |share: &Share| match approve_request(share.clone(), ceremony.request().clone(), &mut OsRng)
+    let (kit, shares) = generate_kit(2);
+    let mut ceremony = begin_ceremony(&kit, &[]);
+    let other_ceremony = begin_ceremony(&kit, &[]);
+    let commit = |share: &Share| match approve_request(share.clone(), ceremony.request().clone(), &mut OsRng)
         .unwrap()
     {
-        Approval::Committed(pending, first) => (*pending, first),
+        Approval::Committed(pending, commitment) => (*pending, commitment),
         Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
     };
-    let (mut bob, bobs) = wait(&shares[1]);
-    let (_, earlier) = wait(&shares[1]);
-    let (_, carols) = wait(&shares[2]);
-    ceremony.add_response(&bobs).unwrap();
-    ceremony.add_response(&carols).unwrap();
-    let NextStep::Send(good) = ceremony.step() else {
+    let (mut bob, bob_response) = commit(&shares[1]);
+    let (_, earlier_response) = commit(&shares[1]);
+    let (_, carol_response) = commit(&shares[2]);
+    ceremony.add_response(&bob_response).unwrap();
+    ceremony.add_response(&carol_response).unwrap();
+    let NextStep::Send(genuine) = ceremony.step() else {
         panic!("expected round two after both holders committed");
     };
-    let id = |at: usize| *shares[at].key().identifier();
-    let change = |change: &dyn Fn(&mut RoundTwo)| {
-        let mut round_two = good.clone();
+    let id = |index: usize| *shares[index].key().identifier();
+    let altered = |change: &dyn Fn(&mut RoundTwo)| {
+        let mut round_two = genuine.clone();
         change(&mut round_two);
         round_two
     };
-    for (what, round_two) in [
+    for (case, round_two) in [
         (
             "another request",
-            change(&|two| two.request = other.request().hash()),
+            altered(&|message| message.request = other_ceremony.request().hash()),
         ),
         (
-            "alone",
-            change(&|two| {
-                two.signers.remove(&id(2));
+            "bob as the only signer",
+            altered(&|message| {
+                message.signers.remove(&id(2));
             }),
         ),
         (
             "one more than a quorum",
-            change(&|two| {
-                two.signers.insert(id(0), carols.commitments);
+            altered(&|message| {
+                message.signers.insert(id(0), carol_response.commitments);
             }),
         ),
         (
             "without bob",
-            change(&|two| {
-                two.signers.remove(&id(1));
+            altered(&|message| {
+                message.signers.remove(&id(1));
             }),
         ),
         (
             "an earlier commitment",
-            change(&|two| {
-                two.signers.insert(id(1), earlier.commitments);
+            altered(&|message| {
+                message.signers.insert(id(1), earlier_response.commitments);
             }),
         ),
     ] {
-        let Err((back, _)) = bob.sign(&round_two) else {
-            panic!("{what} was signed");
+        let Err((pending, _)) = bob.sign(&round_two) else {
+            panic!("bob signed an invalid message: {case}");
         };
-        bob = back;
+        bob = pending;
     }
     // The rejected messages did not consume the nonces. This call consumes them, because `sign` takes `self`.
-    assert!(bob.sign(&good).is_ok());
+    assert!(bob.sign(&genuine).is_ok());
 }
 
 #[test]
 fn signed_messages_are_domain_separated() {
-    let (kit, shares) = quorum(2);
-    let drill = drill(&kit, &shares[..2]).request().message(&kit).unwrap();
+    let (kit, shares) = generate_kit(2);
+    let drill = begin_drill(&kit, &shares[..2]).request().message(&kit).unwrap();
     assert!(drill.starts_with(b"gatepass/drill/v2\0"));
-    let certificate = open(&kit, &[]).request().message(&kit).unwrap();
+    let certificate = begin_ceremony(&kit, &[]).request().message(&kit).unwrap();
     // DER starts with the SEQUENCE tag, whereas a kit's signed message starts with its domain prefix.
     assert_eq!(certificate[0], 0x30);
 }

@@ -20,34 +20,34 @@ const LEAF: &str = include_str!("first_release/leaf.hex");
 /// The passphrase of both share files.
 const PASSPHRASE: &str = "plausible dogmatic walnut";
 
-fn share(file: &str) -> Share {
-    Share::decrypt(file, &[], ScriptedPrompter::secrets(&[PASSPHRASE]).as_ref()).unwrap()
+fn decrypt_share(file: &str) -> Share {
+    Share::decrypt(file, &[], ScriptedPrompter::with_secrets(&[PASSPHRASE]).as_ref()).unwrap()
 }
 
 #[test]
 fn first_release_files_still_issue_certificate() {
-    let [alice, bob] = [ALICE, BOB].map(share);
+    let [alice, bob] = [ALICE, BOB].map(decrypt_share);
     let kit = alice.kit().clone();
     assert_eq!(kit.certificate_pem(), CERTIFICATE);
     let request: Request = read(REQUEST).unwrap();
     // Every release must sign identical bytes.
     let message = request.message(&kit).unwrap();
     assert_eq!(data_encoding::HEXLOWER.encode(&message), LEAF.trim());
-    let bobs_response = response(&bob, &request);
+    let bobs_response = approve_and_sign(&bob, &request);
     let id = *bob.key().identifier();
     let mut signers = request.terms().signers.clone();
     signers.insert(id, bobs_response.commitments);
     verify_share(&kit, &signers, id, &bobs_response.share.unwrap(), &message).unwrap();
-    let mut ceremony = open(&kit, &[alice]);
+    let mut ceremony = begin_ceremony(&kit, &[alice]);
     ceremony
-        .add_response(&response(&bob, ceremony.request()))
+        .add_response(&approve_and_sign(&bob, ceremony.request()))
         .unwrap();
     assert!(ceremony.finish().unwrap().certificate.is_some());
 }
 
 #[test]
 fn first_release_files_work_with_each_key_type() {
-    let prompter = ScriptedPrompter::secrets(&[]);
+    let prompter = ScriptedPrompter::with_secrets(&[]);
     // A native age key, ssh-ed25519 and ssh-rsa.
     let [_, bob, carol] = [
         (
@@ -68,9 +68,9 @@ fn first_release_files_work_with_each_key_type() {
         Share::decrypt(share, &keys, prompter.as_ref()).unwrap()
     });
     let request: Request = read(include_str!("first_release/keys/request.txt")).unwrap();
-    let bobs: HolderResponse = read(include_str!("first_release/keys/answer.txt")).unwrap();
+    let bobs_response: HolderResponse = read(include_str!("first_release/keys/answer.txt")).unwrap();
     let message = request.message(carol.kit()).unwrap();
-    for (share, holder_response) in [(&bob, bobs), (&carol, response(&carol, &request))] {
+    for (share, holder_response) in [(&bob, bobs_response), (&carol, approve_and_sign(&carol, &request))] {
         let id = *share.key().identifier();
         let mut signers = request.terms().signers.clone();
         signers.insert(id, holder_response.commitments);
@@ -88,7 +88,7 @@ fn first_release_files_work_with_each_key_type() {
 /// Parsers reject unknown members, so adding a JSON member would lock out every holder who has not upgraded.
 #[test]
 fn writes_first_release_format() {
-    let bob = share(BOB);
+    let bob = decrypt_share(BOB);
     let kit = serde_json::to_string(bob.kit().payload()).unwrap();
     assert_eq!(
         sha256(&[b"gatepass/kit/v2\0", kit.as_bytes()]),
@@ -104,11 +104,11 @@ fn writes_first_release_format() {
     let request = request.hash().to_string();
     let holder_response =
         json!({"request": request, "holder": "bob", "commitments": commitments, "share": share});
-    let read: HolderResponse = serde_json::from_value(holder_response.clone()).unwrap();
-    assert_eq!(serde_json::to_value(&read).unwrap(), holder_response);
+    let parsed: HolderResponse = serde_json::from_value(holder_response.clone()).unwrap();
+    assert_eq!(serde_json::to_value(&parsed).unwrap(), holder_response);
     let round_two = json!({"request": request, "signers": signers});
-    let read: RoundTwo = serde_json::from_value(round_two.clone()).unwrap();
-    assert_eq!(serde_json::to_value(&read).unwrap(), round_two);
+    let parsed: RoundTwo = serde_json::from_value(round_two.clone()).unwrap();
+    assert_eq!(serde_json::to_value(&parsed).unwrap(), round_two);
 }
 
 /// Re-encodes an extension value with the older version of the x509-cert crate.
@@ -119,16 +119,16 @@ fn reencode<T: for<'a> Decode<'a> + Encode>(value: &OctetString) -> OctetString 
 
 #[test]
 fn encoding_is_stable_across_library_versions() {
-    let (kit, _) = quorum(2);
-    let unsigned = open(&kit, &[]).request().message(&kit).unwrap();
+    let (kit, _) = generate_kit(2);
+    let leaf = begin_ceremony(&kit, &[]).request().message(&kit).unwrap();
     let ca = kit.ca().tbs_certificate().unwrap();
-    for unsigned in [unsigned, ca] {
-        let mut read = TbsCertificate::from_der(&unsigned).unwrap();
+    for tbs in [leaf, ca] {
+        let mut parsed = TbsCertificate::from_der(&tbs).unwrap();
         // Parsing preserves the raw bytes of names and extensions, so rebuild them to make the comparison meaningful.
-        for name in [&mut read.issuer, &mut read.subject] {
+        for name in [&mut parsed.issuer, &mut parsed.subject] {
             *name = name.to_string().parse().unwrap();
         }
-        for extension in read.extensions.iter_mut().flatten() {
+        for extension in parsed.extensions.iter_mut().flatten() {
             let reencode = match extension.extn_id {
                 BasicConstraints::OID => reencode::<BasicConstraints>,
                 KeyUsage::OID => reencode::<KeyUsage>,
@@ -136,6 +136,6 @@ fn encoding_is_stable_across_library_versions() {
             };
             extension.extn_value = reencode(&extension.extn_value);
         }
-        assert_eq!(read.to_der().unwrap(), unsigned);
+        assert_eq!(parsed.to_der().unwrap(), tbs);
     }
 }

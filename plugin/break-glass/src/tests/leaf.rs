@@ -11,20 +11,20 @@ use x509_cert_before::{
 use super::*;
 use crate::{
     certificate::{LeafError, assemble},
-    keygen::sign_together,
+    keygen::sign_with_keys,
     kit::signature_bytes,
 };
 
-struct Signed {
+struct Fixture {
     kit: Kit,
     shares: Vec<Share>,
     certificate: Certificate,
 }
 
-impl Signed {
+impl Fixture {
     fn new() -> Self {
-        let (kit, shares) = quorum(3);
-        let pem = grant(&kit, &shares).certificate.unwrap().pem;
+        let (kit, shares) = generate_kit(3);
+        let pem = complete_ceremony(&kit, &shares).certificate.unwrap().pem;
         let certificate = Certificate::from_pem(pem).unwrap();
         Self {
             kit,
@@ -35,41 +35,41 @@ impl Signed {
 
     /// Verifies a modified certificate that has a valid signature of the kit's CA.
     fn verify_modified(&self, modify: impl FnOnce(&mut TbsCertificate)) -> Result<(), LeafError> {
-        let mut unsigned = self.certificate.tbs_certificate.clone();
-        modify(&mut unsigned);
-        let unsigned = unsigned.to_der().unwrap();
+        let mut tbs = self.certificate.tbs_certificate.clone();
+        modify(&mut tbs);
+        let tbs = tbs.to_der().unwrap();
         let keys: Vec<_> = self.shares.iter().map(|share| share.key().clone()).collect();
-        let signature = sign_together(&keys, &self.kit.payload().keys, &unsigned, &mut OsRng).unwrap();
-        let der = assemble(&unsigned, &signature_bytes(&signature)).unwrap();
+        let signature = sign_with_keys(&keys, &self.kit.payload().keys, &tbs, &mut OsRng).unwrap();
+        let der = assemble(&tbs, &signature_bytes(&signature)).unwrap();
         self.kit.verify_leaf(&der).map(drop)
     }
 
     /// `subject` is in the notation of RFC 4514, which lists the last attribute first.
     fn verify_subject(&self, subject: &str) -> Result<(), LeafError> {
-        self.verify_modified(|unsigned| unsigned.subject = Subject::from_str(subject).unwrap())
+        self.verify_modified(|tbs| tbs.subject = Subject::from_str(subject).unwrap())
     }
 }
 
 #[test]
 fn accepts_what_the_quorum_signs() {
-    let signed = Signed::new();
-    let leaf = signed
+    let fixture = Fixture::new();
+    let leaf = fixture
         .kit
-        .verify_leaf(&signed.certificate.to_der().unwrap())
+        .verify_leaf(&fixture.certificate.to_der().unwrap())
         .unwrap();
     assert_eq!(leaf.user, name("alice"));
     assert_eq!((leaf.not_before, leaf.not_after), (NOW - 300, NOW + 3300));
-    let key = &signed.certificate.tbs_certificate.subject_public_key_info;
+    let key = &fixture.certificate.tbs_certificate.subject_public_key_info;
     assert_eq!(leaf.key, key.subject_public_key.raw_bytes());
     assert_eq!(
-        signed.verify_subject("O=gatepass:break-glass,CN=break-glass:bob"),
+        fixture.verify_subject("O=gatepass:break-glass,CN=break-glass:bob"),
         Ok(())
     );
 }
 
 #[test]
 fn refuses_any_other_name() {
-    let signed = Signed::new();
+    let fixture = Fixture::new();
     for user in [
         "CN=alice",
         "CN=system:kube-controller-manager",
@@ -78,14 +78,14 @@ fn refuses_any_other_name() {
         "CN=Break-Glass:alice",
         "CN=admin,CN=break-glass:alice",
     ] {
-        let verified = signed.verify_subject(&format!("O=gatepass:break-glass,{user}"));
-        assert_eq!(verified, Err(LeafError::Form), "{user}");
+        let result = fixture.verify_subject(&format!("O=gatepass:break-glass,{user}"));
+        assert_eq!(result, Err(LeafError::Form), "{user}");
     }
 }
 
 #[test]
 fn refuses_any_other_group() {
-    let signed = Signed::new();
+    let fixture = Fixture::new();
     for groups in [
         "",
         "O=system:masters,",
@@ -93,14 +93,14 @@ fn refuses_any_other_group() {
         "O=gatepass:break-glass+O=sre,",
         "O=gatepass:break-glass,O=gatepass:break-glass,",
     ] {
-        let verified = signed.verify_subject(&format!("{groups}CN=break-glass:alice"));
-        assert_eq!(verified, Err(LeafError::Form), "{groups}");
+        let result = fixture.verify_subject(&format!("{groups}CN=break-glass:alice"));
+        assert_eq!(result, Err(LeafError::Form), "{groups}");
     }
 }
 
 #[test]
 fn refuses_any_other_lifetime() {
-    let signed = Signed::new();
+    let fixture = Fixture::new();
     let refused = Err(LeafError::Form);
     for (seconds, expected) in [
         (599, refused),
@@ -109,42 +109,42 @@ fn refuses_any_other_lifetime() {
         (3601, refused),
         (365 * 24 * 3600, refused),
     ] {
-        let verified = signed.verify_modified(|unsigned| {
-            let end = unsigned.validity.not_before.to_unix_duration() + Duration::from_secs(seconds);
-            unsigned.validity.not_after = UtcTime::from_unix_duration(end).unwrap().into();
+        let result = fixture.verify_modified(|tbs| {
+            let end = tbs.validity.not_before.to_unix_duration() + Duration::from_secs(seconds);
+            tbs.validity.not_after = UtcTime::from_unix_duration(end).unwrap().into();
         });
-        assert_eq!(verified, expected, "{seconds}");
+        assert_eq!(result, expected, "{seconds}");
     }
 }
 
 #[test]
 fn refuses_other_extensions() {
-    let signed = Signed::new();
-    let ca = Certificate::from_der(signed.kit.certificate()).unwrap();
-    let verified = signed.verify_modified(|unsigned| unsigned.extensions = ca.tbs_certificate.extensions);
-    assert_eq!(verified, Err(LeafError::Form));
+    let fixture = Fixture::new();
+    let ca = Certificate::from_der(fixture.kit.certificate()).unwrap();
+    let result = fixture.verify_modified(|tbs| tbs.extensions = ca.tbs_certificate.extensions);
+    assert_eq!(result, Err(LeafError::Form));
     assert_eq!(
-        signed.kit.verify_leaf(signed.kit.certificate()),
+        fixture.kit.verify_leaf(fixture.kit.certificate()),
         Err(LeafError::Form)
     );
 }
 
 #[test]
 fn refuses_a_certificate_without_the_quorums_signature() {
-    let (signed, other) = (Signed::new(), Signed::new());
-    let mut forged = signed.certificate.clone();
+    let (fixture, other) = (Fixture::new(), Fixture::new());
+    let mut forged = fixture.certificate.clone();
     forged.signature = other.certificate.signature.clone();
     for certificate in [forged, other.certificate] {
-        let verified = signed.kit.verify_leaf(&certificate.to_der().unwrap());
-        assert_eq!(verified, Err(LeafError::Signature));
+        let result = fixture.kit.verify_leaf(&certificate.to_der().unwrap());
+        assert_eq!(result, Err(LeafError::Signature));
     }
 }
 
 #[test]
 fn refuses_a_second_encoding_of_a_valid_certificate() {
-    let signed = Signed::new();
-    let der = signed.certificate.to_der().unwrap();
-    let mut other_algorithm = signed.certificate.clone();
+    let fixture = Fixture::new();
+    let der = fixture.certificate.to_der().unwrap();
+    let mut other_algorithm = fixture.certificate.clone();
     other_algorithm.signature_algorithm.oid = "1.3.101.113".parse().unwrap();
     let mut unused_bits = der.clone();
     unused_bits[der.len() - 65] = 1;
@@ -166,6 +166,6 @@ fn refuses_a_second_encoding_of_a_valid_certificate() {
         unreduced,
         trailing,
     ] {
-        assert!(signed.kit.verify_leaf(&encoding).is_err());
+        assert!(fixture.kit.verify_leaf(&encoding).is_err());
     }
 }
