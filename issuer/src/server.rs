@@ -83,6 +83,7 @@ pub struct ListenerConfig {
     pub tls: Arc<ServerConfig>,
     /// The peers that may send a PROXY protocol header. The address in the header is then used instead of the peer's address.
     pub proxy_protocol: TrustedProxies,
+    /// The proxies that terminate TLS in front of this listener.
     pub terminating: Option<TerminatingProxies>,
 }
 
@@ -115,9 +116,9 @@ pub async fn serve(
     limits: Limits,
     shutdown: impl Future<Output = ()>,
 ) {
-    let (stop, stopping) = watch::channel(false);
+    let (stop_sender, stopping) = watch::channel(false);
     let mut acceptor = Acceptor {
-        serving: ConnectionHandler {
+        handler: ConnectionHandler {
             tls,
             body_slots: BodySlots::default(),
             router,
@@ -139,12 +140,12 @@ pub async fn serve(
         let Ok(slot) = Arc::clone(&acceptor.slots).try_acquire_owned() else {
             break;
         };
-        acceptor.start(stream, remote, slot);
+        acceptor.spawn_connection(stream, remote, slot);
     }
     drop(listener);
-    stop.send_replace(true);
-    let finished = async { while acceptor.connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(limits.shutdown_timeout, finished)
+    stop_sender.send_replace(true);
+    let all_closed = async { while acceptor.connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(limits.shutdown_timeout, all_closed)
         .await
         .is_err()
     {
@@ -153,7 +154,7 @@ pub async fn serve(
 }
 
 struct Acceptor {
-    serving: ConnectionHandler,
+    handler: ConnectionHandler,
     slots: Arc<Semaphore>,
     connections: JoinSet<()>,
     /// Eviction candidates with their start times, oldest first. Some may have closed or authenticated since.
@@ -167,11 +168,11 @@ impl Acceptor {
             let slot = tokio::select! {
                 biased;
                 slot = slot.as_mut() => slot,
-                () = self.make_room(), if self.serving.limits.evicts_unauthenticated => slot.await,
+                () = self.make_room(), if self.handler.limits.evicts_unauthenticated => slot.await,
             };
             let Ok(slot) = slot else { return };
             match listener.accept().await {
-                Ok((stream, remote)) => self.start(stream, remote, slot),
+                Ok((stream, remote)) => self.spawn_connection(stream, remote, slot),
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     // The likely cause is a lack of file descriptors, so an immediate retry would also fail.
@@ -183,9 +184,9 @@ impl Acceptor {
 
     /// Evicts the oldest unauthenticated connection, so that anonymous clients cannot lock users out by holding connections open.
     async fn make_room(&mut self) {
-        while let Some((since, oldest)) = self.eviction_queue.front() {
+        while let Some((accepted_at, oldest)) = self.eviction_queue.front() {
             if oldest.is_unauthenticated() {
-                tokio::time::sleep_until(*since + GRACE_PERIOD).await;
+                tokio::time::sleep_until(*accepted_at + GRACE_PERIOD).await;
             }
             // The connection may have authenticated during the sleep.
             if let Some((_, oldest)) = self.eviction_queue.pop_front()
@@ -196,19 +197,19 @@ impl Acceptor {
         }
     }
 
-    fn start(&mut self, stream: TcpStream, remote: SocketAddr, slot: OwnedSemaphorePermit) {
+    fn spawn_connection(&mut self, stream: TcpStream, remote: SocketAddr, slot: OwnedSemaphorePermit) {
         let cancel_handle = CancelHandle::default();
-        if self.eviction_queue.len() > 2 * self.serving.limits.max_connections {
+        if self.eviction_queue.len() > 2 * self.handler.limits.max_connections {
             self.eviction_queue
                 .retain(|(_, cancel_handle)| cancel_handle.is_unauthenticated());
         }
         self.eviction_queue
             .push_back((Instant::now(), cancel_handle.clone()));
-        let serving = self
-            .serving
+        let task = self
+            .handler
             .clone()
             .serve(stream, proxies::canonical(remote), slot, cancel_handle);
-        self.connections.spawn(serving);
+        self.connections.spawn(task);
         while self.connections.try_join_next().is_some() {}
     }
 }

@@ -16,7 +16,7 @@ use super::tls::ClientCertificate;
 use super::{stream_reset, wait_for_stop};
 
 /// Maximum number of requests per connection that may wait for an earlier body to be read.
-const MAX_WAITING: usize = 4;
+const MAX_WAITING_BODIES: usize = 4;
 
 /// A request's connection, stored in its extensions. Handlers use it to keep the connection open or to take it over.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub struct Connection {
 
 /// Allows a request to read its body into memory.
 pub enum BodyPermit<'a> {
-    Connection { _turn: tokio::sync::MutexGuard<'a, ()> },
+    Connection { _guard: tokio::sync::MutexGuard<'a, ()> },
     Client { _slot: BodySlot },
 }
 
@@ -41,11 +41,12 @@ struct State {
     /// See [`Connection::credential`].
     credential: Mutex<Option<CachedCredential>>,
     /// The connection's slots in the overall connection limit and in the per-user limit.
-    slot: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
+    slots: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
     tunnel: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Held while a request body is read into memory.
-    body: tokio::sync::Mutex<()>,
-    waiting: Semaphore,
+    body_lock: tokio::sync::Mutex<()>,
+    /// Limits the number of requests that wait for `body_lock`.
+    body_queue: Semaphore,
 }
 
 /// Keeps a connection alive or closes it. The handle does not own the connection: a connection owns its tunnel, which holds a handle, so
@@ -94,11 +95,11 @@ impl CancelHandle {
 
     /// Waits until the connection has been unused for a whole timeout period.
     pub(super) async fn until_idle(&self, timeout: impl Fn() -> Duration) {
-        let mut before = 0;
+        let mut previous_uses = 0;
         loop {
             tokio::time::sleep(timeout()).await;
             let uses = self.uses.load(Ordering::Relaxed);
-            if std::mem::replace(&mut before, uses) == uses {
+            if std::mem::replace(&mut previous_uses, uses) == uses {
                 return;
             }
         }
@@ -114,10 +115,10 @@ impl Connection {
         let state = Arc::new(State {
             certificate,
             credential: Mutex::default(),
-            slot: Mutex::new((slot, Arc::default())),
+            slots: Mutex::new((slot, Arc::default())),
             tunnel: Mutex::default(),
-            body: tokio::sync::Mutex::default(),
-            waiting: Semaphore::new(MAX_WAITING),
+            body_lock: tokio::sync::Mutex::default(),
+            body_queue: Semaphore::new(MAX_WAITING_BODIES),
         });
         Self {
             state,
@@ -153,14 +154,14 @@ impl Connection {
         cluster: &Arc<Cluster>,
         token: Option<&str>,
     ) -> Result<Arc<GatewayCredential>, CredentialError> {
-        let mut last = self
+        let mut cache = self
             .state
             .credential
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some((verified_by, known, credential)) = &*last
-            && verified_by.as_ptr() == Arc::as_ptr(cluster)
-            && is_same_token(known.as_deref(), token)
+        if let Some((cached_cluster, cached_token, credential)) = &*cache
+            && cached_cluster.as_ptr() == Arc::as_ptr(cluster)
+            && is_same_token(cached_token.as_deref(), token)
         {
             return Ok(Arc::clone(credential));
         }
@@ -169,7 +170,7 @@ impl Connection {
             (None, Some(certificate)) => cluster.authenticate_certificate(&certificate.der)?,
             (None, None) => return Err(CredentialError::Missing),
         });
-        *last = Some((
+        *cache = Some((
             Arc::downgrade(cluster),
             token.map(str::to_owned),
             Arc::clone(&credential),
@@ -184,17 +185,17 @@ impl Connection {
     /// Exempts the connection from the maximum age, so it stays open while it is [used](CancelHandle::mark_used). From now on it counts
     /// against the limit that `slot` belongs to, and it holds `user_slot` until it closes.
     pub fn mark_authenticated(&self, slot: OwnedSemaphorePermit, user_slot: Arc<()>) {
-        *self.state.slot.lock().unwrap_or_else(PoisonError::into_inner) = (Some(slot), user_slot);
+        *self.state.slots.lock().unwrap_or_else(PoisonError::into_inner) = (Some(slot), user_slot);
         self.cancel_handle.is_authenticated.store(true, Ordering::Release);
     }
 
     /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse a connection until its
     /// client has read the response, so one user could otherwise occupy all of the proxy's connections.
     pub fn reassign<E>(&self, user_slot: impl FnOnce() -> Result<Arc<()>, E>) -> Result<(), E> {
-        let mut slot = self.state.slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.state.slots.lock().unwrap_or_else(PoisonError::into_inner);
         // Release the previous slot first. It may belong to the same user, who could otherwise be rejected at the limit.
-        slot.1 = Arc::default();
-        slot.1 = user_slot()?;
+        slots.1 = Arc::default();
+        slots.1 = user_slot()?;
         Ok(())
     }
 
@@ -206,9 +207,9 @@ impl Connection {
                 .try_acquire(*client)
                 .map(|slot| BodyPermit::Client { _slot: slot });
         }
-        let _waiting = self.state.waiting.try_acquire().ok()?;
+        let _queue_slot = self.state.body_queue.try_acquire().ok()?;
         Some(BodyPermit::Connection {
-            _turn: self.state.body.lock().await,
+            _guard: self.state.body_lock.lock().await,
         })
     }
 
@@ -223,9 +224,9 @@ impl Connection {
 }
 
 /// Compares in constant time, because behind a proxy the cached token may be another user's.
-fn is_same_token(known: Option<&str>, token: Option<&str>) -> bool {
-    match (known, token) {
-        (Some(known), Some(token)) => verify_slices_are_equal(known.as_bytes(), token.as_bytes()).is_ok(),
-        (known, token) => known.is_none() && token.is_none(),
+fn is_same_token(cached_token: Option<&str>, token: Option<&str>) -> bool {
+    match (cached_token, token) {
+        (Some(cached_token), Some(token)) => verify_slices_are_equal(cached_token.as_bytes(), token.as_bytes()).is_ok(),
+        (cached_token, token) => cached_token.is_none() && token.is_none(),
     }
 }

@@ -27,21 +27,22 @@ use crate::gateway::{CredentialSource, cookie};
 use crate::server::{CancelHandle, ClientCertificate, Connection, RemoteAddr};
 
 /// The gateway's connection limit.
-const SLOTS: usize = 8;
+const MAX_CONNECTIONS: usize = 8;
 
-/// A gateway, and the credential of Alice, who has just logged in.
+/// A gateway in front of a fake API server, and the credential of Alice, who has just logged in.
 struct GatewayFixture {
     issuer: TestIssuer,
     gateway: Arc<Gateway>,
-    token: String,
-    key: String,
+    gateway_token: String,
+    /// The ID of the key that `gateway_token` is bound to.
+    key_id: String,
 }
 
 /// Responds with the request headers as JSON lists. The `x-status` header selects the status.
 async fn echo(headers: HeaderMap) -> (StatusCode, Json<Value>) {
-    let mut sent = json!({});
+    let mut echoed_headers = json!({});
     for (name, value) in &headers {
-        let values = &mut sent[name.as_str()];
+        let values = &mut echoed_headers[name.as_str()];
         if values.is_null() {
             *values = json!([]);
         }
@@ -53,11 +54,11 @@ async fn echo(headers: HeaderMap) -> (StatusCode, Json<Value>) {
     let status = headers
         .get("x-status")
         .map_or(&b"200"[..], |status| status.as_bytes());
-    (StatusCode::from_bytes(status).unwrap(), Json(sent))
+    (StatusCode::from_bytes(status).unwrap(), Json(echoed_headers))
 }
 
 /// The ID of the key in the tests' CSR.
-pub(super) fn csr_key() -> String {
+pub(super) fn csr_key_id() -> String {
     let (_, pem) = parse_x509_pem(CSR.as_bytes()).unwrap();
     let (_, csr) = X509CertificationRequest::from_der(&pem.contents).unwrap();
     key_id(&csr.certification_request_info.subject_pki.subject_public_key.data)
@@ -72,7 +73,7 @@ fn connection_with_key(key: Option<&str>) -> Connection {
     Connection::new(certificate, None, CancelHandle::default())
 }
 
-async fn read(response: Response) -> (u16, Value) {
+async fn read_json(response: Response) -> (u16, Value) {
     let status = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     (status, serde_json::from_slice(&body).unwrap_or_default())
@@ -80,21 +81,21 @@ async fn read(response: Response) -> (u16, Value) {
 
 impl GatewayFixture {
     async fn new() -> Self {
-        Self::in_front_of(|_| Router::new()).await
+        Self::with_api_routes(|_| Router::new()).await
     }
 
     /// Like `new`, with additional routes on the fake API server.
-    async fn in_front_of(routes: impl FnOnce(&App) -> Router) -> Self {
+    async fn with_api_routes(routes: impl FnOnce(&App) -> Router) -> Self {
         Self::with_issuer(sudo::issuer(), routes).await
     }
 
     async fn with_issuer(issuer: TestIssuer, routes: impl FnOnce(&App) -> Router) -> Self {
-        Self::with_connection_limit(issuer, SLOTS, routes).await
+        Self::with_connection_limit(issuer, MAX_CONNECTIONS, routes).await
     }
 
     async fn with_connection_limit(
         issuer: TestIssuer,
-        slots: usize,
+        max_connections: usize,
         routes: impl FnOnce(&App) -> Router,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -102,104 +103,103 @@ impl GatewayFixture {
         let api_server = routes(&issuer.app).fallback(echo);
         tokio::spawn(async { axum::serve(listener, api_server).await });
         let config = kube::Config::new(url.parse().unwrap());
-        let gateway = Gateway::new(issuer.app.clone(), &config, slots, None).unwrap();
+        let gateway = Gateway::new(issuer.app.clone(), &config, max_connections, None).unwrap();
         let outcome = issuer.exchange(&ExchangeRequest::new()).await;
         let gateway_token = outcome.assert_issued()["pass"].as_str().unwrap().to_owned();
-        let key = csr_key();
         Self {
             gateway: Arc::new(gateway),
             issuer,
-            token: gateway_token,
-            key,
+            gateway_token,
+            key_id: csr_key_id(),
         }
     }
 
-    /// Sends a request with the gateway token and `headers`. `key` is the ID of the client's key in the TLS handshake.
-    async fn send(&self, path: &str, key: Option<&str>, headers: &[(&str, &str)]) -> (u16, Value) {
-        self.exchange(Request::get(path), key, headers, Body::empty())
+    /// Sends a GET request with the gateway token and `headers`. `client_key_id` is the ID of the client's key in the TLS handshake.
+    async fn get_with_key(&self, path: &str, client_key_id: Option<&str>, headers: &[(&str, &str)]) -> (u16, Value) {
+        self.send_and_read(Request::get(path), client_key_id, headers, Body::empty())
             .await
     }
 
     async fn post(&self, path: &str, headers: &[(&str, &str)], body: &Value) -> (u16, Value) {
         let request = Request::post(path).header("content-type", "application/json");
-        self.exchange(request, Some(&self.key), headers, Body::from(body.to_string()))
+        self.send_and_read(request, Some(&self.key_id), headers, Body::from(body.to_string()))
             .await
     }
 
-    async fn exchange(
+    async fn send_and_read(
         &self,
         request: Builder,
-        key: Option<&str>,
+        client_key_id: Option<&str>,
         headers: &[(&str, &str)],
         body: Body,
     ) -> (u16, Value) {
-        read(self.respond(request, key, headers, body).await).await
+        read_json(self.send(request, client_key_id, headers, body).await).await
     }
 
     /// Sends a request and returns the unread response. The request stays open until the response body is read.
-    async fn response(&self, request: Builder, headers: &[(&str, &str)]) -> Response {
-        self.respond(request, Some(&self.key), headers, Body::empty())
+    async fn start_request(&self, request: Builder, headers: &[(&str, &str)]) -> Response {
+        self.send(request, Some(&self.key_id), headers, Body::empty())
             .await
     }
 
-    async fn respond(
+    async fn send(
         &self,
         mut request: Builder,
-        key: Option<&str>,
+        client_key_id: Option<&str>,
         headers: &[(&str, &str)],
         body: Body,
     ) -> Response {
         if !headers.iter().any(|(name, _)| *name == "authorization") {
-            request = request.header("authorization", format!("Bearer {}", self.token));
+            request = request.header("authorization", format!("Bearer {}", self.gateway_token));
         }
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        self.respond_on(request, connection_with_key(key), body).await
+        self.send_on(request, connection_with_key(client_key_id), body).await
     }
 
-    async fn respond_on(&self, request: Builder, connection: Connection, body: Body) -> Response {
+    async fn send_on(&self, request: Builder, connection: Connection, body: Body) -> Response {
         let remote: SocketAddr = "203.0.113.9:1234".parse().unwrap();
         let request = request.extension(connection).extension(RemoteAddr(remote));
         let router = router(self.issuer.app.clone(), Some(Arc::clone(&self.gateway)));
         router.oneshot(request.body(body).unwrap()).await.unwrap()
     }
 
-    async fn send_with_headers(&self, headers: &[(&str, &str)]) -> (u16, Value) {
-        self.send("/api/v1/pods", Some(&self.key), headers).await
+    async fn list_pods(&self, headers: &[(&str, &str)]) -> (u16, Value) {
+        self.get_with_key("/api/v1/pods", Some(&self.key_id), headers).await
     }
 }
 
 #[tokio::test]
 async fn only_short_requests_hold_dedicated_slots() {
-    let alice = GatewayFixture::new().await;
-    let free_slots = || alice.gateway.dedicated_slots.available_permits();
-    let list = alice.response(Request::get("/api/v1/pods"), &[]).await;
+    let fixture = GatewayFixture::new().await;
+    let free_slots = || fixture.gateway.dedicated_slots.available_permits();
+    let list = fixture.start_request(Request::get("/api/v1/pods"), &[]).await;
     assert_eq!(free_slots(), 63);
     list.into_body().collect().await.unwrap();
     assert_eq!(free_slots(), 64);
-    let watch = alice.response(Request::get("/api/v1/pods?watch=1"), &[]).await;
+    let watch = fixture.start_request(Request::get("/api/v1/pods?watch=1"), &[]).await;
     assert_eq!((watch.status(), free_slots()), (StatusCode::OK, 64));
 }
 
 #[tokio::test]
 async fn forwards_only_verified_identity_headers() {
-    let alice = GatewayFixture::new().await;
-    let (status, plain) = alice.send_with_headers(&[]).await;
+    let fixture = GatewayFixture::new().await;
+    let (status, baseline) = fixture.list_pods(&[]).await;
     assert_eq!(status, 200);
-    assert_eq!(plain["impersonate-user"], json!(["idp:alice"]));
-    assert_eq!(plain["impersonate-group"], json!(["sre", "dev"]));
-    assert_eq!(plain["x-forwarded-for"], json!(["203.0.113.9"]));
-    assert!(plain["authorization"].is_null(), "the token is not forwarded");
+    assert_eq!(baseline["impersonate-user"], json!(["idp:alice"]));
+    assert_eq!(baseline["impersonate-group"], json!(["sre", "dev"]));
+    assert_eq!(baseline["x-forwarded-for"], json!(["203.0.113.9"]));
+    assert!(baseline["authorization"].is_null(), "the token is not forwarded");
     for name in ["credential-id", "session"] {
-        let sent = plain
+        let matching_headers = baseline
             .as_object()
             .unwrap()
             .keys()
             .filter(|key| key.ends_with(name));
-        assert_eq!(sent.count(), 1, "{plain}");
+        assert_eq!(matching_headers.count(), 1, "{baseline}");
     }
-    for hostile in [
+    for untrusted_header in [
         ("x-remote-user", "admin"),
         ("x-remote-group", "system:masters"),
         ("x-forwarded-for", "10.0.0.1"),
@@ -226,13 +226,13 @@ async fn forwards_only_verified_identity_headers() {
         ),
     ] {
         assert_eq!(
-            alice.send_with_headers(&[hostile]).await,
-            (200, plain.clone()),
-            "{hostile:?}"
+            fixture.list_pods(&[untrusted_header]).await,
+            (200, baseline.clone()),
+            "{untrusted_header:?}"
         );
     }
-    let (_, sent) = alice
-        .send_with_headers(&[
+    let (_, upstream_headers) = fixture
+        .list_pods(&[
             ("accept", "application/json"),
             (
                 "sec-websocket-protocol",
@@ -242,18 +242,18 @@ async fn forwards_only_verified_identity_headers() {
             ("upgrade", "websocket"),
         ])
         .await;
-    assert_eq!(sent["accept"], json!(["application/json"]));
-    assert_eq!(sent["sec-websocket-protocol"], json!(["v5.channel.k8s.io"]));
+    assert_eq!(upstream_headers["accept"], json!(["application/json"]));
+    assert_eq!(upstream_headers["sec-websocket-protocol"], json!(["v5.channel.k8s.io"]));
     assert_eq!(
-        (&sent["connection"], &sent["upgrade"]),
+        (&upstream_headers["connection"], &upstream_headers["upgrade"]),
         (&json!(["upgrade"]), &json!(["websocket"]))
     );
 }
 
 #[tokio::test]
 async fn rejects_unbound_forged_or_expired_token() {
-    let alice = GatewayFixture::new().await;
-    let refused = |outcome: (u16, Value), reason: &str| {
+    let fixture = GatewayFixture::new().await;
+    let assert_unauthorized = |outcome: (u16, Value), reason: &str| {
         assert_eq!(
             (outcome.0, &outcome.1["kind"]),
             (401, &json!("Status")),
@@ -267,51 +267,51 @@ async fn rejects_unbound_forged_or_expired_token() {
         );
     };
     for key in [None, Some("another")] {
-        refused(
-            alice.send("/api/v1/pods", key, &[]).await,
+        assert_unauthorized(
+            fixture.get_with_key("/api/v1/pods", key, &[]).await,
             "only together with its client certificate",
         );
     }
-    let (text, tag) = alice.token.split_once('.').unwrap();
-    let mut json: Value =
-        serde_json::from_slice(&data_encoding::BASE64URL_NOPAD.decode(text.as_bytes()).unwrap()).unwrap();
-    json["groups"] = json!(["admins"]);
-    let changed = data_encoding::BASE64URL_NOPAD.encode(json.to_string().as_bytes());
-    let other = GatewayFixture::new().await;
+    let (payload, mac) = fixture.gateway_token.split_once('.').unwrap();
+    let mut claims: Value =
+        serde_json::from_slice(&data_encoding::BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap()).unwrap();
+    claims["groups"] = json!(["admins"]);
+    let changed_payload = data_encoding::BASE64URL_NOPAD.encode(claims.to_string().as_bytes());
+    let other_cluster = GatewayFixture::new().await;
     for forged in [
-        format!("{changed}.{tag}"),
-        other.token.clone(),
-        text.to_owned(),
+        format!("{changed_payload}.{mac}"),
+        other_cluster.gateway_token.clone(),
+        payload.to_owned(),
         "a.b".into(),
     ] {
         let header = format!("Bearer {forged}");
-        refused(
-            alice.send_with_headers(&[("authorization", &header)]).await,
+        assert_unauthorized(
+            fixture.list_pods(&[("authorization", &header)]).await,
             "not issued by Gatepass",
         );
     }
-    refused(
-        alice
-            .send("/api/v1/pods", None, &[("authorization", "Basic YTpi")])
+    assert_unauthorized(
+        fixture
+            .get_with_key("/api/v1/pods", None, &[("authorization", "Basic YTpi")])
             .await,
         "neither a token nor a client certificate",
     );
-    alice.issuer.clock.store(NOW + 600, Ordering::Relaxed);
-    alice.issuer.app.revocations.mark_synced(NOW + 600);
-    refused(alice.send_with_headers(&[]).await, "has expired");
+    fixture.issuer.clock.store(NOW + 600, Ordering::Relaxed);
+    fixture.issuer.app.revocations.mark_synced(NOW + 600);
+    assert_unauthorized(fixture.list_pods(&[]).await, "has expired");
 }
 
 /// Revokes `dev`, one of Alice's groups.
 fn revoke_dev(revocations: &RevocationCache) -> Target {
     let spec = serde_json::from_value(json!({"target": {"group": "dev"}, "reason": "team closed"})).unwrap();
-    let checked = gatepass_core::policy::revocation::ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    revocations.update(|view| view.insert("dev", &checked));
+    let revocation = gatepass_core::policy::revocation::ValidRevocation::new(&spec, Some(NOW)).unwrap();
+    revocations.update(|view| view.insert("dev", &revocation));
     spec.target
 }
 
 #[tokio::test]
 async fn rechecks_revocation_after_impersonation_review() {
-    let alice = GatewayFixture::in_front_of(|app| {
+    let fixture = GatewayFixture::with_api_routes(|app| {
         let revocations = Arc::clone(&app.revocations);
         let review = async move || {
             revoke_dev(&revocations);
@@ -319,9 +319,9 @@ async fn rechecks_revocation_after_impersonation_review() {
         };
         Router::new().route(SELF_ACCESS_REVIEWS, post(review))
     });
-    let (status, body) = alice
+    let (status, body) = fixture
         .await
-        .send_with_headers(&[("impersonate-user", "bob")])
+        .list_pods(&[("impersonate-user", "bob")])
         .await;
     assert_eq!(status, 401, "{body}");
     assert!(
@@ -332,18 +332,18 @@ async fn rechecks_revocation_after_impersonation_review() {
 
 #[tokio::test]
 async fn revocation_closes_open_request_within_a_second() {
-    let (arrived, mut has_arrived) = tokio::sync::mpsc::unbounded_channel();
+    let (arrival_sender, mut arrival_receiver) = tokio::sync::mpsc::unbounded_channel();
     let never_responds = async move || {
-        arrived.send(()).unwrap();
+        arrival_sender.send(()).unwrap();
         std::future::pending::<()>().await;
     };
-    let alice = Arc::new(
-        GatewayFixture::in_front_of(|_| Router::new().route("/api/v1/pods", get(never_responds))).await,
+    let fixture = Arc::new(
+        GatewayFixture::with_api_routes(|_| Router::new().route("/api/v1/pods", get(never_responds))).await,
     );
-    tokio::spawn(Arc::clone(&alice.gateway).reauthorize_streams());
-    let revocations = Arc::clone(&alice.issuer.app.revocations);
-    let request = tokio::spawn(async move { alice.send_with_headers(&[]).await.0 });
-    has_arrived.recv().await;
+    tokio::spawn(Arc::clone(&fixture.gateway).reauthorize_streams());
+    let revocations = Arc::clone(&fixture.issuer.app.revocations);
+    let request = tokio::spawn(async move { fixture.list_pods(&[]).await.0 });
+    arrival_receiver.recv().await;
     // Pause time so that the result does not depend on machine load.
     tokio::time::pause();
     revoke_dev(&revocations);
@@ -353,47 +353,47 @@ async fn revocation_closes_open_request_within_a_second() {
 
 #[tokio::test]
 async fn denies_when_revoked_or_cache_is_stale() {
-    let alice = GatewayFixture::new().await;
-    let target = revoke_dev(&alice.issuer.app.revocations);
-    let (status, body) = alice.send_with_headers(&[]).await;
+    let fixture = GatewayFixture::new().await;
+    let target = revoke_dev(&fixture.issuer.app.revocations);
+    let (status, body) = fixture.list_pods(&[]).await;
     assert_eq!(
         (status, &body["message"]),
         (401, &json!("Gatepass: access was revoked: team closed"))
     );
-    alice
+    fixture
         .issuer
         .app
         .revocations
         .update(|view| view.remove("dev", &target));
-    alice.issuer.clock.store(NOW + 30, Ordering::Relaxed);
-    assert_eq!(alice.send_with_headers(&[]).await.0, 200);
-    alice.issuer.clock.store(NOW + 31, Ordering::Relaxed);
-    assert_eq!(alice.send_with_headers(&[]).await.0, 503);
+    fixture.issuer.clock.store(NOW + 30, Ordering::Relaxed);
+    assert_eq!(fixture.list_pods(&[]).await.0, 200);
+    fixture.issuer.clock.store(NOW + 31, Ordering::Relaxed);
+    assert_eq!(fixture.list_pods(&[]).await.0, 503);
 }
 
 #[tokio::test]
 async fn rejects_requests_while_watch_is_disconnected() {
-    let alice = GatewayFixture::new().await;
-    let TestIssuer { app, clock, .. } = &alice.issuer;
+    let fixture = GatewayFixture::new().await;
+    let TestIssuer { app, clock, .. } = &fixture.issuer;
     app.revocations.mark_disconnected("connection refused");
     clock.store(NOW + 10, Ordering::Relaxed);
-    assert_eq!(alice.send_with_headers(&[]).await.0, 200);
+    assert_eq!(fixture.list_pods(&[]).await.0, 200);
     clock.store(NOW + 11, Ordering::Relaxed);
-    let (status, body) = alice.send_with_headers(&[]).await;
+    let (status, body) = fixture.list_pods(&[]).await;
     let reason = "Gatepass: the issuer cannot read revocations, so it rejects all requests: connection refused; contact your platform team";
     assert_eq!((status, &body["message"]), (503, &json!(reason)));
     // Simulate a reconnect with a slow list call. The cache's timestamp is still old, but the gateway accepts requests again, because the
     // new watch delivers any later revocations.
     app.revocations.mark_synced(NOW);
-    assert_eq!(alice.send_with_headers(&[]).await.0, 200);
+    assert_eq!(fixture.list_pods(&[]).await.0, 200);
 }
 
 #[tokio::test]
-async fn maps_issuer_account_401_to_503() {
-    let refuses_all = |_: &App| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
-    let (status, body) = GatewayFixture::in_front_of(refuses_all)
+async fn returns_503_if_api_server_rejects_issuer_credentials() {
+    let unauthorized_routes = |_: &App| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
+    let (status, body) = GatewayFixture::with_api_routes(unauthorized_routes)
         .await
-        .send_with_headers(&[("x-status", "401")])
+        .list_pods(&[("x-status", "401")])
         .await;
     assert_eq!(status, 503);
     assert!(
@@ -404,20 +404,20 @@ async fn maps_issuer_account_401_to_503() {
         "{body}"
     );
     // A 401 from a pod, a kubelet or another API is forwarded to the client.
-    let alice = GatewayFixture::new().await;
+    let fixture = GatewayFixture::new().await;
     for path in [
         "/api/v1/namespaces/default/pods/web/proxy/admin",
         "/api/v1/namespaces/default/pods/web/log",
         "/apis/metrics.k8s.io/v1beta1/nodes",
     ] {
-        let (status, body) = alice.send(path, Some(&alice.key), &[("x-status", "401")]).await;
+        let (status, body) = fixture.get_with_key(path, Some(&fixture.key_id), &[("x-status", "401")]).await;
         assert_eq!(status, 401, "{path}: {body}");
     }
 }
 
 #[tokio::test]
 async fn forwards_cookies_only_to_pod_or_service_proxy() {
-    let alice = GatewayFixture::new().await;
+    let fixture = GatewayFixture::new().await;
     // HTTP/2 sends each cookie as a separate header.
     let cookies = [("cookie", "login=alice"), ("cookie", "theme=dark")];
     for (path, is_forwarded) in [
@@ -431,41 +431,41 @@ async fn forwards_cookies_only_to_pod_or_service_proxy() {
         ("/api/v1/nodes/one/proxy/", false),
         ("/apis/example.com/v1/namespaces/default/pods/a/proxy/", false),
     ] {
-        let (_, sent) = alice.send(path, Some(&alice.key), &cookies).await;
+        let (_, upstream_headers) = fixture.get_with_key(path, Some(&fixture.key_id), &cookies).await;
         let expected = if is_forwarded {
             json!(["login=alice; theme=dark"])
         } else {
             Value::Null
         };
-        assert_eq!(sent["cookie"], expected, "{path}");
+        assert_eq!(upstream_headers["cookie"], expected, "{path}");
     }
 }
 
 #[tokio::test]
 async fn cleans_up_after_abandoned_upgrade() {
-    let alice = GatewayFixture::new().await;
+    let fixture = GatewayFixture::new().await;
     let upgrade = [
         ("connection", "upgrade"),
         ("upgrade", "websocket"),
         ("x-status", "101"),
     ];
-    assert_eq!(alice.send_with_headers(&upgrade).await.0, 101);
-    let app = &alice.issuer.app;
+    assert_eq!(fixture.list_pods(&upgrade).await.0, 101);
+    let app = &fixture.issuer.app;
     let metrics = app.metrics.render(&app.revocations, NOW);
     assert!(
         metrics.contains("gatepass_gateway_open_requests 0\n"),
         "{metrics}"
     );
     assert_eq!(
-        alice.send_with_headers(&[]).await.0,
+        fixture.list_pods(&[]).await.0,
         200,
-        "the only slot is free again"
+        "the gateway still accepts requests"
     );
 }
 
 #[tokio::test]
 async fn rejects_reserved_or_malformed_impersonation() {
-    let alice = GatewayFixture::new().await;
+    let fixture = GatewayFixture::new().await;
     for (headers, status) in [
         (&[("impersonate-user", "system:admin")][..], 403),
         (
@@ -510,18 +510,18 @@ async fn rejects_reserved_or_malformed_impersonation() {
         // The fake API server allows no impersonation.
         (&[("impersonate-user", "bob")], 403),
     ] {
-        let (got, body) = alice.send_with_headers(headers).await;
-        assert_eq!(got, status, "{headers:?}: {body}");
+        let (actual_status, body) = fixture.list_pods(headers).await;
+        assert_eq!(actual_status, status, "{headers:?}: {body}");
     }
 }
 
 const SELF_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+const SUBJECT_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
-/// A fake API server that allows a SelfSubjectAccessReview if `may` returns true for its resource attributes.
-fn authorizing_api_server(may: impl Fn(&Value) -> bool + Clone + Send + Sync + 'static) -> Router {
+/// A fake API server that allows a SelfSubjectAccessReview if `is_allowed` returns true for its resource attributes.
+fn authorizing_api_server(is_allowed: impl Fn(&Value) -> bool + Clone + Send + Sync + 'static) -> Router {
     let review = async move |Json(mut review): Json<Value>| {
-        let allowed = may(&review["spec"]["resourceAttributes"]);
+        let allowed = is_allowed(&review["spec"]["resourceAttributes"]);
         review["status"] = json!({"allowed": allowed});
         Json(review)
     };
@@ -530,15 +530,15 @@ fn authorizing_api_server(may: impl Fn(&Value) -> bool + Clone + Send + Sync + '
 
 #[tokio::test]
 async fn reviews_service_account_without_impersonating() {
-    let account = ("impersonate-user", "system:serviceaccount:build:runner");
+    let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
     let access_review =
         json!({"spec": {"resourceAttributes": {"verb": "list", "resource": "secrets"}, "user": "eve"}});
-    let may = |resource: &Value| {
+    let is_allowed = |resource: &Value| {
         resource["verb"] == "impersonate"
             && resource["resource"] == "serviceaccounts"
             && resource["namespace"] == "build"
     };
-    let echo = async |headers: HeaderMap, Json(mut review): Json<Value>| {
+    let echo_review = async |headers: HeaderMap, Json(mut review): Json<Value>| {
         assert!(
             !headers
                 .keys()
@@ -548,21 +548,21 @@ async fn reviews_service_account_without_impersonating() {
         review["status"] = json!({"allowed": true});
         (StatusCode::CREATED, Json(review))
     };
-    let alice = GatewayFixture::in_front_of(|_| authorizing_api_server(may).route(REVIEWS, post(echo))).await;
-    let (status, outcome) = alice.post(SELF_ACCESS_REVIEWS, &[account], &access_review).await;
+    let fixture = GatewayFixture::with_api_routes(|_| authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(echo_review))).await;
+    let (status, review_result) = fixture.post(SELF_ACCESS_REVIEWS, &[as_service_account], &access_review).await;
     assert_eq!(
-        (status, &outcome["kind"]),
+        (status, &review_result["kind"]),
         (201, &json!("SelfSubjectAccessReview"))
     );
-    assert_eq!(outcome["status"]["allowed"], true);
+    assert_eq!(review_result["status"]["allowed"], true);
     let expected_spec = json!({
         "user": "system:serviceaccount:build:runner", "uid": "", "resourceAttributes": {"verb": "list", "resource": "secrets"},
         "nonResourceAttributes": null, "groups": ["system:serviceaccounts", "system:serviceaccounts:build", "system:authenticated"],
     });
-    assert_eq!(outcome["spec"], expected_spec);
+    assert_eq!(review_result["spec"], expected_spec);
     // kubectl runs API discovery before the review, so the gateway forwards discovery requests as Alice.
-    let (status, sent) = alice.send("/apis", Some(&alice.key), &[account]).await;
-    assert_eq!((status, &sent["impersonate-user"]), (200, &json!(["idp:alice"])));
+    let (status, upstream_headers) = fixture.get_with_key("/apis", Some(&fixture.key_id), &[as_service_account]).await;
+    assert_eq!((status, &upstream_headers["impersonate-user"]), (200, &json!(["idp:alice"])));
 
     for (path, status, phrase) in [
         (
@@ -577,47 +577,47 @@ async fn reviews_service_account_without_impersonating() {
         ),
         ("/api/v1/namespaces/build/pods", 403, "API server's own address"),
     ] {
-        let (got, body) = alice.post(path, &[account], &access_review).await;
-        assert_eq!(got, status, "{path}: {body}");
+        let (actual_status, body) = fixture.post(path, &[as_service_account], &access_review).await;
+        assert_eq!(actual_status, status, "{path}: {body}");
         assert!(
             body["message"].as_str().unwrap().contains(phrase),
             "{path}: {body}"
         );
     }
-    for other in [
+    for username in [
         "system:serviceaccount:other:runner",
         "system:serviceaccount:build",
         "system:serviceaccount:build:",
         "system:serviceaccount:build:a:b",
         "system:node:one",
     ] {
-        let (status, body) = alice
+        let (status, body) = fixture
             .post(
                 SELF_ACCESS_REVIEWS,
-                &[("impersonate-user", other)],
+                &[("impersonate-user", username)],
                 &access_review,
             )
             .await;
-        assert_eq!(status, 403, "{other}: {body}");
+        assert_eq!(status, 403, "{username}: {body}");
     }
 
     // An older installation lacks the permission to create SubjectAccessReviews.
-    let alice = GatewayFixture::in_front_of(|_| {
-        authorizing_api_server(may).route(REVIEWS, post(async || StatusCode::FORBIDDEN))
+    let fixture = GatewayFixture::with_api_routes(|_| {
+        authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(async || StatusCode::FORBIDDEN))
     })
     .await;
-    let (status, body) = alice.post(SELF_ACCESS_REVIEWS, &[account], &access_review).await;
+    let (status, body) = fixture.post(SELF_ACCESS_REVIEWS, &[as_service_account], &access_review).await;
     assert_eq!(status, 403);
     assert!(
         body["message"].as_str().unwrap().contains("helm upgrade"),
         "{body}"
     );
-    assert_eq!(alice.send_with_headers(&[]).await.0, 200);
+    assert_eq!(fixture.list_pods(&[]).await.0, 200);
 }
 
 #[tokio::test]
 async fn enforces_constrained_impersonation_verbs() {
-    let may = |resource: &Value| {
+    let is_allowed = |resource: &Value| {
         let verb = resource["verb"].as_str().unwrap();
         match resource["resource"].as_str().unwrap() {
             "pods" => verb == "impersonate-on:user-info:list",
@@ -625,9 +625,9 @@ async fn enforces_constrained_impersonation_verbs() {
             _ => false,
         }
     };
-    let alice = GatewayFixture::in_front_of(|_| authorizing_api_server(may)).await;
-    let (status, sent) = alice.send_with_headers(&[("impersonate-user", "bob")]).await;
-    assert_eq!((status, &sent["impersonate-user"]), (200, &json!(["bob"])));
+    let fixture = GatewayFixture::with_api_routes(|_| authorizing_api_server(is_allowed)).await;
+    let (status, upstream_headers) = fixture.list_pods(&[("impersonate-user", "bob")]).await;
+    assert_eq!((status, &upstream_headers["impersonate-user"]), (200, &json!(["bob"])));
     for (path, headers) in [
         (
             "/api/v1/namespaces/default/pods/a",
@@ -640,16 +640,16 @@ async fn enforces_constrained_impersonation_verbs() {
             &[("impersonate-user", "bob"), ("impersonate-group", "dev")],
         ),
     ] {
-        let (status, body) = alice.send(path, Some(&alice.key), headers).await;
+        let (status, body) = fixture.get_with_key(path, Some(&fixture.key_id), headers).await;
         assert_eq!(status, 403, "{path} {headers:?}: {body}");
     }
 }
 
 #[tokio::test]
 async fn does_not_proxy_issuer_paths() {
-    let alice = GatewayFixture::new().await;
-    let router = router(alice.issuer.app.clone(), Some(alice.gateway));
-    for (path, is_own) in [
+    let fixture = GatewayFixture::new().await;
+    let router = router(fixture.issuer.app.clone(), Some(fixture.gateway));
+    for (path, is_issuer_path) in [
         ("/", true),
         ("/v1/cluster", true),
         ("/v1/nothing", true),
@@ -659,41 +659,41 @@ async fn does_not_proxy_issuer_paths() {
         ("/version", false),
     ] {
         let request = Request::get(path).body(Body::empty()).unwrap();
-        let outcome = router.clone().oneshot(request).await.unwrap();
+        let response = router.clone().oneshot(request).await.unwrap();
         assert_eq!(
-            outcome.headers().contains_key("x-content-type-options"),
-            is_own,
+            response.headers().contains_key("x-content-type-options"),
+            is_issuer_path,
             "{path}"
         );
     }
 }
 
-/// Returns Alice with the `debug` role for an hour, and the IDs of her regular and elevated sessions.
-async fn elevated() -> (GatewayFixture, [String; 2]) {
-    let mut alice = GatewayFixture::new().await;
-    let mut requester = sudo::test_user(&alice.issuer, "alice", &["dev"]);
+/// Returns a fixture in which Alice has the `debug` role for an hour, and the IDs of her regular and elevated sessions.
+async fn sudo_fixture() -> (GatewayFixture, [String; 2]) {
+    let mut fixture = GatewayFixture::new().await;
+    let mut requester = sudo::test_user(&fixture.issuer, "alice", &["dev"]);
     let id = requester.request_role("debug").await;
-    alice.token = requester.request_token(&id).await.assert_issued()["pass"]
+    fixture.gateway_token = requester.request_token(&id).await.assert_issued()["pass"]
         .as_str()
         .unwrap()
         .to_owned();
-    let spec = alice.issuer.api_server.state().by_name[&id]["spec"].clone();
+    let spec = fixture.issuer.api_server.state().by_name[&id]["spec"].clone();
     (
-        alice,
+        fixture,
         ["asker", "terms"].map(|part| spec[part]["session"].as_str().unwrap().to_owned()),
     )
 }
 
 #[tokio::test]
 async fn adds_sudo_group_only_while_role_is_available() {
-    let (alice, _) = elevated().await;
-    let (_, sent) = alice.send_with_headers(&[]).await;
-    assert_eq!(sent["impersonate-group"], json!(["dev", "gatepass:sudo:debug"]));
+    let (fixture, _) = sudo_fixture().await;
+    let (_, upstream_headers) = fixture.list_pods(&[]).await;
+    assert_eq!(upstream_headers["impersonate-group"], json!(["dev", "gatepass:sudo:debug"]));
     let self_impersonation = [
         ("impersonate-user", "idp:alice"),
         ("impersonate-group", "gatepass:sudo:root"),
     ];
-    let (_, refusal) = alice.send_with_headers(&self_impersonation).await;
+    let (_, refusal) = fixture.list_pods(&self_impersonation).await;
     assert!(
         refusal["message"]
             .as_str()
@@ -701,53 +701,53 @@ async fn adds_sudo_group_only_while_role_is_available() {
             .contains("cannot impersonate `gatepass:"),
         "{refusal}"
     );
-    alice
+    fixture
         .issuer
         .reload(|yaml| yaml.replace("role: debug, for: [dev]", "role: debug, for: [dba]"));
-    assert_eq!(alice.send_with_headers(&[]).await.0, 401);
+    assert_eq!(fixture.list_pods(&[]).await.0, 401);
 }
 
 #[tokio::test]
 async fn revoking_either_session_ends_sudo() {
-    for which in 0..2 {
-        let (alice, sessions) = elevated().await;
-        alice
+    for index in 0..2 {
+        let (fixture, sessions) = sudo_fixture().await;
+        fixture
             .issuer
-            .revoke(Target::Session(sessions[which].clone()))
+            .revoke(Target::Session(sessions[index].clone()))
             .await;
-        assert_eq!(alice.send_with_headers(&[]).await.0, 403);
+        assert_eq!(fixture.list_pods(&[]).await.0, 403);
     }
 }
 
 #[tokio::test]
 async fn intercepts_only_service_account_reviews() {
-    let may = |resource: &Value| resource["verb"] != "impersonate" || resource["resource"] == "users";
+    let is_allowed = |resource: &Value| resource["verb"] != "impersonate" || resource["resource"] == "users";
     let review = async |Json(review): Json<Value>| match review["kind"] == "SubjectAccessReview" {
         true => StatusCode::CREATED,
         false => StatusCode::BAD_REQUEST,
     };
-    let alice =
-        GatewayFixture::in_front_of(|_| authorizing_api_server(may).route(REVIEWS, post(review))).await;
-    let rules = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
-    let as_user = async |user| alice.post(rules, &[("impersonate-user", user)], &json!({})).await;
-    let (status, sent) = as_user("bob").await;
-    assert_eq!((status, &sent["impersonate-user"]), (200, &json!(["bob"])));
-    assert_eq!(as_user("system:serviceaccount:a:b").await.0, 400);
-    for no_account in [
+    let fixture =
+        GatewayFixture::with_api_routes(|_| authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(review))).await;
+    let rules_review_path = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
+    let review_rules_as = async |user| fixture.post(rules_review_path, &[("impersonate-user", user)], &json!({})).await;
+    let (status, upstream_headers) = review_rules_as("bob").await;
+    assert_eq!((status, &upstream_headers["impersonate-user"]), (200, &json!(["bob"])));
+    assert_eq!(review_rules_as("system:serviceaccount:a:b").await.0, 400);
+    for malformed_account in [
         "system:serviceaccount::b",
         "system:serviceaccount:a:",
         "system:serviceaccount:a:b:c",
     ] {
-        assert_eq!(as_user(no_account).await.0, 403, "{no_account}");
+        assert_eq!(review_rules_as(malformed_account).await.0, 403, "{malformed_account}");
     }
     // With constrained impersonation, the API server accepts no groups for a service account.
-    let account = ("impersonate-user", "system:serviceaccount:build:runner");
+    let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
     for (headers, status) in [
-        (&[account][..], 201),
-        (&[account, ("impersonate-group", "dev")], 403),
+        (&[as_service_account][..], 201),
+        (&[as_service_account, ("impersonate-group", "dev")], 403),
     ] {
         assert_eq!(
-            alice.post(SELF_ACCESS_REVIEWS, headers, &json!({})).await.0,
+            fixture.post(SELF_ACCESS_REVIEWS, headers, &json!({})).await.0,
             status,
             "{headers:?}"
         );
@@ -761,23 +761,23 @@ async fn impersonation_review_times_out() {
         tokio::time::pause();
         std::future::pending::<()>().await;
     };
-    let alice =
-        GatewayFixture::in_front_of(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))).await;
+    let fixture =
+        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))).await;
     let started = tokio::time::Instant::now();
-    let outcome = alice
-        .response(Request::get("/api/v1/pods"), &[("impersonate-user", "bob")])
+    let response = fixture
+        .start_request(Request::get("/api/v1/pods"), &[("impersonate-user", "bob")])
         .await;
-    assert_eq!(outcome.status(), 503);
-    assert!(outcome.headers().contains_key("retry-after"));
+    assert_eq!(response.status(), 503);
+    assert!(response.headers().contains_key("retry-after"));
     assert!(
         started.elapsed().as_secs() < 60,
-        "the gateway has no deadline of its own"
+        "the gateway must time out the review"
     );
 }
 
 #[tokio::test]
 async fn sends_retry_after_only_when_retry_is_safe() {
-    let alice = GatewayFixture::in_front_of(|_| {
+    let fixture = GatewayFixture::with_api_routes(|_| {
         let disconnects = async || -> () { panic!("the API server closes the connection") };
         let routes = Router::new().route("/api/v1/pods", get(disconnects).post(disconnects));
         routes.route(
@@ -786,92 +786,92 @@ async fn sends_retry_after_only_when_retry_is_safe() {
         )
     })
     .await;
-    for (method, may_be_repeated) in [("GET", true), ("POST", false)] {
-        let outcome = alice
-            .response(Request::get("/api/v1/pods").method(method), &[])
+    for (method, is_retry_safe) in [("GET", true), ("POST", false)] {
+        let response = fixture
+            .start_request(Request::get("/api/v1/pods").method(method), &[])
             .await;
-        let has_retry_after = outcome.headers().contains_key("retry-after");
+        let has_retry_after = response.headers().contains_key("retry-after");
         assert_eq!(
-            (outcome.status().as_u16(), has_retry_after),
-            (503, may_be_repeated),
+            (response.status().as_u16(), has_retry_after),
+            (503, is_retry_safe),
             "{method}"
         );
     }
     // A failed impersonation review is an outage, not a denial.
     assert_eq!(
-        alice.send_with_headers(&[("impersonate-user", "bob")]).await.0,
+        fixture.list_pods(&[("impersonate-user", "bob")]).await.0,
         503
     );
 }
 
 #[tokio::test]
 async fn strips_hop_by_hop_response_headers() {
-    let outcome = async || [("keep-alive", "timeout=5"), ("audit-id", "1")];
-    let alice = GatewayFixture::in_front_of(|_| Router::new().route("/api", get(outcome))).await;
-    let outcome = alice.response(Request::get("/api"), &[]).await;
-    let is_forwarded = ["keep-alive", "audit-id"].map(|name| outcome.headers().contains_key(name));
+    let handler = async || [("keep-alive", "timeout=5"), ("audit-id", "1")];
+    let fixture = GatewayFixture::with_api_routes(|_| Router::new().route("/api", get(handler))).await;
+    let response = fixture.start_request(Request::get("/api"), &[]).await;
+    let is_forwarded = ["keep-alive", "audit-id"].map(|name| response.headers().contains_key(name));
     assert_eq!(is_forwarded, [false, true]);
 }
 
 #[tokio::test]
 async fn suggests_sudo_to_eligible_users_on_403() {
-    let sudo_hint = async |alice: &GatewayFixture, headers: &[(&str, &str)]| {
-        let outcome = alice.response(Request::get("/api"), headers).await;
-        let warning = outcome.headers().get("warning");
+    let sudo_hint = async |fixture: &GatewayFixture, headers: &[(&str, &str)]| {
+        let response = fixture.start_request(Request::get("/api"), headers).await;
+        let warning = response.headers().get("warning");
         warning.map(|warning| warning.to_str().unwrap().to_owned())
     };
-    let (alice, forbidden) = (
-        GatewayFixture::in_front_of(|_| authorizing_api_server(|_| true)).await,
+    let (fixture, force_403) = (
+        GatewayFixture::with_api_routes(|_| authorizing_api_server(|_| true)).await,
         ("x-status", "403"),
     );
     assert!(
-        sudo_hint(&alice, &[forbidden])
+        sudo_hint(&fixture, &[force_403])
             .await
             .unwrap()
             .contains("sudo --role admin|root|debug|lax --reason")
     );
-    assert_eq!(sudo_hint(&alice, &[]).await, None);
+    assert_eq!(sudo_hint(&fixture, &[]).await, None);
     assert_eq!(
-        sudo_hint(&alice, &[forbidden, ("impersonate-user", "bob")]).await,
+        sudo_hint(&fixture, &[force_403, ("impersonate-user", "bob")]).await,
         None
     );
     assert_eq!(
-        sudo_hint(&delegation::with_delegation(alice).await, &[forbidden]).await,
+        sudo_hint(&delegation::with_delegation(fixture).await, &[force_403]).await,
         None
     );
-    let with_roles = async |roles| {
+    let hint_with_roles = async |roles| {
         let issuer = TestIssuer::configured(|yaml| format!("{yaml}gateway: {{}}\nsudo: [{roles}]\n"));
         sudo_hint(
             &GatewayFixture::with_issuer(issuer, |_| Router::new()).await,
-            &[forbidden],
+            &[force_403],
         )
         .await
     };
     assert!(
-        with_roles("{role: only, for: [dev]}")
+        hint_with_roles("{role: only, for: [dev]}")
             .await
             .unwrap()
             .contains("sudo --reason")
     );
-    assert_eq!(with_roles("").await, None);
+    assert_eq!(hint_with_roles("").await, None);
 }
 
 #[tokio::test]
 async fn browser_token_expires() {
-    let alice = GatewayFixture::with_issuer(browser::issuer(), |_| Router::new()).await;
-    let gateway_token = browser::log_in(&alice.issuer, "one", json!({}), None)
+    let fixture = GatewayFixture::with_issuer(browser::issuer(), |_| Router::new()).await;
+    let gateway_token = browser::log_in(&fixture.issuer, "one", json!({}), None)
         .await
         .unwrap();
     let mut headers = HeaderMap::new();
     cookie::set_token(&mut headers, &gateway_token);
     let cookie = headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
     let is_authenticated = |seconds| {
-        alice.issuer.advance_clock(seconds);
+        fixture.issuer.set_clock_offset(seconds);
         let request = Request::get("/api").header("cookie", cookie);
         let request = request.extension(Connection::new(None, None, CancelHandle::default()));
         let request = request.extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
         let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
-        alice
+        fixture
             .gateway
             .authenticate(headers, extensions, CredentialSource::Cookie)
             .is_ok()
@@ -881,19 +881,19 @@ async fn browser_token_expires() {
 
 #[tokio::test]
 async fn enforces_authenticated_connection_limit() {
-    let alice = GatewayFixture::new().await;
+    let fixture = GatewayFixture::new().await;
     let authenticates = |connection: &Connection| {
-        let request = Request::get("/api").header("authorization", format!("Bearer {}", alice.token));
+        let request = Request::get("/api").header("authorization", format!("Bearer {}", fixture.gateway_token));
         let request = request
             .extension(connection.clone())
             .extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
         let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
-        alice
+        fixture
             .gateway
             .authenticate(headers, extensions, CredentialSource::Token)
             .is_ok()
     };
-    let [one_more, all @ ..] = [(); SLOTS + 1].map(|()| connection_with_key(Some(&alice.key)));
-    assert!(all.iter().chain(&all).all(authenticates));
-    assert!(!authenticates(&one_more));
+    let [excess_connection, connections @ ..] = [(); MAX_CONNECTIONS + 1].map(|()| connection_with_key(Some(&fixture.key_id)));
+    assert!(connections.iter().chain(&connections).all(authenticates));
+    assert!(!authenticates(&excess_connection));
 }

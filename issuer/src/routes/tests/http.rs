@@ -48,7 +48,7 @@ async fn landing_page_escapes_configured_strings() {
         yaml.replace("name: \"demo\"", "name: '<b>&'")
             .replace("# download: https://…", url)
     });
-    let exchange_request = async |method| {
+    let fetch_page = async |method| {
         let request = Request::builder().method(method).uri("/").body(Body::empty());
         let response = issuer.send(request.unwrap()).await;
         assert_eq!(response.status(), StatusCode::OK);
@@ -61,34 +61,34 @@ async fn landing_page_escapes_configured_strings() {
         let body = response.into_body().collect().await.unwrap().to_bytes();
         String::from_utf8(body.to_vec()).unwrap()
     };
-    let page = exchange_request(Method::GET).await;
+    let page = fetch_page(Method::GET).await;
     assert!(
         page.contains("<h1>&lt;b&gt;&amp;</h1>") && page.contains("href=\"https://x.test/"),
         "{page}"
     );
     assert!(!page.contains("<script") && !page.contains("<b>"), "{page}");
-    assert_eq!(exchange_request(Method::HEAD).await, "");
+    assert_eq!(fetch_page(Method::HEAD).await, "");
 }
 
 #[tokio::test]
 async fn drains_body_of_rate_limited_request() {
     let connection = Connection::new(None, None, CancelHandle::default());
-    let _reading = connection.lock_body().await;
-    let mut waiting = Vec::new();
+    let _body_permit = connection.lock_body().await;
+    let mut waiters = Vec::new();
     loop {
-        let mut next = Box::pin(connection.lock_body());
-        if (&mut next).now_or_never().is_some() {
+        let mut waiter = Box::pin(connection.lock_body());
+        if (&mut waiter).now_or_never().is_some() {
             break;
         }
-        waiting.push(next);
+        waiters.push(waiter);
     }
     let is_read = Arc::new(AtomicBool::new(false));
-    let read = Arc::clone(&is_read);
-    let part = async move {
-        read.store(true, Ordering::Relaxed);
+    let is_read_clone = Arc::clone(&is_read);
+    let chunk = async move {
+        is_read_clone.store(true, Ordering::Relaxed);
         Ok::<_, std::convert::Infallible>("x")
     };
-    let body = Body::from_stream(futures_util::stream::once(part));
+    let body = Body::from_stream(futures_util::stream::once(chunk));
     let mut request = post(Some("application/json"), body);
     request.extensions_mut().insert(connection.clone());
     send(request).await.assert_refused(429, "rate_limited");
@@ -164,15 +164,15 @@ async fn oversized_request_receives_413() {
         limits,
         std::future::pending(),
     ));
-    let (limit, long) = (" ".repeat(256 * 1024), " ".repeat(2 * 1024 * 1024));
-    for (rest, status) in [
-        (format!("Content-Length: {}\r\n\r\n{long}", long.len()), "413"),
+    let (max_body, oversized_body) = (" ".repeat(256 * 1024), " ".repeat(2 * 1024 * 1024));
+    for (framed_body, status) in [
+        (format!("Content-Length: {}\r\n\r\n{oversized_body}", oversized_body.len()), "413"),
         (
-            format!("Transfer-Encoding: chunked\r\n\r\n40000\r\n{limit}\r\n1\r\n \r\n0\r\n\r\n"),
+            format!("Transfer-Encoding: chunked\r\n\r\n40000\r\n{max_body}\r\n1\r\n \r\n0\r\n\r\n"),
             "413",
         ),
         (
-            format!("Transfer-Encoding: chunked\r\n\r\n40000\r\n{limit}\r\n0\r\n\r\n"),
+            format!("Transfer-Encoding: chunked\r\n\r\n40000\r\n{max_body}\r\n0\r\n\r\n"),
             "401",
         ),
     ] {
@@ -182,16 +182,16 @@ async fn oversized_request_receives_413() {
         socket.set_send_buffer_size(64 * 1024).unwrap();
         let mut stream = socket.connect(address).await.unwrap();
         stream
-            .write_all(format!("{head}{rest}").as_bytes())
+            .write_all(format!("{head}{framed_body}").as_bytes())
             .await
             .unwrap();
-        let mut outcome = String::new();
-        stream.read_to_string(&mut outcome).await.unwrap();
-        assert!(outcome.starts_with(&format!("HTTP/1.1 {status} ")), "{outcome}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
         assert_eq!(
-            outcome.contains(r#""code":"too_large""#),
+            response.contains(r#""code":"too_large""#),
             status == "413",
-            "{outcome}"
+            "{response}"
         );
     }
 }
@@ -249,11 +249,11 @@ async fn serves_connection_details_for_setup() {
             .unwrap();
         (status, String::from_utf8(body.to_vec()).unwrap())
     };
-    let public = TestIssuer::configured(|yaml| {
+    let issuer_without_serving_ca = TestIssuer::configured(|yaml| {
         yaml.replace("authority: serving-ca.crt", "certificate: webhooks.crt")
             .replace("serving-ca.key", "webhooks.key")
     });
-    let (status, _) = get(&public, "/v1/authority").await;
+    let (status, _) = get(&issuer_without_serving_ca, "/v1/authority").await;
     assert_eq!(status, StatusCode::NOT_FOUND);
 
     let issuer = TestIssuer::configured(|yaml| {

@@ -41,7 +41,7 @@ fn assert_logged_out(response: &Outcome) {
 }
 
 /// Asserts that the logout is refused and that nothing was revoked.
-async fn refused(request: ExchangeRequest, status: u16, code: &str) {
+async fn assert_logout_refused(request: ExchangeRequest, status: u16, code: &str) {
     let issuer = TestIssuer::new();
     issuer
         .post_to(PATH, &logout_request(request))
@@ -51,7 +51,7 @@ async fn refused(request: ExchangeRequest, status: u16, code: &str) {
 }
 
 /// Returns a distinct session ID of `subject` for each `number`.
-fn session_of(subject: &str, number: usize) -> String {
+fn session_id(subject: &str, number: usize) -> String {
     format!(
         "{}-{}",
         subject_id(ISSUER, subject),
@@ -59,10 +59,10 @@ fn session_of(subject: &str, number: usize) -> String {
     )
 }
 
-fn revoke_delegation_request(lent: &str) -> ExchangeRequest {
+fn revoke_delegation_request(delegation_id: &str) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
     request.raw_body =
-        Some(json!({"token": IDP.sign(request.alg, &request.claims), "lent": lent}).to_string());
+        Some(json!({"token": IDP.sign(request.alg, &request.claims), "lent": delegation_id}).to_string());
     request
 }
 
@@ -79,11 +79,11 @@ async fn log_out(issuer: &TestIssuer, session: String, login_time: i64) -> bool 
 
 #[tokio::test]
 async fn users_revoke_only_their_own_delegations() {
-    let (issuer, lent) = (TestIssuer::new(), session_of("subject-1", 0));
-    assert_logged_out(&issuer.post_to(PATH, &revoke_delegation_request(&lent)).await);
-    assert_eq!(issuer.revoked()[0].spec.target, Target::Session(lent));
-    refused(
-        revoke_delegation_request(&session_of("subject-2", 0)),
+    let (issuer, delegation_id) = (TestIssuer::new(), session_id("subject-1", 0));
+    assert_logged_out(&issuer.post_to(PATH, &revoke_delegation_request(&delegation_id)).await);
+    assert_eq!(issuer.revoked()[0].spec.target, Target::Session(delegation_id));
+    assert_logout_refused(
+        revoke_delegation_request(&session_id("subject-2", 0)),
         403,
         "not_permitted",
     )
@@ -92,9 +92,9 @@ async fn users_revoke_only_their_own_delegations() {
 
 #[tokio::test]
 async fn rejects_malformed_delegation_id() {
-    let own = subject_id(ISSUER, "subject-1");
-    for lent in [format!("{own}-/"), format!("{own}-"), own] {
-        refused(revoke_delegation_request(&lent), 400, "malformed_request").await;
+    let own_subject_id = subject_id(ISSUER, "subject-1");
+    for delegation_id in [format!("{own_subject_id}-/"), format!("{own_subject_id}-"), own_subject_id] {
+        assert_logout_refused(revoke_delegation_request(&delegation_id), 400, "malformed_request").await;
     }
 }
 
@@ -102,16 +102,16 @@ async fn rejects_malformed_delegation_id() {
 async fn delegation_limit_does_not_block_login_or_logout() {
     let issuer = TestIssuer::new();
     for number in 1..MAX_REVOKED_TOKENS {
-        assert!(log_out(&issuer, session_of("subject-1", number), NOW).await);
+        assert!(log_out(&issuer, session_id("subject-1", number), NOW).await);
     }
-    let last = revoke_delegation_request(&session_of("subject-1", 0));
-    assert_logged_out(&issuer.post_to(PATH, &last).await);
-    let one_more = revoke_delegation_request(&session_of("subject-1", MAX_REVOKED_TOKENS));
+    let last_allowed = revoke_delegation_request(&session_id("subject-1", 0));
+    assert_logged_out(&issuer.post_to(PATH, &last_allowed).await);
+    let over_limit = revoke_delegation_request(&session_id("subject-1", MAX_REVOKED_TOKENS));
     issuer
-        .post_to(PATH, &one_more)
+        .post_to(PATH, &over_limit)
         .await
         .assert_refused(403, "not_permitted");
-    assert_logged_out(&issuer.post_to(PATH, &last).await);
+    assert_logged_out(&issuer.post_to(PATH, &last_allowed).await);
     assert_eq!(issuer.revoked().len(), MAX_REVOKED_TOKENS);
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     assert_logged_out(
@@ -127,8 +127,8 @@ async fn enforces_logout_limit_across_replicas() {
     let app = &mut replica.app;
     app.store = Arc::new(issuer.api_server.store(&app.revocations, Arc::clone(&app.clock)));
     // These revocations have already expired, but they count against the limit until the periodic cleanup deletes them.
-    let log_out_old = |number| log_out(&issuer, session_of("subject-1", number), NOW - 13 * 3600);
-    futures_util::future::join_all((0..MAX_REVOKED_SESSIONS + 50).map(log_out_old)).await;
+    let log_out_expired = |number| log_out(&issuer, session_id("subject-1", number), NOW - 13 * 3600);
+    futures_util::future::join_all((0..MAX_REVOKED_SESSIONS + 50).map(log_out_expired)).await;
     assert_eq!(issuer.revoked().len(), MAX_REVOKED_SESSIONS);
     let _never_returns =
         tokio::time::timeout(Duration::from_secs(5), Arc::clone(&app.store).watch_forever()).await;
@@ -136,8 +136,8 @@ async fn enforces_logout_limit_across_replicas() {
         .post_to(PATH, &logout_request(ExchangeRequest::new()))
         .await;
     response.assert_refused(403, "not_permitted");
-    for other in ["subject-2", "subject-3", "subject-4"] {
-        assert!(log_out(&replica, session_of(other, 0), NOW).await);
+    for subject in ["subject-2", "subject-3", "subject-4"] {
+        assert!(log_out(&replica, session_id(subject, 0), NOW).await);
     }
 }
 
@@ -193,9 +193,9 @@ async fn logout_is_idempotent() {
     let issuer = TestIssuer::new();
     let request = logout_request(ExchangeRequest::new());
     assert_logged_out(&issuer.post_to(PATH, &request).await);
-    let written = issuer.api_server.state().version;
+    let version = issuer.api_server.state().version;
     assert_logged_out(&issuer.post_to(PATH, &request).await);
-    assert_eq!(issuer.api_server.state().version, written);
+    assert_eq!(issuer.api_server.state().version, version);
     assert_eq!(issuer.revoked().len(), 1);
 }
 
@@ -232,12 +232,12 @@ async fn sweeps_expired_revocations() {
             .await,
     );
     let watch_task = tokio::spawn(Arc::clone(&issuer.app.store).watch_forever());
-    let minutes = async |n: u64| tokio::time::sleep(Duration::from_secs(60 * n)).await;
+    let sleep_minutes = async |n: u64| tokio::time::sleep(Duration::from_secs(60 * n)).await;
     // The webhook accepts a session marker for 30 s past its expiry, so the revocation must last that long too.
-    for (time, count) in [(0, 1), (12 * 3600 + 29, 1), (12 * 3600 + 30, 0)] {
-        issuer.clock.store(NOW + time, Ordering::Relaxed);
-        minutes(3).await;
-        assert_eq!(issuer.revoked().len(), count, "{time}");
+    for (elapsed, count) in [(0, 1), (12 * 3600 + 29, 1), (12 * 3600 + 30, 0)] {
+        issuer.clock.store(NOW + elapsed, Ordering::Relaxed);
+        sleep_minutes(3).await;
+        assert_eq!(issuer.revoked().len(), count, "{elapsed}");
     }
     watch_task.abort();
 }
@@ -264,14 +264,14 @@ async fn rejects_stolen_token() {
         claims: victim.claims,
         ..ExchangeRequest::new()
     };
-    refused(attacker, 401, "binding_mismatch").await;
+    assert_logout_refused(attacker, 401, "binding_mismatch").await;
 }
 
 #[tokio::test]
 async fn validates_token_like_login_token() {
-    let forged = OTHER_IDP.sign("ES256", &ExchangeRequest::new().claims);
-    refused(ExchangeRequest::with_token(forged), 401, "bad_signature").await;
-    refused(
+    let forged_token = OTHER_IDP.sign("ES256", &ExchangeRequest::new().claims);
+    assert_logout_refused(ExchangeRequest::with_token(forged_token), 401, "bad_signature").await;
+    assert_logout_refused(
         ExchangeRequest::with_claims(json!({"typ": "Bearer"})),
         401,
         "not_an_id_token",
@@ -281,9 +281,9 @@ async fn validates_token_like_login_token() {
 
 #[tokio::test]
 async fn rejects_proof_for_other_url() {
-    let for_another = json!({"htu": format!("{URL}/v1/certificates")});
-    refused(
-        ExchangeRequest::with_proof_claims(for_another),
+    let proof_claims = json!({"htu": format!("{URL}/v1/certificates")});
+    assert_logout_refused(
+        ExchangeRequest::with_proof_claims(proof_claims),
         401,
         "proof_wrong_url",
     )
@@ -299,13 +299,13 @@ async fn rejects_malformed_body() {
         json!({"token": "a", "reason": "b"}),
         json!([]),
     ] {
-        refused(with_body(body), 400, "malformed_request").await;
+        assert_logout_refused(with_body(body), 400, "malformed_request").await;
     }
-    let twice = ExchangeRequest {
+    let duplicate_member = ExchangeRequest {
         raw_body: Some(r#"{"token": "a", "token": "b"}"#.into()),
         ..ExchangeRequest::new()
     };
-    refused(twice, 400, "malformed_request").await;
+    assert_logout_refused(duplicate_member, 400, "malformed_request").await;
 }
 
 #[tokio::test]

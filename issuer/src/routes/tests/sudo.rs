@@ -13,7 +13,7 @@ use gatepass_core::policy::sudo::{Error, StepUpError};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::token::id_token;
 
-use super::gateway::csr_key;
+use super::gateway::csr_key_id;
 use super::*;
 
 pub(super) const ROLES: &str = r"
@@ -35,7 +35,7 @@ pub(super) struct TestUser<'a> {
     issuer: &'a TestIssuer,
     session: ExchangeRequest,
     /// Merged into the claims of the user's next re-authentication.
-    new_login: Value,
+    step_up_claims: Value,
 }
 
 pub(super) fn test_user<'a>(issuer: &'a TestIssuer, name: &str, groups: &[&str]) -> TestUser<'a> {
@@ -44,7 +44,7 @@ pub(super) fn test_user<'a>(issuer: &'a TestIssuer, name: &str, groups: &[&str])
     TestUser {
         issuer,
         session,
-        new_login: json!({}),
+        step_up_claims: json!({}),
     }
 }
 
@@ -56,7 +56,7 @@ fn alice_and_bob(issuer: &TestIssuer) -> (TestUser<'_>, TestUser<'_>) {
 }
 
 fn role_request(changes: Value) -> Value {
-    let mut role_request = json!({"role": "admin", "reason": "INC-42", "key": csr_key()});
+    let mut role_request = json!({"role": "admin", "reason": "INC-42", "key": csr_key_id()});
     merge(&mut role_request, &changes);
     json!({"ask": role_request})
 }
@@ -76,23 +76,23 @@ impl TestUser<'_> {
         self.issuer.post_to(path, &self.session).await
     }
 
-    async fn call(&mut self, action: &Value) -> Outcome {
+    async fn send_action(&mut self, action: &Value) -> Outcome {
         self.send("/v1/sudo", json!({"csr": null, "action": action}))
             .await
     }
 
-    /// Returns the claims of an ID token whose nonce confirms the role request in `shown`.
-    fn confirming(&self, shown: &Value) -> Value {
-        let terms: Terms = serde_json::from_value(shown.clone()).unwrap();
+    /// Returns the claims of an ID token whose nonce confirms the role request in `terms_json`.
+    fn confirmation_claims(&self, terms_json: &Value) -> Value {
+        let terms: Terms = serde_json::from_value(terms_json.clone()).unwrap();
         let nonce = digest(&SHA256, terms.preimage(self.issuer.cluster_id()).as_bytes());
         let mut claims = self.session.claims.clone();
-        let new = json!({"nonce": BASE64URL_NOPAD.encode(nonce.as_ref()), "acr": "phr", "auth_time": claims["iat"]});
-        merge(&mut claims, &new);
-        merge(&mut claims, &self.new_login);
+        let login_claims = json!({"nonce": BASE64URL_NOPAD.encode(nonce.as_ref()), "acr": "phr", "auth_time": claims["iat"]});
+        merge(&mut claims, &login_claims);
+        merge(&mut claims, &self.step_up_claims);
         claims
     }
 
-    async fn call_with(&mut self, action: &Value, token: &str) -> Outcome {
+    async fn send_confirmation(&mut self, action: &Value, token: &str) -> Outcome {
         self.send(
             "/v1/sudo",
             json!({"csr": null, "action": action, "confirmation": token}),
@@ -101,23 +101,23 @@ impl TestUser<'_> {
     }
 
     /// Performs an action in two calls: the first returns the request's terms, and the second confirms them with a new ID token.
-    async fn confirm(&mut self, action: &Value) -> Outcome {
-        let shown = self.call(action).await;
-        if shown.status != StatusCode::OK {
-            return shown;
+    async fn send_and_confirm(&mut self, action: &Value) -> Outcome {
+        let terms_response = self.send_action(action).await;
+        if terms_response.status != StatusCode::OK {
+            return terms_response;
         }
-        self.call_with(action, &IDP.sign("ES256", &self.confirming(&shown.body)))
+        self.send_confirmation(action, &IDP.sign("ES256", &self.confirmation_claims(&terms_response.body)))
             .await
     }
 
     /// Requests a role and returns the request's ID.
     pub(super) async fn request_role(&mut self, role: &str) -> String {
-        let body = self.confirm(&role_request(json!({"role": role}))).await.body;
+        let body = self.send_and_confirm(&role_request(json!({"role": role}))).await.body;
         body["id"].as_str().unwrap_or_else(|| panic!("{body}")).to_owned()
     }
 
     pub(super) async fn approve(&mut self, id: &str) -> Outcome {
-        self.confirm(&json!({"approve": id})).await
+        self.send_and_confirm(&json!({"approve": id})).await
     }
 
     pub(super) async fn request_token(&mut self, id: &str) -> Outcome {
@@ -140,13 +140,14 @@ impl Outcome {
     }
 
     #[track_caller]
-    fn is(&self, state: &str) {
+    fn assert_state(&self, state: &str) {
         assert_eq!(self.body["state"], state, "{}", self.body);
     }
 }
 
 impl TestIssuer {
-    pub(super) fn advance_clock(&self, seconds: i64) {
+    /// Sets the clock to `NOW + seconds`, and marks the revocation cache as synced at that time.
+    pub(super) fn set_clock_offset(&self, seconds: i64) {
         self.clock.store(NOW + seconds, Ordering::Relaxed);
         self.app.revocations.mark_synced(NOW + seconds);
     }
@@ -162,10 +163,10 @@ async fn grant_expiry_is_fixed_at_approval() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("admin").await;
-    issuer.advance_clock(3000);
-    bob.approve(&id).await.is("granted");
-    for later in [3000, 4000] {
-        issuer.advance_clock(later);
+    issuer.set_clock_offset(3000);
+    bob.approve(&id).await.assert_state("granted");
+    for offset in [3000, 4000] {
+        issuer.set_clock_offset(offset);
         // Alice's ID tokens are valid for two minutes, as GitLab's are.
         assert_eq!(
             alice.request_token(&id).await.assert_issued()["notAfter"],
@@ -175,7 +176,7 @@ async fn grant_expiry_is_fixed_at_approval() {
             .await
             .assert_denied(Error::WrongState(State::Granted));
     }
-    issuer.advance_clock(4800);
+    issuer.set_clock_offset(4800);
     alice
         .request_token(&id)
         .await
@@ -186,17 +187,17 @@ async fn grant_expiry_is_fixed_at_approval() {
 async fn issues_no_token_unless_granted() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    let (denied, late) = (
+    let (denied_id, expired_id) = (
         alice.request_role("admin").await,
         alice.request_role("root").await,
     );
     alice
-        .request_token(&denied)
+        .request_token(&denied_id)
         .await
         .assert_denied(Error::WrongState(State::Waiting));
-    bob.call(&json!({"deny": denied})).await.is("denied");
-    issuer.advance_clock(3600);
-    for (id, state) in [(denied, State::Denied), (late, State::Expired)] {
+    bob.send_action(&json!({"deny": denied_id})).await.assert_state("denied");
+    issuer.set_clock_offset(3600);
+    for (id, state) in [(denied_id, State::Denied), (expired_id, State::Expired)] {
         bob.approve(&id).await.assert_denied(Error::WrongState(state));
         alice
             .request_token(&id)
@@ -209,7 +210,7 @@ async fn issues_no_token_unless_granted() {
 async fn rejects_request_outside_role_limits() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    bob.confirm(&role_request(json!({})))
+    bob.send_and_confirm(&role_request(json!({})))
         .await
         .assert_denied(Error::NotEligible);
     let ambiguous = || Error::AmbiguousRole(["admin", "root", "debug", "lax"].map(String::from).into());
@@ -230,7 +231,7 @@ async fn rejects_request_outside_role_limits() {
         (json!({"role": "debug", "reason": ""}), Error::InvalidReason),
     ] {
         alice
-            .confirm(&role_request(changes))
+            .send_and_confirm(&role_request(changes))
             .await
             .assert_denied(expected);
     }
@@ -241,16 +242,16 @@ async fn rejects_request_outside_role_limits() {
 async fn stores_nothing_before_reauthentication() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    let draft = alice.call(&role_request(json!({"role": "debug"}))).await.body;
+    let draft = alice.send_action(&role_request(json!({"role": "debug"}))).await.body;
     assert_eq!(draft["login"], json!({"max_age": "300"}));
     alice
         .request_token(draft["id"].as_str().unwrap())
         .await
         .assert_denied(Error::NotFound);
     let id = alice.request_role("admin").await;
-    let shown = bob.call(&json!({"approve": id})).await.body;
+    let terms = bob.send_action(&json!({"approve": id})).await.body;
     assert_eq!(
-        shown["login"],
+        terms["login"],
         json!({"acr_values": "phr", "max_age": "120", "prompt": "login"})
     );
     alice
@@ -265,7 +266,7 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("admin").await;
     let request = role_request(json!({"reason": "INC-43"}));
-    for (user, action, oldest, not_in_group) in [
+    for (user, action, max_auth_age, group_error) in [
         (&mut alice, request, 600, Error::NotEligible),
         (&mut bob, json!({"approve": id}), 300, Error::NotAnApprover),
     ] {
@@ -276,8 +277,8 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
             ),
             (json!({"acr": null}), insufficient_acr(&["phr"], &[])),
             (
-                json!({"auth_time": NOW - oldest - 1}),
-                StepUpError::TooOld(oldest + 1).into(),
+                json!({"auth_time": NOW - max_auth_age - 1}),
+                StepUpError::TooOld(max_auth_age + 1).into(),
             ),
             (json!({"auth_time": null}), StepUpError::MissingAuthTime.into()),
             (json!({"sub": "mallory"}), StepUpError::OtherAccount.into()),
@@ -294,18 +295,18 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
                 json!({"exp": NOW - 30}),
                 StepUpError::Token(id_token::Error::Expired(30)).into(),
             ),
-            (json!({"groups": []}), not_in_group.into()),
+            (json!({"groups": []}), group_error.into()),
         ] {
-            user.new_login = claims;
-            user.confirm(&action).await.assert_denied(expected);
+            user.step_up_claims = claims;
+            user.send_and_confirm(&action).await.assert_denied(expected);
         }
-        user.new_login = json!({"auth_time": NOW - oldest});
-        let shown = user.call(&action).await.body;
-        let forged = OTHER_IDP.sign("ES256", &user.confirming(&shown));
-        user.call_with(&action, &forged)
+        user.step_up_claims = json!({"auth_time": NOW - max_auth_age});
+        let terms = user.send_action(&action).await.body;
+        let forged = OTHER_IDP.sign("ES256", &user.confirmation_claims(&terms));
+        user.send_confirmation(&action, &forged)
             .await
             .assert_denied(StepUpError::Token(id_token::Error::BadSignature));
-        assert_eq!(user.confirm(&action).await.status, StatusCode::OK);
+        assert_eq!(user.send_and_confirm(&action).await.status, StatusCode::OK);
     }
 }
 
@@ -319,7 +320,7 @@ async fn accepts_provider_variations_in_confirmation() {
     ] {
         let issuer = issuer();
         let mut alice = TestUser {
-            new_login: claims,
+            step_up_claims: claims,
             ..test_user(&issuer, "alice", &["dev"])
         };
         let id = alice.request_role(role).await;
@@ -332,13 +333,13 @@ async fn any_listed_acr_is_accepted() {
     let issuer = TestIssuer::configured(|yaml| yaml + &ROLES.replace("acr: phr", "acr: [mfa, user]"));
     let mut alice = test_user(&issuer, "alice", &["dev"]);
     let request = role_request(json!({}));
-    assert_eq!(alice.call(&request).await.body["login"]["acr_values"], "mfa");
+    assert_eq!(alice.send_action(&request).await.body["login"]["acr_values"], "mfa");
     alice
-        .confirm(&request)
+        .send_and_confirm(&request)
         .await
         .assert_denied(insufficient_acr(&["mfa", "user"], &["phr"]));
-    alice.new_login = json!({"amr": ["user"]});
-    alice.confirm(&request).await.is("waiting");
+    alice.step_up_claims = json!({"amr": ["user"]});
+    alice.send_and_confirm(&request).await.assert_state("waiting");
 }
 
 #[tokio::test]
@@ -346,13 +347,13 @@ async fn approval_is_bound_to_displayed_terms() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let approve = json!({"approve": alice.request_role("admin").await});
-    let others =
+    let changed_terms =
         json!({"user": "idp:carol", "session": "a-b", "role": "debug", "reason": "INC-1", "seconds": 60});
-    for (name, other) in others.as_object().unwrap() {
-        let mut shown = bob.call(&approve).await.body;
-        shown[name] = other.clone();
-        let token = IDP.sign("ES256", &bob.confirming(&shown));
-        bob.call_with(&approve, &token)
+    for (name, value) in changed_terms.as_object().unwrap() {
+        let mut terms = bob.send_action(&approve).await.body;
+        terms[name] = value.clone();
+        let token = IDP.sign("ES256", &bob.confirmation_claims(&terms));
+        bob.send_confirmation(&approve, &token)
             .await
             .assert_denied(StepUpError::NonceMismatch);
     }
@@ -362,14 +363,14 @@ async fn approval_is_bound_to_displayed_terms() {
 async fn rejects_self_approval() {
     let issuer = issuer();
     let id = test_user(&issuer, "alice", &["dev"]).request_role("admin").await;
-    for changed in [
+    for changed_claims in [
         json!({}),
         json!({"preferred_username": "alicia"}),
         json!({"sub": "at-another-client"}),
     ] {
-        let mut again = test_user(&issuer, "alice", &["oncall"]);
-        merge(&mut again.session.claims, &changed);
-        again.approve(&id).await.assert_denied(Error::SelfApproval);
+        let mut alice_as_approver = test_user(&issuer, "alice", &["oncall"]);
+        merge(&mut alice_as_approver.session.claims, &changed_claims);
+        alice_as_approver.approve(&id).await.assert_denied(Error::SelfApproval);
     }
 }
 
@@ -381,23 +382,23 @@ async fn outsiders_cannot_access_request() {
     let mut mallory = test_user(&issuer, "mallory", &["dev"]);
     mallory.approve(&id).await.assert_denied(Error::NotAnApprover);
     mallory
-        .call(&json!({"deny": id}))
+        .send_action(&json!({"deny": id}))
         .await
         .assert_denied(Error::NotAnApprover);
-    let for_other_terms = issuer.app.config.load().cluster.encode_with_mac(
+    let other_ticket = issuer.app.config.load().cluster.encode_with_mac(
         gatepass_core::token::marker::MacDomain::SudoTicket,
         &(&id, "her-session"),
     );
     mallory
-        .send("/v1/sudo/wait", json!({"ticket": for_other_terms}))
+        .send("/v1/sudo/wait", json!({"ticket": other_ticket}))
         .await
         .assert_denied(Error::NotFound);
     mallory
         .send("/v1/sudo/wait", json!({"ticket": id}))
         .await
         .assert_denied(Error::NotFound);
-    assert_eq!(mallory.call(&json!("list")).await.body, json!([]));
-    assert_eq!(bob.call(&json!("list")).await.body[0]["id"], id);
+    assert_eq!(mallory.send_action(&json!("list")).await.body, json!([]));
+    assert_eq!(bob.send_action(&json!("list")).await.body[0]["id"], id);
     issuer.api_server.requests();
     mallory
         .approve("../revocations/x")
@@ -411,16 +412,16 @@ async fn requires_two_distinct_approvers() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("root").await;
-    bob.approve(&id).await.is("waiting");
+    bob.approve(&id).await.assert_state("waiting");
     test_user(&issuer, "bob", &["oncall"])
         .approve(&id)
         .await
-        .is("waiting");
+        .assert_state("waiting");
     issuer.api_server.state().conflicts = 1;
     test_user(&issuer, "carol", &["oncall"])
         .approve(&id)
         .await
-        .is("granted");
+        .assert_state("granted");
     alice.request_token(&id).await.assert_issued();
 }
 
@@ -450,8 +451,8 @@ async fn rechecks_policy_at_issuance() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("admin").await;
-    bob.approve(&id).await.is("granted");
-    for (from, to, expected) in [
+    bob.approve(&id).await.assert_state("granted");
+    for (old_text, new_text, expected) in [
         ("by: [oncall]", "by: [security]", Error::ApprovalInvalidated),
         (
             "by: [oncall]",
@@ -460,7 +461,7 @@ async fn rechecks_policy_at_issuance() {
         ),
         ("role: admin", "role: admin, longest: 5m", Error::TooLong(300)),
     ] {
-        issuer.reload(|yaml| yaml.replacen(from, to, 1));
+        issuer.reload(|yaml| yaml.replacen(old_text, new_text, 1));
         alice.request_token(&id).await.assert_denied(expected);
     }
     issuer.reload(|yaml| yaml);
@@ -473,18 +474,18 @@ async fn rechecks_policy_at_issuance() {
 async fn revoked_user_is_not_a_valid_approver() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    let (first, second) = (
+    let (first_id, second_id) = (
         alice.request_role("admin").await,
         alice.request_role("root").await,
     );
-    bob.approve(&first).await.is("granted");
+    bob.approve(&first_id).await.assert_state("granted");
     issuer.revoke(Target::User("idp:bob".into())).await;
-    bob.approve(&second).await.assert_denied(Refusal::Revoked {
+    bob.approve(&second_id).await.assert_denied(Refusal::Revoked {
         reason: None,
         login_after: None,
     });
     alice
-        .request_token(&first)
+        .request_token(&first_id)
         .await
         .assert_denied(Error::ApprovalInvalidated);
 }
@@ -496,12 +497,12 @@ async fn group_revocation_invalidates_approval() {
     test_user(&issuer, "carl", &["oncall", "guests"])
         .approve(&id)
         .await
-        .is("waiting");
+        .assert_state("waiting");
     issuer.revoke(Target::Group("guests".into())).await;
     test_user(&issuer, "dora", &["oncall"])
         .approve(&id)
         .await
-        .is("waiting");
+        .assert_state("waiting");
 }
 
 #[tokio::test]
@@ -534,7 +535,7 @@ async fn stores_no_request_if_audit_fails() {
         },
     );
     let response = test_user(&issuer, "alice", &["dev"])
-        .confirm(&role_request(json!({})))
+        .send_and_confirm(&role_request(json!({})))
         .await;
     response.assert_refused(503, "audit_unavailable");
     assert!(issuer.api_server.state().by_name.is_empty());
@@ -550,7 +551,7 @@ async fn rejects_workloads() {
             + ROLES
     });
     test_user(&issuer, "job", &["ev"])
-        .confirm(&role_request(json!({})))
+        .send_and_confirm(&role_request(json!({})))
         .await
         .assert_denied(Error::Workload);
 }
@@ -561,18 +562,18 @@ async fn limits_stored_requests_per_user() {
     let mut alice = test_user(&issuer, "alice", &["dev"]);
     for number in (0..200).chain([0]) {
         alice
-            .confirm(&role_request(json!({"reason": format!("INC-{number}")})))
+            .send_and_confirm(&role_request(json!({"reason": format!("INC-{number}")})))
             .await
-            .is("waiting");
+            .assert_state("waiting");
     }
     alice
-        .confirm(&role_request(json!({"reason": "INC-200"})))
+        .send_and_confirm(&role_request(json!({"reason": "INC-200"})))
         .await
         .assert_denied(Error::DailyLimit(200));
-    for (seconds, left) in [(30 * 86400, 200), (30 * 86400 + 1, 0)] {
-        issuer.advance_clock(seconds);
+    for (seconds, expected_count) in [(30 * 86400, 200), (30 * 86400 + 1, 0)] {
+        issuer.set_clock_offset(seconds);
         issuer.app.store.sweep_requests().await.unwrap();
-        assert_eq!(issuer.api_server.state().by_name.len(), left);
+        assert_eq!(issuer.api_server.state().by_name.len(), expected_count);
     }
 }
 
@@ -581,22 +582,22 @@ async fn accepts_implicit_role_with_longest_reason() {
     let issuer = issuer();
     let role_request = role_request(json!({"role": null, "reason": "x".repeat(500)}));
     test_user(&issuer, "dora", &["dba"])
-        .confirm(&role_request)
+        .send_and_confirm(&role_request)
         .await
-        .is("granted");
+        .assert_state("granted");
 }
 
 #[tokio::test]
 async fn reports_withdrawn_or_revoked_request() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    let (withdrawn, waiting) = (
+    let (withdrawn_id, waiting_id) = (
         alice.request_role("admin").await,
         alice.request_role("root").await,
     );
-    alice.call(&json!({"deny": withdrawn})).await.is("withdrawn");
+    alice.send_action(&json!({"deny": withdrawn_id})).await.assert_state("withdrawn");
     issuer.revoke(Target::User("idp:alice".into())).await;
-    bob.approve(&waiting)
+    bob.approve(&waiting_id)
         .await
         .assert_denied(Error::WrongState(State::Ended));
 }

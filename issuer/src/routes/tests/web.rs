@@ -31,13 +31,13 @@ fn issuer() -> TestIssuer {
         "<script>headlampBaseUrl = __baseUrl__</script>",
     )
     .unwrap();
-    let file = issuer.dir.path().join("issuer.yaml");
-    let yaml = std::fs::read_to_string(&file).unwrap();
+    let config_path = issuer.dir.path().join("issuer.yaml");
+    let yaml = std::fs::read_to_string(&config_path).unwrap();
     let yaml = yaml.replace(
         "gateway: {}\nweb: {",
         &format!("{ROLES}web: {{headlamp: headlamp, "),
     );
-    std::fs::write(file, yaml).unwrap();
+    std::fs::write(config_path, yaml).unwrap();
     reload_with(&issuer, |_| {});
     issuer
 }
@@ -52,7 +52,7 @@ fn reload_with(issuer: &TestIssuer, change: impl FnOnce(&mut Cluster)) {
     }));
 }
 
-async fn html(response: Response) -> String {
+async fn read_html(response: Response) -> String {
     assert_eq!(response.headers()["content-type"], "text/html; charset=utf-8");
     assert!(response.headers().contains_key("content-security-policy"));
     let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -65,7 +65,7 @@ impl<'a> Browser<'a> {
         let gateway_token = browser::log_in(issuer, "nonce", claims, None).await.unwrap();
         let (mut browser, mut headers) = (Self::new(issuer), HeaderMap::new());
         cookie::set_token(&mut headers, &gateway_token);
-        browser.keep_cookies(&headers);
+        browser.store_cookies(&headers);
         browser
     }
 
@@ -77,7 +77,7 @@ impl<'a> Browser<'a> {
         }
     }
 
-    fn keep_cookies(&mut self, headers: &HeaderMap) {
+    fn store_cookies(&mut self, headers: &HeaderMap) {
         for cookie in headers.get_all("set-cookie") {
             let cookie = cookie.to_str().unwrap();
             let name = cookie.split_inclusive('=').next().unwrap();
@@ -106,12 +106,12 @@ impl<'a> Browser<'a> {
         let gateway = Gateway::new(self.issuer.app.clone(), &config, 1, None).unwrap();
         let router = router(self.issuer.app.clone(), Some(Arc::new(gateway)));
         let response = router.oneshot(request.body(body).unwrap()).await.unwrap();
-        self.keep_cookies(response.headers());
+        self.store_cookies(response.headers());
         response
     }
 
     async fn open(&mut self, path: &str) -> String {
-        html(self.send(Method::GET, path, "document").await).await
+        read_html(self.send(Method::GET, path, "document").await).await
     }
 
     async fn log_out(&mut self) -> StatusCode {
@@ -141,12 +141,12 @@ async fn logout_clears_the_cookie_when_the_revocation_fails() {
 
 #[tokio::test]
 async fn expired_cookie_logs_out_only_until_its_session_expires() {
-    for (age, revocations) in [(SESSION_MAX_AGE - 1, 1), (SESSION_MAX_AGE, 0)] {
+    for (age, revocation_count) in [(SESSION_MAX_AGE - 1, 1), (SESSION_MAX_AGE, 0)] {
         let issuer = issuer();
         let mut browser = Browser::log_in(&issuer, "bob").await;
-        issuer.advance_clock(age);
+        issuer.set_clock_offset(age);
         assert_eq!(browser.log_out().await, StatusCode::OK);
-        assert_eq!(issuer.revoked().len(), revocations);
+        assert_eq!(issuer.revoked().len(), revocation_count);
     }
 }
 
@@ -202,7 +202,7 @@ async fn refusal_pages_show_a_request_id() {
 }
 
 #[tokio::test]
-async fn landing_page_names_the_new_context() {
+async fn landing_page_shows_context_name() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("name: \"demo\"", "name: prod (eu)"));
     let page = Browser::new(&issuer).open("/").await;
     assert!(page.contains("kubectl --context prod--eu- get pods"), "{page}");

@@ -24,16 +24,16 @@ use crate::routes::page::html_page;
 use crate::routes::replicas;
 pub(super) use tables::format_minute;
 
-const REVOCATIONS: &str = "/apis/gatepass.dev/v1alpha1/revocations?limit=1";
+const REVOCATIONS_URI: &str = "/apis/gatepass.dev/v1alpha1/revocations?limit=1";
 /// Lifetime of a revocation in seconds, the same as with `kubectl gatepass revoke`.
 const REVOCATION_TTL: i64 = 30 * 24 * 3600;
-const NOT_REVOKED: &str = "Access was not revoked";
+const NOT_REVOKED_TITLE: &str = "Access was not revoked";
 const LINK_TO_LIST: &str = r#"<a class="button" href="/v1/people">Open the list again</a>"#;
 
 /// Returns HTML to browsers and JSON to kubectl.
 pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     if !CredentialSource::has_credential(&browser.context.head.headers, &browser.context.head.extensions) {
-        return page(&browser, None).await;
+        return render_page(&browser, None).await;
     }
     let response = match browser.authenticate(CredentialSource::Token) {
         Ok(credential) if credential.delegation().is_some() => Rejection::forbidden(
@@ -58,14 +58,14 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     let operator = browser
         .authenticate(CredentialSource::Cookie)
         .map_err(|refusal| {
-            EarlyResponse::with_links(refusal.status, NOT_REVOKED, refusal.message, LINK_TO_LIST)
+            EarlyResponse::with_links(refusal.status, NOT_REVOKED_TITLE, refusal.message, LINK_TO_LIST)
         })?;
-    let (user, blocks) = (browser.field("user"), !browser.field("block").is_empty());
-    let user = if is_typed(&browser) { user.trim() } else { &user };
-    if let Some(reason) = why_not_revocable(user, &operator.username) {
+    let (user, block_issuance) = (browser.field("user"), !browser.field("block").is_empty());
+    let user = if is_username_typed(&browser) { user.trim() } else { &user };
+    if let Some(reason) = revocation_error(user, &operator.username) {
         return Err(EarlyResponse::with_links(
             StatusCode::BAD_REQUEST,
-            NOT_REVOKED,
+            NOT_REVOKED_TITLE,
             reason,
             LINK_TO_LIST,
         ));
@@ -73,20 +73,20 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     let revocation = json!({
         "apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"},
         "spec": {
-            "target": {"user": user}, "blockIssuance": blocks, "reason": format!("ended by {}", operator.username),
+            "target": {"user": user}, "blockIssuance": block_issuance, "reason": format!("ended by {}", operator.username),
             "expiresAt": rfc3339(browser.now() + REVOCATION_TTL),
         },
     });
     require_success(
         call_revocations_api(&browser, CredentialSource::Cookie, Some(revocation)).await,
-        NOT_REVOKED,
+        NOT_REVOKED_TITLE,
     )
     .await?;
-    page(&browser, Some(user)).await
+    render_page(&browser, Some(user)).await
 }
 
 /// Returns an error message if revoking `user` would be invalid, have no effect, or lock the operator out.
-fn why_not_revocable(user: &str, operator: &str) -> Option<String> {
+fn revocation_error(user: &str, operator: &str) -> Option<String> {
     if user == operator {
         Some("you cannot revoke your own access on this page. To do so, run `kubectl gatepass revoke`".into())
     } else if user.starts_with(USER_PREFIX) {
@@ -103,23 +103,23 @@ fn why_not_revocable(user: &str, operator: &str) -> Option<String> {
     }
 }
 
-/// Sends a request through the gateway as the requesting user. It creates the revocation `new`, or lists revocations if `new` is `None`.
+/// Sends a request through the gateway as the requesting user. It creates `new_revocation`, or lists revocations if that is `None`.
 async fn call_revocations_api(
     browser: &BrowserRequest,
     source: CredentialSource,
-    new: Option<Value>,
+    new_revocation: Option<Value>,
 ) -> Response {
     let mut head = browser.context.head.clone();
     (head.method, head.uri) = (
-        if new.is_some() { Method::POST } else { Method::GET },
-        Uri::from_static(REVOCATIONS),
+        if new_revocation.is_some() { Method::POST } else { Method::GET },
+        Uri::from_static(REVOCATIONS_URI),
     );
     for name in [ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, UPGRADE] {
         head.headers.remove(name);
     }
     head.headers
         .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let request = Request::from_parts(head, new.map_or(Body::empty(), |new| new.to_string().into()));
+    let request = Request::from_parts(head, new_revocation.map_or(Body::empty(), |json| json.to_string().into()));
     let response = Arc::clone(&browser.gateway).forward(request, source).await;
     response.unwrap_or_else(|refusal| refusal.into_response(false))
 }
@@ -129,8 +129,8 @@ async fn require_success(response: Response, error_title: &str) -> Result<(), Ea
     if status.is_success() {
         return Ok(());
     }
-    let detail: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-    let detail = detail["message"].as_str().unwrap_or(status.as_str());
+    let status_object: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
+    let detail = status_object["message"].as_str().unwrap_or(status.as_str());
     let cause = match status {
         StatusCode::FORBIDDEN => "this page requires permission to revoke access",
         _ => "the request to the API server failed",
@@ -142,7 +142,7 @@ async fn require_success(response: Response, error_title: &str) -> Result<(), Ea
     ))
 }
 
-async fn page(browser: &BrowserRequest, revoked_user: Option<&str>) -> Result<Response, EarlyResponse> {
+async fn render_page(browser: &BrowserRequest, revoked_user: Option<&str>) -> Result<Response, EarlyResponse> {
     let viewer = browser.require_login()?;
     require_success(
         call_revocations_api(browser, CredentialSource::Cookie, None).await,
@@ -156,7 +156,7 @@ async fn page(browser: &BrowserRequest, revoked_user: Option<&str>) -> Result<Re
         .retain(|entry| Some(&*entry.user) != revoked_user);
     let mut notices = revoked_user.map_or(String::new(), |user| revocation_notices(browser, user));
     for cause in &activity.missing {
-        notices += &warning(&format!(
+        notices += &warning_html(&format!(
             "An issuer replica did not respond, so its users are not listed: {cause}"
         ));
     }
@@ -183,9 +183,9 @@ fn revocation_notices(browser: &BrowserRequest, user: &str) -> String {
         text(&argument(user, "NAME")),
     );
     let (names, target) = (&browser.app.store.names, Target::User(user.into()));
-    if is_typed(browser) && !names.contains(&target) {
+    if is_username_typed(browser) && !names.contains(&target) {
         let details = names.unknown_name_warning(&target, browser.now());
-        notices += &warning(&format!(
+        notices += &warning_html(&format!(
             "Check the username's spelling and prefix, because the issuer replica that served this page has no record of it. {details}"
         ));
     }
@@ -193,10 +193,10 @@ fn revocation_notices(browser: &BrowserRequest, user: &str) -> String {
 }
 
 /// Whether the operator typed the username, as opposed to pressing a button in its row.
-fn is_typed(browser: &BrowserRequest) -> bool {
+fn is_username_typed(browser: &BrowserRequest) -> bool {
     !browser.field("typed").is_empty()
 }
 
-fn warning(message: &str) -> String {
+fn warning_html(message: &str) -> String {
     format!(r#"<p class="notice warning" role="status">{}</p>"#, text(message))
 }

@@ -34,30 +34,30 @@ struct ApprovalForm {
 
 pub(super) async fn show(browser: BrowserRequest, Path(id): Path<String>) -> Result<Response, EarlyResponse> {
     let (credential, mut audit_context) = (browser.require_login()?, AuditContext::default());
-    let page = page(&browser, &credential, id, &mut audit_context).await;
-    page.map_err(|refusal| refused(&browser, &audit_context, refusal))
+    let page = render_page(&browser, &credential, id, &mut audit_context).await;
+    page.map_err(|refusal| refuse(&browser, &audit_context, refusal))
 }
 
-async fn page(
+async fn render_page(
     browser: &BrowserRequest,
     credential: &GatewayCredential,
     id: String,
     audit_context: &mut AuditContext,
 ) -> Result<Response, Refusal> {
-    let (sudo, cluster) = (sudo(browser, credential, None, audit_context)?, browser.cluster());
-    let stored = browser.app.store.requests.get(&id, cluster).await?.request;
-    if !sudo.participant.can_view(&stored) {
+    let (sudo, cluster) = (sudo_handler(browser, credential, None, audit_context)?, browser.cluster());
+    let stored_request = browser.app.store.requests.get(&id, cluster).await?.request;
+    if !sudo.participant.can_view(&stored_request) {
         return Err(Error::NotAnApprover.into());
     }
-    let request = sudo.to_api(&stored)?;
+    let request = sudo.to_api(&stored_request)?;
     let notice = |message: &str| format!(r#"<p class="notice" role="status">{message}</p>"#);
     let has_valid_approval = request.approved_by.contains(&credential.username);
-    let invalidated_notice = (stored.was_approved_by(&credential.username) && !has_valid_approval).then(|| {
+    let invalidated_notice = (stored_request.was_approved_by(&credential.username) && !has_valid_approval).then(|| {
         notice(
             "Your earlier approval is no longer valid because you logged out, your access was revoked, or the role's rules changed.",
         )
     });
-    let next = match request.state {
+    let next_step = match request.state {
         State::Waiting if request.terms.user == credential.username => {
             notice("This is your own request. Send the link to this page to an approver.")
         }
@@ -76,7 +76,7 @@ async fn page(
                 &ApprovalForm {
                     session: credential.session_id().to_owned(),
                     id,
-                    nonce: stored.nonce()
+                    nonce: stored_request.nonce()
                 }
             )
         ),
@@ -98,7 +98,7 @@ async fn page(
         requested = format_minute(&request.asked),
         approvers = text(approvers.as_deref().unwrap_or("no one yet")),
         needed = request.needed,
-        next = next,
+        next = next_step,
     );
     Ok(html_page("Role request", &body))
 }
@@ -108,10 +108,10 @@ async fn page(
 pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Response, EarlyResponse> {
     browser.read_form(body).await?;
     let (credential, mut audit_context) = (browser.require_login()?, AuditContext::default());
-    let shown = browser
+    let form = browser
         .cluster()
         .decode_with_mac::<ApprovalForm>(MacDomain::ApprovalForm, &browser.field("shown"));
-    let Some(ApprovalForm { id, nonce, .. }) = shown.filter(|shown| shown.session == credential.session_id())
+    let Some(ApprovalForm { id, nonce, .. }) = form.filter(|form| form.session == credential.session_id())
     else {
         return Err(EarlyResponse::new(
             StatusCode::FORBIDDEN,
@@ -119,16 +119,16 @@ pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Re
             "this form is not valid for your current login. Open the link to the role request again",
         ));
     };
-    let sudo = sudo(&browser, &credential, None, &mut audit_context)
-        .map_err(|refusal| refused(&browser, &audit_context, refusal))?;
+    let sudo = sudo_handler(&browser, &credential, None, &mut audit_context)
+        .map_err(|refusal| refuse(&browser, &audit_context, refusal))?;
     let result = match browser.field("agree").as_str() {
         "yes" => sudo
             .approve(&id, &mut audit_context)
             .await
             .map(|request| browser.begin_login(LoginGoal::Approval(id), request.login, Some(nonce))),
-        _ => sudo.deny(&id, &mut audit_context).await.map(|_| Ok(back_to(&id))),
+        _ => sudo.deny(&id, &mut audit_context).await.map(|_| Ok(redirect_to_request(&id))),
     };
-    result.map_err(|refusal| refused(&browser, &audit_context, refusal))?
+    result.map_err(|refusal| refuse(&browser, &audit_context, refusal))?
 }
 
 /// Completes an approval with the ID token from the login that `submit` started.
@@ -140,20 +140,20 @@ pub(super) async fn confirm(
 ) -> Result<Response, EarlyResponse> {
     // If the cookie expired during the login, return to the approval page, which logs the user in and shows the form again.
     let Ok(credential) = browser.authenticate(CredentialSource::Cookie) else {
-        return Ok(back_to(id));
+        return Ok(redirect_to_request(id));
     };
-    let approved = async {
-        sudo(browser, &credential, Some(token), &mut audit_context)?
+    let approval = async {
+        sudo_handler(browser, &credential, Some(token), &mut audit_context)?
             .approve(id, &mut audit_context)
             .await
     };
-    approved
+    approval
         .await
-        .map_err(|refusal| refused(browser, &audit_context, refusal))?;
-    Ok(back_to(id))
+        .map_err(|refusal| refuse(browser, &audit_context, refusal))?;
+    Ok(redirect_to_request(id))
 }
 
-fn sudo<'a>(
+fn sudo_handler<'a>(
     browser: &'a BrowserRequest,
     credential: &GatewayCredential,
     confirmation: Option<Claims>,
@@ -174,13 +174,14 @@ fn sudo<'a>(
     })
 }
 
-fn refused(browser: &BrowserRequest, audit_context: &AuditContext, refusal: Refusal) -> EarlyResponse {
+/// Audits the refusal and returns its error page.
+fn refuse(browser: &BrowserRequest, audit_context: &AuditContext, refusal: Refusal) -> EarlyResponse {
     browser
         .context
         .refuse(&browser.app, Event::SudoRefused, audit_context, refusal)
         .into()
 }
 
-fn back_to(id: &str) -> Response {
+fn redirect_to_request(id: &str) -> Response {
     Redirect::to(&format!("{}{id}", path::APPROVE)).into_response()
 }

@@ -20,7 +20,7 @@ use crate::routes::certificates;
 use crate::telemetry::audit::Event;
 
 /// `GET /v1/callback`.
-pub(super) async fn finish(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
+pub(super) async fn complete_login(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     let (auth, state) = (browser.browser_auth()?, browser.field("state"));
     let pending = cookie::get(&browser.context.head.headers, &state);
     let pending = pending.and_then(|encoded| {
@@ -36,22 +36,22 @@ pub(super) async fn finish(browser: BrowserRequest) -> Result<Response, EarlyRes
                 "/",
             )
         })?;
-    let mut response = redeem(&browser, auth, pending).await.into_response();
+    let mut response = redeem_code(&browser, auth, pending).await.into_response();
     cookie::set(response.headers_mut(), &state, "", Some(0));
     Ok(response)
 }
 
-async fn redeem(
+async fn redeem_code(
     browser: &BrowserRequest,
     auth: &BrowserAuth,
-    PendingLogin { begun, goal }: PendingLogin,
+    PendingLogin { begun: flow_state, goal }: PendingLogin,
 ) -> Result<Response, EarlyResponse> {
     let BrowserRequest { app, context, .. } = browser;
-    let next = match &goal {
-        LoginGoal::Page(next) => next.clone(),
+    let next_path = match &goal {
+        LoginGoal::Page(next_path) => next_path.clone(),
         LoginGoal::Approval(id) => format!("{}{id}", path::APPROVE),
     };
-    let (code, nonce) = (browser.field("code"), begun.nonce.clone());
+    let (code, nonce) = (browser.field("code"), flow_state.nonce.clone());
     if code.is_empty() {
         let detail = format!(
             "{} {}",
@@ -63,38 +63,38 @@ async fn redeem(
                 "the identity provider refused the login: {}",
                 sanitize(detail.trim(), 300)
             ),
-            &next,
+            &next_path,
         ));
     }
     let token = browser
         .code_flow()?
-        .redeem(code, begun)
+        .redeem(code, flow_state)
         .await
-        .map_err(|error| login_failed(error, &next))?;
-    let refused = |refusal: Refusal, audit_context: &AuditContext| {
-        let wait = refusal
+        .map_err(|error| login_failed(error, &next_path))?;
+    let refuse = |refusal: Refusal, audit_context: &AuditContext| {
+        let retry_hint = refusal
             .login_after()
-            .map(|after| format!(". You can log in again in {} s", after + 1 - browser.now()));
+            .map(|login_after| format!(". You can log in again in {} s", login_after + 1 - browser.now()));
         let problem = context.refuse(app, Event::CertificateRefused, audit_context, refusal);
         app.metrics.certificate_refused(&problem.code);
-        login_failed(problem.client_message() + &wait.unwrap_or_default(), &next)
+        login_failed(problem.client_message() + &retry_hint.unwrap_or_default(), &next_path)
     };
     let mut audit_context = AuditContext::default();
     let token = context.verify(app, &mut audit_context, |keys, now, audit_context| {
         auth.verify(token.expose(), keys, now, audit_context)
     });
-    let token = token.await.map_err(|refusal| refused(refusal, &audit_context))?;
+    let token = token.await.map_err(|refusal| refuse(refusal, &audit_context))?;
     if let LoginGoal::Approval(id) = goal {
         return approval::confirm(browser, &id, token, audit_context).await;
     }
-    let gateway_token = issue(browser, auth, token, &nonce, &audit_context).await;
-    let gateway_token = gateway_token.map_err(|refusal| refused(refusal, &audit_context))?;
-    let mut response = Redirect::to(&with_next("/v1/welcome", &next)).into_response();
+    let gateway_token = issue_gateway_token(browser, auth, token, &nonce, &audit_context).await;
+    let gateway_token = gateway_token.map_err(|refusal| refuse(refusal, &audit_context))?;
+    let mut response = Redirect::to(&with_next("/v1/welcome", &next_path)).into_response();
     cookie::set_token(response.headers_mut(), &gateway_token);
     Ok(response)
 }
 
-async fn issue(
+async fn issue_gateway_token(
     browser: &BrowserRequest,
     auth: &BrowserAuth,
     token: Claims,
@@ -104,35 +104,35 @@ async fn issue(
     let BrowserRequest { app, context, .. } = browser;
     let csr = KeyPair::generate().and_then(|key| CertificateParams::default().serialize_request(&key)?.pem());
     let csr = VerifiedCsr::verify(&csr.map_err(|error| Refusal::Internal(error.to_string()))?, &[])?;
-    let (earlier, ca_validity) = (browser.last_credential(), context.config.signer.ca().validity());
+    let (previous_credential, ca_validity) = (browser.last_credential(), context.config.signer.ca().validity());
     let login = BrowserLogin {
         token,
         nonce,
-        previous: earlier.as_deref(),
+        previous: previous_credential.as_deref(),
         csr,
     };
-    let approved = auth.decide(
+    let approved_login = auth.decide(
         browser.cluster(),
         login,
         &app.revocations,
         ca_validity,
         browser.now(),
     )?;
-    let (leaf, receipt) = certificates::sign(app, context, &approved, audit_context).await?;
+    let (leaf, receipt) = certificates::sign(app, context, &approved_login, audit_context).await?;
     app.metrics.certificate_issued();
     Ok(leaf.to_token(&receipt))
 }
 
 /// `GET /v1/welcome`: checks that the browser stored the login cookies. Without this check, a browser that rejects them would be redirected
 /// to the login forever.
-pub(super) async fn welcome(browser: BrowserRequest) -> Result<Redirect, EarlyResponse> {
-    let next = browser.field("next");
+pub(super) async fn check_cookies(browser: BrowserRequest) -> Result<Redirect, EarlyResponse> {
+    let next_path = browser.field("next");
     match browser.authenticate(CredentialSource::Cookie) {
         Err(refusal) if refusal.status == 401 => Err(login_failed(
             "this browser did not store the login cookies. Allow cookies for this site. If you are a member of hundreds of \
              groups, the cookies may be too large for this browser, so try another browser",
-            &next,
+            &next_path,
         )),
-        _ => Ok(Redirect::to(safe_redirect_path(&next))),
+        _ => Ok(Redirect::to(safe_redirect_path(&next_path))),
     }
 }

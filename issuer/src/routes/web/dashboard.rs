@@ -22,9 +22,9 @@ use crate::routes::replicas;
 use crate::telemetry::audit::Event;
 
 /// Path prefix of Kubernetes API requests.
-const API: &str = "/ui/clusters/main";
+const API_PREFIX: &str = "/ui/clusters/main";
 /// A response header that makes Headlamp reload its page. The reload starts a login or shows why access is denied.
-const RELOAD: [(&str, &str); 1] = [("x-reload", "reload")];
+const RELOAD_HEADER: [(&str, &str); 1] = [("x-reload", "reload")];
 /// The response headers that are forwarded to the browser. All others are dropped, because the response may come from a pod, and a header
 /// such as `Set-Cookie` would affect the issuer's whole origin.
 const FORWARDED_HEADERS: [&str; 9] = [
@@ -63,12 +63,12 @@ pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, Ea
     let accepts_brotli = browser
         .header("accept-encoding")
         .split(',')
-        .any(|one| one.trim() == "br");
-    let compressed = accepts_brotli
+        .any(|encoding| encoding.trim() == "br");
+    let compressed_file = accepts_brotli
         .then(|| headlamp.file(&format!("{path}.br")))
         .flatten();
-    let encoding = compressed.is_some().then_some([(CONTENT_ENCODING, "br")]);
-    let Some((media_type, file)) = media_type(path).zip(compressed.or_else(|| headlamp.file(path))) else {
+    let encoding = compressed_file.is_some().then_some([(CONTENT_ENCODING, "br")]);
+    let Some((media_type, file)) = media_type(path).zip(compressed_file.or_else(|| headlamp.file(path))) else {
         return Ok(StatusCode::NOT_FOUND.into_response());
     };
     let headers = [
@@ -94,7 +94,7 @@ pub(super) async fn sign_in(browser: BrowserRequest) -> Result<Redirect, EarlyRe
     headlamp(&browser).map(|_| Redirect::to("/ui/auth?cluster=main"))
 }
 
-pub(super) async fn me(browser: BrowserRequest) -> Result<Json<Value>, EarlyResponse> {
+pub(super) async fn current_user(browser: BrowserRequest) -> Result<Json<Value>, EarlyResponse> {
     let credential = authenticate_api_call(&browser).await?;
     Ok(Json(
         json!({"username": credential.username, "groups": credential.groups}),
@@ -104,10 +104,10 @@ pub(super) async fn me(browser: BrowserRequest) -> Result<Json<Value>, EarlyResp
 /// Logs this browser out, even if its session cannot be revoked.
 pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     refuse_other_pages(&browser)?;
-    let revoked = revoke_session(&browser).await;
+    let revocation_result = revoke_session(&browser).await;
     // If the revocation failed, set a cookie that makes the logged-out page report the failure. Otherwise, delete that cookie.
-    let max_age = revoked.is_ok().then_some(0);
-    let mut response = (RELOAD, revoked.map(|()| Json(json!({})))).into_response();
+    let max_age = revocation_result.is_ok().then_some(0);
+    let mut response = (RELOAD_HEADER, revocation_result.map(|()| Json(json!({})))).into_response();
     cookie::set_token(response.headers_mut(), cookie::LOGGED_OUT);
     cookie::set(response.headers_mut(), cookie::NOT_REVOKED, "1", max_age);
     Ok(response)
@@ -126,31 +126,31 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let logout = browser
         .cluster()
         .session_logout(credential.session_id().to_owned(), browser.now());
-    let written = app.store.log_out(&logout).await;
-    written.map_err(|error| context.refuse(app, Event::LogoutRefused, &audit_context, error))?;
+    let write_result = app.store.log_out(&logout).await;
+    write_result.map_err(|error| context.refuse(app, Event::LogoutRefused, &audit_context, error))?;
     app.audit
         .record_best_effort(&context.record(app, Event::SessionEnded, &audit_context));
     Ok(())
 }
 
-pub(super) async fn api(browser: BrowserRequest, mut request: Request) -> Result<Response, EarlyResponse> {
+pub(super) async fn proxy_api(browser: BrowserRequest, mut request: Request) -> Result<Response, EarlyResponse> {
     authenticate_api_call(&browser).await?;
     let path_and_query = request
         .uri()
         .path_and_query()
         .expect("a routed request has a path");
-    *request.uri_mut() = path_and_query.as_str()[API.len()..]
+    *request.uri_mut() = path_and_query.as_str()[API_PREFIX.len()..]
         .parse()
         .expect("a path suffix is a valid path");
     let response = Arc::clone(&browser.gateway)
         .forward(request, CredentialSource::Cookie)
         .await;
     let mut response = response.map_err(|refusal| reject(&browser, refusal, false))?;
-    let forwarded = response
+    let forwarded_headers = response
         .headers()
         .iter()
         .filter(|(name, _)| FORWARDED_HEADERS.contains(&name.as_str()));
-    let mut headers: HeaderMap = forwarded
+    let mut headers: HeaderMap = forwarded_headers
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
     headers.insert(
@@ -184,11 +184,11 @@ async fn authenticate_api_call(browser: &BrowserRequest) -> Result<Arc<GatewayCr
         Ok(credential) => return Ok(credential),
         Err(refusal) => refusal,
     };
-    let reloads = match refusal.status {
+    let should_reload = match refusal.status {
         StatusCode::UNAUTHORIZED => !has_shell(browser).await,
         status => status == StatusCode::FORBIDDEN,
     };
-    Err(reject(browser, refusal, reloads))
+    Err(reject(browser, refusal, should_reload))
 }
 
 /// Whether the session has an open shell on any replica. If so, the page must not be reloaded, because that would close the shell.
@@ -200,12 +200,12 @@ async fn has_shell(browser: &BrowserRequest) -> bool {
     activity
         .sessions
         .iter()
-        .any(|one| one.session == credential.session_id() && one.has_shell())
+        .any(|entry| entry.session == credential.session_id() && entry.has_shell())
 }
 
-fn reject(browser: &BrowserRequest, refusal: Rejection, reloads: bool) -> EarlyResponse {
+fn reject(browser: &BrowserRequest, refusal: Rejection, should_reload: bool) -> EarlyResponse {
     browser.app.metrics.gateway_rejection(refusal.is_failure());
     EarlyResponse(Box::new(
-        (reloads.then_some(RELOAD), refusal.into_response(false)).into_response(),
+        (should_reload.then_some(RELOAD_HEADER), refusal.into_response(false)).into_response(),
     ))
 }

@@ -50,26 +50,26 @@ impl BrowserRequest {
                 "open this URL directly in an up-to-date browser",
             ));
         }
-        let here = safe_redirect_path(
+        let current_path = safe_redirect_path(
             self.context
                 .head
                 .uri
                 .path_and_query()
-                .map_or("", |here| here.as_str()),
+                .map_or("", |path| path.as_str()),
         );
         if self.is_logged_out() {
-            return Err(self.logged_out(here));
+            return Err(self.logged_out_page(current_path));
         }
         match self.authenticate(CredentialSource::Cookie) {
             Ok(credential) => Ok(credential),
             Err(refusal) if refusal.status == StatusCode::UNAUTHORIZED => Err(EarlyResponse(Box::new(
-                self.begin_login(LoginGoal::Page(here.to_owned()), BTreeMap::new(), None)?,
+                self.begin_login(LoginGoal::Page(current_path.to_owned()), BTreeMap::new(), None)?,
             ))),
             Err(refusal) => Err(EarlyResponse::with_links(
                 refusal.status,
                 "Access denied",
                 refusal.message,
-                &link_to_login(here),
+                &link_to_login(current_path),
             )),
         }
     }
@@ -85,14 +85,14 @@ impl BrowserRequest {
         let mut parameters = auth.client().parameters.clone();
         parameters.extend(extra_parameters);
         let scopes = auth.scopes(supported_scopes(&flow.metadata).as_deref());
-        let (page, begun) = flow
+        let (authorization_url, flow_state) = flow
             .begin(scopes, &parameters, nonce)
             .map_err(|error| login_failed(error, "/"))?;
-        let (name, mut response) = (begun.state.clone(), Redirect::to(page.as_str()).into_response());
+        let (cookie_name, mut response) = (flow_state.state.clone(), Redirect::to(authorization_url.as_str()).into_response());
         let pending = self
             .cluster()
-            .encode_with_mac(MacDomain::BrowserLogin, &PendingLogin { begun, goal });
-        cookie::set(response.headers_mut(), &name, &pending, Some(LOGIN_TIMEOUT));
+            .encode_with_mac(MacDomain::BrowserLogin, &PendingLogin { begun: flow_state, goal });
+        cookie::set(response.headers_mut(), &cookie_name, &pending, Some(LOGIN_TIMEOUT));
         Ok(response)
     }
 
@@ -120,8 +120,8 @@ impl BrowserRequest {
 
     /// Renders the logged-out page. It only links to the identity provider's logout instead of redirecting there, because logging out of
     /// the provider may also revoke the user's kubectl sessions.
-    fn logged_out(&self, here: &str) -> EarlyResponse {
-        let at_provider = self.code_flow().ok().and_then(|flow| {
+    fn logged_out_page(&self, current_path: &str) -> EarlyResponse {
+        let provider_logout_link = self.code_flow().ok().and_then(|flow| {
             let url = flow.endpoint("end_session_endpoint").ok();
             let mut url = url.filter(|url| !requires_id_token(url))?;
             url.query_pairs_mut().append_pair("client_id", flow.client_id);
@@ -130,7 +130,7 @@ impl BrowserRequest {
                 text(url.as_str())
             ))
         });
-        let links = link_to_login(here) + &at_provider.unwrap_or_default();
+        let links = link_to_login(current_path) + &provider_logout_link.unwrap_or_default();
         let message = match cookie::get(&self.context.head.headers, cookie::NOT_REVOKED) {
             None => {
                 "you are logged out of this cluster in this browser, but you may still be logged in at your identity provider"
@@ -169,9 +169,9 @@ pub(super) async fn log_in_again(browser: BrowserRequest) -> Result<Response, Ea
 pub(super) fn safe_redirect_path(path: &str) -> &str {
     let is_page = ["/ui/", path::PEOPLE, path::APPROVE]
         .iter()
-        .any(|start| path.starts_with(start));
-    let fits_a_cookie = path.len() <= 2000 && path.bytes().all(|byte| byte.is_ascii_graphic());
-    if is_page && fits_a_cookie { path } else { "/" }
+        .any(|prefix| path.starts_with(prefix));
+    let fits_in_cookie = path.len() <= 2000 && path.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_page && fits_in_cookie { path } else { "/" }
 }
 
 pub(super) fn with_next(path: &str, next: &str) -> String {

@@ -4,16 +4,16 @@ use fakes::{csr_der, pem};
 
 use super::*;
 
-fn with_body(make: impl FnOnce(String) -> String) -> ExchangeRequest {
+fn with_body(edit_body: impl FnOnce(String) -> String) -> ExchangeRequest {
     let request = ExchangeRequest::new();
-    let body = make(request.body());
+    let body = edit_body(request.body());
     ExchangeRequest {
         raw_body: Some(body),
         ..request
     }
 }
 
-async fn malformed(request: ExchangeRequest) {
+async fn assert_malformed(request: ExchangeRequest) {
     assert_refusal(request, 400, "malformed_request").await;
 }
 
@@ -24,13 +24,13 @@ fn with_csr(csr: impl Into<String>) -> ExchangeRequest {
 #[tokio::test]
 async fn rejects_non_object_body() {
     for body in ["", "{", "null", "[]", "\"a\"", "{}", "\u{feff}{}"] {
-        malformed(with_body(|_| body.to_owned())).await;
+        assert_malformed(with_body(|_| body.to_owned())).await;
     }
 }
 
 #[tokio::test]
 async fn rejects_positional_array_body() {
-    malformed(with_body(|body| {
+    assert_malformed(with_body(|body| {
         let members: Value = serde_json::from_str(&body).unwrap();
         json!([members["idToken"], null, members["csr"], null, null, null]).to_string()
     }))
@@ -39,29 +39,29 @@ async fn rejects_positional_array_body() {
 
 #[tokio::test]
 async fn rejects_trailing_data() {
-    malformed(with_body(|body| body + "{}")).await;
+    assert_malformed(with_body(|body| body + "{}")).await;
 }
 
 #[tokio::test]
 async fn rejects_unknown_member() {
-    malformed(ExchangeRequest::with_members(json!({"idtoken": "a"}))).await;
-    malformed(ExchangeRequest::with_members(json!({"username": "admin"}))).await;
+    assert_malformed(ExchangeRequest::with_members(json!({"idtoken": "a"}))).await;
+    assert_malformed(ExchangeRequest::with_members(json!({"username": "admin"}))).await;
 }
 
 #[tokio::test]
 async fn rejects_duplicate_member() {
-    malformed(with_body(|body| body.replacen('{', r#"{"csr":"x","#, 1))).await;
+    assert_malformed(with_body(|body| body.replacen('{', r#"{"csr":"x","#, 1))).await;
 }
 
 #[tokio::test]
 async fn rejects_missing_token_or_csr() {
-    malformed(ExchangeRequest::with_members(json!({"idToken": null}))).await;
-    malformed(ExchangeRequest::with_members(json!({"csr": null}))).await;
+    assert_malformed(ExchangeRequest::with_members(json!({"idToken": null}))).await;
+    assert_malformed(ExchangeRequest::with_members(json!({"csr": null}))).await;
 }
 
 #[tokio::test]
 async fn rejects_null_member() {
-    malformed(with_body(|body| body.replacen('{', r#"{"loginToken":null,"#, 1))).await;
+    assert_malformed(with_body(|body| body.replacen('{', r#"{"loginToken":null,"#, 1))).await;
 }
 
 #[tokio::test]
@@ -79,13 +79,13 @@ async fn rejects_csr_with_session_key() {
 
 #[tokio::test]
 async fn rejects_malformed_csr() {
-    let good = fakes::csr(CsrKey::P256);
+    let valid_csr = fakes::csr(CsrKey::P256);
     for csr in [
         String::new(),
         "CSR".into(),
-        good.replace("CERTIFICATE REQUEST", "CERTIFICATE"),
-        format!("{good}{good}"),
-        good.replace("-----END", "=====END"),
+        valid_csr.replace("CERTIFICATE REQUEST", "CERTIFICATE"),
+        format!("{valid_csr}{valid_csr}"),
+        valid_csr.replace("-----END", "=====END"),
         pem(&[]),
         pem(b"not DER"),
     ] {
@@ -100,10 +100,10 @@ async fn rejects_csr_with_bad_signature() {
     *der.last_mut().unwrap() ^= 1;
     assert_refusal(with_csr(pem(&der)), 400, "bad_csr_signature").await;
     let mut der = csr_der(&CsrKey::P256.generate());
-    let at = der
+    let offset = der
         .windows(12)
         .position(|window| window == b"system:admin")
         .unwrap();
-    der[at] = b'S';
+    der[offset] = b'S';
     assert_refusal(with_csr(pem(&der)), 400, "bad_csr_signature").await;
 }

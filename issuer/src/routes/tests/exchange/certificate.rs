@@ -5,22 +5,23 @@ use x509_parser::prelude::*;
 
 use super::*;
 
-fn der(response: &Value) -> Vec<u8> {
+fn certificate_der(response: &Value) -> Vec<u8> {
     let (_, block) =
         x509_parser::pem::parse_x509_pem(response["certificate"].as_str().unwrap().as_bytes()).unwrap();
     assert_eq!(block.label, "CERTIFICATE");
     block.contents
 }
 
-fn subject(certificate: &X509Certificate<'_>) -> Vec<(String, u32, String)> {
+/// Returns the OID, the ASN.1 tag and the value of each attribute.
+fn subject_attributes(certificate: &X509Certificate<'_>) -> Vec<(String, u32, String)> {
     let attributes = certificate.subject().iter_rdn().map(|rdn| {
         let mut set = rdn.iter();
-        let one = set.next().unwrap();
+        let attribute = set.next().unwrap();
         assert!(set.next().is_none(), "each value is its own RDN");
         (
-            one.attr_type().to_id_string(),
-            one.attr_value().tag().0,
-            one.as_str().unwrap().to_owned(),
+            attribute.attr_type().to_id_string(),
+            attribute.attr_value().tag().0,
+            attribute.as_str().unwrap().to_owned(),
         )
     });
     attributes.collect()
@@ -35,7 +36,7 @@ async fn certificate_matches_documented_profile() {
         ))
         .await;
     let response = response.assert_issued();
-    let der = der(response);
+    let der = certificate_der(response);
     let (rest, certificate) = X509Certificate::from_der(&der).unwrap();
     assert!(rest.is_empty());
     let (_, ca) = x509_parser::pem::parse_x509_pem(issuer.ca_pem.as_bytes()).unwrap();
@@ -46,8 +47,8 @@ async fn certificate_matches_documented_profile() {
 
     // In the expected subject, 12 is the ASN.1 tag of UTF8String.
     let uid = response["uid"].as_str().unwrap();
-    let subject = subject(&certificate);
-    let marker = subject[4].2.clone();
+    let subject = subject_attributes(&certificate);
+    let session_marker = subject[4].2.clone();
     let expected = [
         ("2.5.4.3", "idp:alice"),
         ("2.5.4.10", "zeta"),
@@ -55,13 +56,13 @@ async fn certificate_matches_documented_profile() {
         ("2.5.4.10", "Zoë"),
     ]
     .into_iter()
-    .chain([("2.5.4.10", marker.as_str()), ("1.3.6.1.4.1.57683.2", uid)])
+    .chain([("2.5.4.10", session_marker.as_str()), ("1.3.6.1.4.1.57683.2", uid)])
     .map(|(oid, value)| (oid.to_owned(), 12, value.to_owned()));
     assert_eq!(subject, expected.collect::<Vec<_>>());
     let session = response["session"].as_str().unwrap();
-    let (head, tag) = marker.rsplit_once(':').unwrap();
-    assert_eq!(head, format!("gatepass:session:{session}:{NOW}:{}", NOW + 600));
-    assert_eq!(tag.len(), 26);
+    let (payload, mac) = session_marker.rsplit_once(':').unwrap();
+    assert_eq!(payload, format!("gatepass:session:{session}:{NOW}:{}", NOW + 600));
+    assert_eq!(mac.len(), 26);
     assert_eq!(
         response["groups"],
         json!(["zeta", "alpha", "Zoë"]),
@@ -74,13 +75,13 @@ async fn certificate_matches_documented_profile() {
     assert!(certificate.raw_serial()[0] < 0x80);
 
     let extension = |oid| certificate.get_extension_unique(&oid).unwrap().unwrap();
-    let basic = certificate.basic_constraints().unwrap().unwrap();
-    assert!(basic.critical && !basic.value.ca);
-    let usage = certificate.key_usage().unwrap().unwrap();
-    assert!(usage.critical);
-    assert_eq!(usage.value.flags, 1, "digitalSignature and nothing else");
-    let extended = certificate.extended_key_usage().unwrap().unwrap();
-    let only_client = ExtendedKeyUsage {
+    let constraints = certificate.basic_constraints().unwrap().unwrap();
+    assert!(constraints.critical && !constraints.value.ca);
+    let key_usage = certificate.key_usage().unwrap().unwrap();
+    assert!(key_usage.critical);
+    assert_eq!(key_usage.value.flags, 1, "digitalSignature and nothing else");
+    let extended_key_usage = certificate.extended_key_usage().unwrap().unwrap();
+    let client_auth_only = ExtendedKeyUsage {
         any: false,
         server_auth: false,
         client_auth: true,
@@ -90,29 +91,29 @@ async fn certificate_matches_documented_profile() {
         ocsp_signing: false,
         other: vec![],
     };
-    assert_eq!(*extended.value, only_client);
-    let ParsedExtension::SubjectKeyIdentifier(own) =
+    assert_eq!(*extended_key_usage.value, client_auth_only);
+    let ParsedExtension::SubjectKeyIdentifier(subject_key_id) =
         extension(oid_registry::OID_X509_EXT_SUBJECT_KEY_IDENTIFIER).parsed_extension()
     else {
         panic!()
     };
     assert_eq!(
-        own.0,
+        subject_key_id.0,
         &sha256(&certificate.public_key().subject_public_key.data)[..20]
     );
-    let ParsedExtension::AuthorityKeyIdentifier(key_id_extension) =
+    let ParsedExtension::AuthorityKeyIdentifier(authority_key_id) =
         extension(oid_registry::OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER).parsed_extension()
     else {
         panic!()
     };
-    let ca_id = ca
+    let ca_key_id = ca
         .get_extension_unique(&oid_registry::OID_X509_EXT_SUBJECT_KEY_IDENTIFIER)
         .unwrap()
         .unwrap();
-    let ParsedExtension::SubjectKeyIdentifier(ca_id) = ca_id.parsed_extension() else {
+    let ParsedExtension::SubjectKeyIdentifier(ca_key_id) = ca_key_id.parsed_extension() else {
         panic!()
     };
-    assert_eq!(key_id_extension.key_identifier.as_ref(), Some(ca_id));
+    assert_eq!(authority_key_id.key_identifier.as_ref(), Some(ca_key_id));
     assert_eq!(
         certificate.extensions().len(),
         5,
@@ -127,16 +128,16 @@ async fn certificate_matches_documented_profile() {
 async fn response_has_exactly_the_documented_members() {
     let issuer = TestIssuer::new();
     let mut response = issuer.exchange(&ExchangeRequest::new()).await.body;
-    for (member, start) in [
+    for (member, prefix) in [
         ("certificate", "-----BEGIN CERTIFICATE-----\n"),
         ("credentialId", "X509SHA256="),
     ] {
-        assert!(response[member].as_str().unwrap().starts_with(start));
+        assert!(response[member].as_str().unwrap().starts_with(prefix));
         response[member] = json!("…");
     }
     let session = response["session"].as_str().unwrap().to_owned();
-    let (subject, login) = session.split_once('-').unwrap();
-    assert_eq!((subject, login.len()), ("wgpt3ylysjjcwdof44ls52t7nq", 26));
+    let (subject_id, login_id) = session.split_once('-').unwrap();
+    assert_eq!((subject_id, login_id.len()), ("wgpt3ylysjjcwdof44ls52t7nq", 26));
     response["session"] = json!("…");
     let expected = json!({
         "certificate": "…", "notBefore": "2026-09-21T14:11:20Z", "notAfter": "2026-09-21T14:23:20Z",
@@ -151,27 +152,27 @@ async fn response_has_exactly_the_documented_members() {
 async fn serial_numbers_differ_for_the_same_key() {
     let issuer = TestIssuer::new();
     let request = ExchangeRequest::new();
-    let (one, two) = (issuer.exchange(&request).await, issuer.exchange(&request).await);
+    let (first, second) = (issuer.exchange(&request).await, issuer.exchange(&request).await);
     let serial = |response: &Value| {
-        X509Certificate::from_der(&der(response))
+        X509Certificate::from_der(&certificate_der(response))
             .unwrap()
             .1
             .raw_serial()
             .to_vec()
     };
-    assert_ne!(serial(one.assert_issued()), serial(two.assert_issued()));
-    assert_eq!(one.body["session"], two.body["session"], "one login, one session");
+    assert_ne!(serial(first.assert_issued()), serial(second.assert_issued()));
+    assert_eq!(first.body["session"], second.body["session"], "one login, one session");
 }
 
 #[tokio::test]
 async fn each_login_starts_new_session_with_same_uid() {
     let issuer = TestIssuer::new();
-    let (one, two) = (
+    let (first, second) = (
         issuer.exchange(&ExchangeRequest::new()).await,
         issuer.exchange(&ExchangeRequest::new()).await,
     );
-    assert_ne!(one.assert_issued()["session"], two.assert_issued()["session"]);
-    assert_eq!(one.body["uid"], two.body["uid"]);
+    assert_ne!(first.assert_issued()["session"], second.assert_issued()["session"]);
+    assert_eq!(first.body["uid"], second.body["uid"]);
 }
 
 #[tokio::test]
@@ -179,10 +180,10 @@ async fn caps_lifetime_at_token_expiry_by_default() {
     let request = ExchangeRequest::with_claims(json!({"exp": NOW + 300}));
     let response = TestIssuer::new().exchange(&request).await;
     assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:18:20Z");
-    let uncapped =
+    let uncapped_issuer =
         TestIssuer::configured(|yaml| yaml.replace("capAtTokenExpiry: true", "capAtTokenExpiry: false"));
     assert_eq!(
-        uncapped.exchange(&request).await.assert_issued()["notAfter"],
+        uncapped_issuer.exchange(&request).await.assert_issued()["notAfter"],
         "2026-09-21T14:23:20Z"
     );
 }
@@ -190,9 +191,9 @@ async fn caps_lifetime_at_token_expiry_by_default() {
 #[tokio::test]
 async fn caps_lifetime_at_ca_expiry() {
     let issuer = TestIssuer::new();
-    let end = issuer.app.config.load().signer.ca().validity().not_after;
-    issuer.clock.store(end - 59, Ordering::Relaxed);
-    let request = |now: i64| {
+    let ca_expiry = issuer.app.config.load().signer.ca().validity().not_after;
+    issuer.clock.store(ca_expiry - 59, Ordering::Relaxed);
+    let request_at = |now: i64| {
         let login = ClientSession::new(now.unsigned_abs());
         let mut claims = claims(&login);
         merge(&mut claims, &json!({"iat": now, "exp": now + 3600}));
@@ -203,20 +204,20 @@ async fn caps_lifetime_at_ca_expiry() {
             ..ExchangeRequest::new()
         }
     };
-    let response = issuer.exchange(&request(end - 59)).await;
+    let response = issuer.exchange(&request_at(ca_expiry - 59)).await;
     assert_eq!(
         (response.status.as_u16(), &response.body["code"]),
         (500, &json!("internal"))
     );
-    issuer.clock.store(end - 61, Ordering::Relaxed);
-    let response = issuer.exchange(&request(end - 61)).await;
-    let der = der(response.assert_issued());
+    issuer.clock.store(ca_expiry - 61, Ordering::Relaxed);
+    let response = issuer.exchange(&request_at(ca_expiry - 61)).await;
+    let der = certificate_der(response.assert_issued());
     let (_, certificate) = X509Certificate::from_der(&der).unwrap();
-    assert_eq!(certificate.validity().not_after.timestamp(), end);
+    assert_eq!(certificate.validity().not_after.timestamp(), ca_expiry);
 }
 
 #[tokio::test]
-async fn two_hundred_groups_fit() {
+async fn issues_certificate_with_200_groups() {
     let groups: Vec<String> = (0..200).map(|n| format!("{n:0>90}")).collect();
     let response = TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(json!({"groups": groups})))
@@ -238,7 +239,7 @@ async fn writes_audit_record_before_responding() {
     assert_eq!(record["requestId"].as_str().unwrap().len(), 32);
     assert_eq!(record["serial"].as_str().unwrap().len(), 40);
     assert_eq!(record["sessionKey"], request.login.key.thumbprint());
-    for same in [
+    for member in [
         "username",
         "groups",
         "uid",
@@ -248,7 +249,7 @@ async fn writes_audit_record_before_responding() {
         "notAfter",
         "bound",
     ] {
-        assert_eq!(record[same], response[same], "{same}");
+        assert_eq!(record[member], response[member], "{member}");
     }
     for member in [
         "requestId",
@@ -274,11 +275,11 @@ async fn writes_audit_record_before_responding() {
 
 #[tokio::test]
 async fn withholds_certificate_if_audit_fails() {
-    let broken = MemorySink {
+    let broken_sink = MemorySink {
         broken: true,
         ..MemorySink::default()
     };
-    let issuer = TestIssuer::with_sink(|yaml| yaml, broken);
+    let issuer = TestIssuer::with_sink(|yaml| yaml, broken_sink);
     let response = issuer.exchange(&ExchangeRequest::new()).await;
     response.assert_refused(503, "audit_unavailable");
     assert!(!response.body.to_string().contains("BEGIN CERTIFICATE"));
@@ -291,34 +292,34 @@ async fn withholds_certificate_if_audit_fails() {
 #[tokio::test]
 async fn rate_limits_anonymous_refusals_separately() {
     let issuer = TestIssuer::new();
-    let anonymous = ExchangeRequest {
+    let anonymous_request = ExchangeRequest {
         raw_body: Some("{}".into()),
         raw_proofs: Some(Vec::new()),
         ..ExchangeRequest::new()
     };
     for path in ["/v1/certificates", "/v1/logout"].into_iter().cycle().take(2000) {
         issuer
-            .post_to(path, &anonymous)
+            .post_to(path, &anonymous_request)
             .await
             .assert_refused(401, "missing_proof");
     }
-    let stolen = ExchangeRequest {
+    let stolen_token_request = ExchangeRequest {
         claims: ExchangeRequest::new().claims,
         ..ExchangeRequest::new()
     };
     issuer
-        .exchange(&stolen)
+        .exchange(&stolen_token_request)
         .await
         .assert_refused(401, "binding_mismatch");
     issuer.clock.store(NOW + 1, Ordering::Relaxed);
-    issuer.exchange(&anonymous).await;
+    issuer.exchange(&anonymous_request).await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let records = issuer.memory.records();
-    let with = |code: &str| -> Vec<_> { records.iter().filter(|record| record["code"] == code).collect() };
-    assert_eq!(with("binding_mismatch").len(), 1);
-    let recorded = with("missing_proof");
-    assert_eq!((recorded.len(), &recorded[10]["leftOut"]), (11, &json!(1990)));
+    let records_with_code = |code: &str| -> Vec<_> { records.iter().filter(|record| record["code"] == code).collect() };
+    assert_eq!(records_with_code("binding_mismatch").len(), 1);
+    let anonymous_records = records_with_code("missing_proof");
+    assert_eq!((anonymous_records.len(), &anonymous_records[10]["leftOut"]), (11, &json!(1990)));
 }
 
 #[tokio::test]

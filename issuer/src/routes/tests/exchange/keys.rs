@@ -13,11 +13,11 @@ fn issuer_trusting(provider: &FakeProvider) -> TestIssuer {
             .lines()
             .map(|line| format!("        {line}\n"))
             .collect();
-        let ca = format!(
+        let issuer_with_ca = format!(
             "\"{}\"\n      certificateAuthority: |\n{ca}",
             provider.idp.issuer()
         );
-        yaml.replacen(&format!("\"{ISSUER}\"\n"), &ca, 1)
+        yaml.replacen(&format!("\"{ISSUER}\"\n"), &issuer_with_ca, 1)
     });
     let active = issuer.app.config.load_full();
     let keys = Arc::new(JwksSources::new(active.cluster.idps()).unwrap());
@@ -35,11 +35,11 @@ fn request_from(provider: &FakeProvider) -> ExchangeRequest {
 }
 
 /// A request whose token is signed by a key that was not published initially.
-fn signed_by_new_key(provider: &FakeProvider, key: &SigningKey) -> ExchangeRequest {
-    signed_by(provider, key, &json!({"alg": "ES256", "kid": "new"}))
+fn request_signed_by_new_key(provider: &FakeProvider, key: &SigningKey) -> ExchangeRequest {
+    request_signed_by(provider, key, &json!({"alg": "ES256", "kid": "new"}))
 }
 
-fn signed_by(provider: &FakeProvider, key: &SigningKey, header: &Value) -> ExchangeRequest {
+fn request_signed_by(provider: &FakeProvider, key: &SigningKey, header: &Value) -> ExchangeRequest {
     let mut exchange_request = ExchangeRequest::with_claims(json!({"iss": provider.idp.issuer()}));
     let token = fakes::compact(
         &header.to_string(),
@@ -80,11 +80,11 @@ async fn recovers_from_provider_outage_at_startup() {
 async fn reload_does_not_affect_request_in_flight() {
     let provider = FakeProvider::start().await;
     let mut issuer = issuer_trusting(&provider);
-    let current = Arc::clone(&issuer.app.config);
-    let without_the_provider = TestIssuer::new().app.config.load_full();
+    let active_config = Arc::clone(&issuer.app.config);
+    let config_without_provider = TestIssuer::new().app.config.load_full();
     // Reload when the request first reads the clock, which is before it waits for the keys.
     issuer.app.clock = Arc::new(move || {
-        current.store(Arc::clone(&without_the_provider));
+        active_config.store(Arc::clone(&config_without_provider));
         NOW
     });
     issuer.exchange(&request_from(&provider)).await.assert_issued();
@@ -101,18 +101,18 @@ async fn refreshes_keys_on_unknown_kid() {
     issuer.exchange(&request_from(&provider)).await.assert_issued();
     let key = SigningKey::p256();
     issuer
-        .exchange(&signed_by_new_key(&provider, &key))
+        .exchange(&request_signed_by_new_key(&provider, &key))
         .await
         .assert_refused(401, "unknown_key");
     publish(&provider, &[("new", &key)]);
     issuer
-        .exchange(&signed_by_new_key(&provider, &key))
+        .exchange(&request_signed_by_new_key(&provider, &key))
         .await
         .assert_refused(401, "unknown_key");
     assert_eq!(provider.request_count(), 1, "no second fetch within 10 s");
     wait(Duration::from_secs(11)).await;
     issuer
-        .exchange(&signed_by_new_key(&provider, &key))
+        .exchange(&request_signed_by_new_key(&provider, &key))
         .await
         .assert_issued();
     assert_eq!(provider.request_count(), 2);
@@ -121,23 +121,23 @@ async fn refreshes_keys_on_unknown_kid() {
 #[tokio::test]
 async fn refreshes_keys_on_bad_signature() {
     let provider = FakeProvider::start().await;
-    let (old, new) = (SigningKey::p256(), SigningKey::p256());
-    let exchange_request = |key| signed_by(&provider, key, &json!({"alg": "ES256", "kid": "only"}));
-    publish(&provider, &[("only", &old)]);
+    let (old_key, new_key) = (SigningKey::p256(), SigningKey::p256());
+    let request_with_key = |key| request_signed_by(&provider, key, &json!({"alg": "ES256", "kid": "only"}));
+    publish(&provider, &[("only", &old_key)]);
     let issuer = issuer_trusting(&provider);
-    issuer.exchange(&exchange_request(&old)).await.assert_issued();
-    publish(&provider, &[("only", &new)]);
+    issuer.exchange(&request_with_key(&old_key)).await.assert_issued();
+    publish(&provider, &[("only", &new_key)]);
     for _ in 0..3 {
         issuer
-            .exchange(&exchange_request(&new))
+            .exchange(&request_with_key(&new_key))
             .await
             .assert_refused(401, "bad_signature");
     }
     assert_eq!(provider.request_count(), 1, "no second fetch within 10 s");
     wait(Duration::from_secs(11)).await;
-    issuer.exchange(&exchange_request(&new)).await.assert_issued();
+    issuer.exchange(&request_with_key(&new_key)).await.assert_issued();
     issuer
-        .exchange(&exchange_request(&old))
+        .exchange(&request_with_key(&old_key))
         .await
         .assert_refused(401, "bad_signature");
     assert_eq!(provider.request_count(), 2);
@@ -146,15 +146,15 @@ async fn refreshes_keys_on_bad_signature() {
 #[tokio::test]
 async fn tries_all_keys_without_kid() {
     let provider = FakeProvider::start().await;
-    let (one, two) = (SigningKey::p256(), SigningKey::p256());
-    publish(&provider, &[("one", &one), ("two", &two)]);
+    let (first_key, second_key) = (SigningKey::p256(), SigningKey::p256());
+    publish(&provider, &[("one", &first_key), ("two", &second_key)]);
     let issuer = issuer_trusting(&provider);
-    let exchange_request = |key| signed_by(&provider, key, &json!({"alg": "ES256"}));
-    issuer.exchange(&exchange_request(&one)).await.assert_issued();
-    issuer.exchange(&exchange_request(&two)).await.assert_issued();
-    let unknown_signer = exchange_request(&SigningKey::p256());
+    let request_with_key = |key| request_signed_by(&provider, key, &json!({"alg": "ES256"}));
+    issuer.exchange(&request_with_key(&first_key)).await.assert_issued();
+    issuer.exchange(&request_with_key(&second_key)).await.assert_issued();
+    let unknown_key_request = request_with_key(&SigningKey::p256());
     issuer
-        .exchange(&unknown_signer)
+        .exchange(&unknown_key_request)
         .await
         .assert_refused(401, "bad_signature");
 }
@@ -192,7 +192,7 @@ async fn uses_only_cached_keys_during_outage() {
     issuer.exchange(&request_from(&provider)).await.assert_issued();
     let key = SigningKey::p256();
     issuer
-        .exchange(&signed_by_new_key(&provider, &key))
+        .exchange(&request_signed_by_new_key(&provider, &key))
         .await
         .assert_refused(503, "idp_unavailable");
 }
@@ -203,7 +203,7 @@ async fn unrelated_refusal_does_not_refresh_keys() {
     let issuer = issuer_trusting(&provider);
     issuer.exchange(&request_from(&provider)).await.assert_issued();
     wait(Duration::from_secs(11)).await;
-    issuer.advance_clock(86_400);
+    issuer.set_clock_offset(86_400);
     assert_eq!(issuer.exchange(&request_from(&provider)).await.status, 401);
     assert_eq!(provider.request_count(), 1);
 }

@@ -5,14 +5,14 @@ use fakes::{SigningKey, compact};
 
 use super::*;
 
-/// A request whose login token is the string that `make` returns.
-fn with_raw_login_token(make: impl FnOnce(&Value) -> String) -> ExchangeRequest {
+/// A request whose login token is the string that `make_token` returns.
+fn with_raw_login_token(make_token: impl FnOnce(&Value) -> String) -> ExchangeRequest {
     let mut request = ExchangeRequest::with_login_token(json!({}));
-    request.login_token = request.login_claims.as_ref().map(make);
+    request.login_token = request.login_claims.as_ref().map(make_token);
     request
 }
 
-async fn invalid(request: ExchangeRequest) {
+async fn assert_invalid(request: ExchangeRequest) {
     assert_refusal(request, 401, "login_token_invalid").await;
 }
 
@@ -43,7 +43,7 @@ async fn still_requires_unexpired_id_token() {
 #[tokio::test]
 async fn rejects_malformed_login_token() {
     for text in ["", "a.b.c", "e30.e30.e30"] {
-        invalid(with_raw_login_token(|_| text.to_owned())).await;
+        assert_invalid(with_raw_login_token(|_| text.to_owned())).await;
     }
 }
 
@@ -51,7 +51,7 @@ async fn rejects_malformed_login_token() {
 async fn rejects_bad_signature() {
     let key = SigningKey::p256();
     let header = json!({"alg": "ES256", "kid": "p256"}).to_string();
-    invalid(with_raw_login_token(|claims| {
+    assert_invalid(with_raw_login_token(|claims| {
         compact(&header, &claims.to_string(), |message| key.sign("ES256", message))
     }))
     .await;
@@ -59,7 +59,7 @@ async fn rejects_bad_signature() {
 
 #[tokio::test]
 async fn rejects_different_subject() {
-    invalid(ExchangeRequest::with_login_token(json!({"sub": "subject-2"}))).await;
+    assert_invalid(ExchangeRequest::with_login_token(json!({"sub": "subject-2"}))).await;
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn rejects_different_provider() {
 async fn rejects_different_sid() {
     let mut request = ExchangeRequest::with_login_token(json!({"sid": "one"}));
     request.claims["sid"] = json!("two");
-    invalid(request).await;
+    assert_invalid(request).await;
 }
 
 #[tokio::test]
@@ -118,8 +118,8 @@ async fn accepts_matching_or_missing_sid() {
 
 #[tokio::test]
 async fn rejects_login_token_from_the_future() {
-    invalid(ExchangeRequest::with_login_token(json!({"iat": NOW + 31}))).await;
-    invalid(ExchangeRequest::with_login_token(json!({"nbf": NOW + 31}))).await;
+    assert_invalid(ExchangeRequest::with_login_token(json!({"iat": NOW + 31}))).await;
+    assert_invalid(ExchangeRequest::with_login_token(json!({"nbf": NOW + 31}))).await;
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn validates_login_token_even_if_id_token_is_bound() {
     let request = ExchangeRequest::new();
     let mut login_claims = claims(&request.login);
     login_claims["aud"] = json!("other");
-    invalid(ExchangeRequest {
+    assert_invalid(ExchangeRequest {
         login_claims: Some(login_claims),
         ..request
     })

@@ -2,7 +2,7 @@
 
 use super::*;
 
-async fn forbidden(claims: Value) {
+async fn assert_forbidden(claims: Value) {
     assert_refusal(ExchangeRequest::with_claims(claims), 403, "forbidden_name").await;
 }
 
@@ -11,7 +11,7 @@ fn issuer_without_prefix() -> TestIssuer {
     TestIssuer::configured(|yaml| yaml.replace(r#"prefix: "idp:""#, r#"prefix: """#))
 }
 
-const RESERVED: [&str; 7] = [
+const RESERVED_NAMES: [&str; 7] = [
     "system:masters",
     "system:masters ",
     "system:serviceaccount:x:y",
@@ -22,7 +22,7 @@ const RESERVED: [&str; 7] = [
 ];
 
 /// Names that an HTTP header cannot carry unchanged, or that look like other names.
-const INVALID: [&str; 10] = [
+const INVALID_NAMES: [&str; 10] = [
     "",
     " ",
     " alice",
@@ -36,7 +36,7 @@ const INVALID: [&str; 10] = [
 ];
 
 fn forbidden_names() -> impl Iterator<Item = &'static str> {
-    RESERVED.into_iter().chain(INVALID)
+    RESERVED_NAMES.into_iter().chain(INVALID_NAMES)
 }
 
 #[tokio::test]
@@ -53,17 +53,17 @@ async fn rejects_reserved_or_invalid_usernames() {
 
 #[tokio::test]
 async fn reserved_group_fails_whole_request() {
-    for name in RESERVED {
-        forbidden(json!({"groups": ["sre", name]})).await;
-        forbidden(json!({"groups": name})).await;
+    for name in RESERVED_NAMES {
+        assert_forbidden(json!({"groups": ["sre", name]})).await;
+        assert_forbidden(json!({"groups": name})).await;
     }
 }
 
 #[tokio::test]
 async fn drops_invalid_group_with_warning() {
     let issuer = TestIssuer::new();
-    let long = "a".repeat(10_000);
-    for name in INVALID.into_iter().chain([long.as_str()]) {
+    let long_name = "a".repeat(10_000);
+    for name in INVALID_NAMES.into_iter().chain([long_name.as_str()]) {
         let request = ExchangeRequest::with_claims(json!({"groups": ["sre", name, "dev", name]}));
         let response = issuer.exchange(&request).await;
         assert_eq!(
@@ -110,7 +110,7 @@ async fn rejects_reserved_or_invalid_uids() {
 
 #[tokio::test]
 async fn prefix_does_not_make_empty_name_valid() {
-    forbidden(json!({"preferred_username": ""})).await;
+    assert_forbidden(json!({"preferred_username": ""})).await;
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(
             r#"claim: "groups", prefix: """#,
@@ -142,8 +142,8 @@ async fn allows_reserved_name_behind_prefix() {
 
 #[tokio::test]
 async fn rejects_username_above_253_bytes() {
-    forbidden(json!({"preferred_username": "a".repeat(250)})).await;
-    forbidden(json!({"preferred_username": "a".repeat(10_000)})).await;
+    assert_forbidden(json!({"preferred_username": "a".repeat(250)})).await;
+    assert_forbidden(json!({"preferred_username": "a".repeat(10_000)})).await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(
             json!({"preferred_username": "a".repeat(249)}),
@@ -208,9 +208,9 @@ async fn suggests_scope_that_is_not_requested() {
 #[tokio::test]
 async fn explains_distributed_or_nested_group_claims() {
     // Entra ID sends this for a user with more than 200 groups.
-    let distributed = json!({"groups": null, "_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "https://x"}}});
+    let distributed_claims = json!({"groups": null, "_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "https://x"}}});
     let response = TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(distributed))
+        .exchange(&ExchangeRequest::with_claims(distributed_claims))
         .await;
     let warning = response.assert_issued()["warnings"][0].as_str().unwrap();
     assert!(
@@ -220,16 +220,16 @@ async fn explains_distributed_or_nested_group_claims() {
 
     // Keycloak puts roles in a nested claim.
     let roles = json!({"realm_access": {"roles": ["dev"]}});
-    let of = |claim: &'static str| TestIssuer::configured(move |yaml| yaml.replace("\"groups\"", claim));
-    let response = of("realm_access.roles")
+    let issuer_with_groups_claim = |claim: &'static str| TestIssuer::configured(move |yaml| yaml.replace("\"groups\"", claim));
+    let response = issuer_with_groups_claim("realm_access.roles")
         .exchange(&ExchangeRequest::with_claims(roles.clone()))
         .await;
     let warning = response.assert_issued()["warnings"][0].as_str().unwrap();
-    let refused = of("realm_access")
+    let refusal = issuer_with_groups_claim("realm_access")
         .exchange(&ExchangeRequest::with_claims(roles))
         .await;
-    refused.assert_refused(403, "claim_rule_failed");
-    for output in [warning, refused.body["detail"].as_str().unwrap()] {
+    refusal.assert_refused(403, "claim_rule_failed");
+    for output in [warning, refusal.body["detail"].as_str().unwrap()] {
         assert!(
             output.contains("`realm_access`") && output.contains("a top-level claim"),
             "{output}"
@@ -305,14 +305,14 @@ async fn rejects_unverified_email() {
 async fn requires_email_verified_from_entra() {
     // Mapping the username from `email` is a valid configuration, but Entra ID does not report whether an address is verified, so a token
     // without `email_verified` is refused.
-    let entra = "https://login.microsoftonline.com/0a1b/v2.0";
+    let entra_url = "https://login.microsoftonline.com/0a1b/v2.0";
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(r#""preferred_username""#, "email")
-            .replace(ISSUER, entra)
+            .replace(ISSUER, entra_url)
     });
     for (verified, is_issued) in [(Value::Null, false), (json!(true), true)] {
         let mut request = ExchangeRequest::with_claims(
-            json!({"iss": entra, "email": "a@example.com", "email_verified": verified}),
+            json!({"iss": entra_url, "email": "a@example.com", "email_verified": verified}),
         );
         request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
         let response = issuer.exchange(&request).await;
@@ -326,13 +326,13 @@ async fn requires_email_verified_from_entra() {
 #[tokio::test]
 async fn same_subject_at_two_providers_is_two_users() {
     let issuer = two_providers();
-    let one = issuer.exchange(&ExchangeRequest::new()).await;
+    let first = issuer.exchange(&ExchangeRequest::new()).await;
     let mut request = ExchangeRequest::with_claims(json!({"iss": OTHER_ISSUER}));
     request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
-    let other = issuer.exchange(&request).await;
-    assert_eq!(one.assert_issued()["username"], "idp:alice");
-    assert_eq!(other.assert_issued()["username"], "other:alice");
-    assert_ne!(one.body["uid"], other.body["uid"]);
+    let second = issuer.exchange(&request).await;
+    assert_eq!(first.assert_issued()["username"], "idp:alice");
+    assert_eq!(second.assert_issued()["username"], "other:alice");
+    assert_ne!(first.body["uid"], second.body["uid"]);
 }
 
 #[tokio::test]
@@ -375,13 +375,13 @@ async fn rejects_token_signed_by_other_provider() {
 async fn whois_matches_real_login() {
     let rule = "    claimValidationRules: [{expression: \"claims.sub != ''\"}]\n    claimMappings:";
     let issuer = TestIssuer::configured(|yaml| yaml.replacen("    claimMappings:", rule, 1));
-    let post = ExchangeRequest::new();
-    let issued = issuer.exchange(&post).await;
-    let users = &issuer.app.config.load().cluster.authenticators;
-    let (output, _) = crate::commands::whois::whois(users, post.claims.as_object().unwrap()).unwrap();
+    let request = ExchangeRequest::new();
+    let response = issuer.exchange(&request).await;
+    let authenticators = &issuer.app.config.load().cluster.authenticators;
+    let (output, _) = crate::commands::whois::whois(authenticators, request.claims.as_object().unwrap()).unwrap();
     assert!(output.contains("yes  claims.sub != ''"), "{output}");
     assert!(
-        output.contains(issued.assert_issued()["uid"].as_str().unwrap()),
+        output.contains(response.assert_issued()["uid"].as_str().unwrap()),
         "{output}"
     );
 }

@@ -4,33 +4,33 @@ use fakes::{SessionKey, b64, unb64};
 
 use super::*;
 
-fn with_header(changes: Value) -> ExchangeRequest {
+fn with_proof_header(changes: Value) -> ExchangeRequest {
     ExchangeRequest {
         proof_header: changes,
         ..ExchangeRequest::new()
     }
 }
 
-/// Sends a request with the proofs that `make` derives from the valid one.
-async fn with_proof(make: impl FnOnce(&ExchangeRequest, String) -> Vec<String>) -> Outcome {
+/// Sends a request with the proofs that `make_proofs` derives from the valid one.
+async fn exchange_with_proofs(make_proofs: impl FnOnce(&ExchangeRequest, String) -> Vec<String>) -> Outcome {
     let issuer = TestIssuer::new();
     let mut request = ExchangeRequest::new();
     request.raw_body = Some(request.body());
-    let valid = request.proofs(issuer.cluster_id(), &request.body()).remove(0);
-    request.raw_proofs = Some(make(&request, valid));
+    let valid_proof = request.proofs(issuer.cluster_id(), &request.body()).remove(0);
+    request.raw_proofs = Some(make_proofs(&request, valid_proof));
     issuer.exchange(&request).await
 }
 
 #[tokio::test]
 async fn rejects_missing_proof() {
-    with_proof(|_, _| vec![])
+    exchange_with_proofs(|_, _| vec![])
         .await
         .assert_refused(401, "missing_proof");
 }
 
 #[tokio::test]
 async fn rejects_two_proofs() {
-    with_proof(|_, valid| vec![valid.clone(), valid])
+    exchange_with_proofs(|_, valid_proof| vec![valid_proof.clone(), valid_proof])
         .await
         .assert_refused(400, "malformed_proof");
 }
@@ -54,7 +54,7 @@ async fn rejects_proof_above_8_kib() {
 #[tokio::test]
 async fn rejects_proof_that_is_not_a_jws() {
     for proof in ["", "a", "a.b.c", "e30.e30.", "e30.e30.e30.e30", "{}"] {
-        with_proof(|_, _| vec![proof.into()])
+        exchange_with_proofs(|_, _| vec![proof.into()])
             .await
             .assert_refused(400, "malformed_proof");
     }
@@ -62,21 +62,21 @@ async fn rejects_proof_that_is_not_a_jws() {
 
 #[tokio::test]
 async fn rejects_base64_padding() {
-    with_proof(|_, valid| vec![valid + "=="])
+    exchange_with_proofs(|_, valid_proof| vec![valid_proof + "=="])
         .await
         .assert_refused(400, "malformed_proof");
 }
 
 #[tokio::test]
 async fn rejects_duplicate_claim() {
-    let response = with_proof(|request, valid| {
-        let payload = String::from_utf8(unb64(valid.split('.').nth(1).unwrap())).unwrap();
-        let twice = payload.replacen('{', r#"{"cluster":"x","#, 1);
+    let response = exchange_with_proofs(|request, valid_proof| {
+        let payload = String::from_utf8(unb64(valid_proof.split('.').nth(1).unwrap())).unwrap();
+        let duplicate_claims = payload.replacen('{', r#"{"cluster":"x","#, 1);
         vec![
             request
                 .login
                 .key
-                .proof_text(&request.login.key.proof_header().to_string(), &twice),
+                .proof_text(&request.login.key.proof_header().to_string(), &duplicate_claims),
         ]
     });
     response.await.assert_refused(400, "malformed_proof");
@@ -92,7 +92,7 @@ async fn rejects_wrong_typ() {
         json!("DPOP+JWT"),
         json!(1),
     ] {
-        assert_refusal(with_header(json!({"typ": typ})), 400, "malformed_proof").await;
+        assert_refusal(with_proof_header(json!({"typ": typ})), 400, "malformed_proof").await;
     }
 }
 
@@ -106,13 +106,13 @@ async fn rejects_wrong_algorithm() {
         json!("EdDSA"),
         json!("RS256"),
     ] {
-        assert_refusal(with_header(json!({"alg": alg})), 400, "malformed_proof").await;
+        assert_refusal(with_proof_header(json!({"alg": alg})), 400, "malformed_proof").await;
     }
 }
 
 #[tokio::test]
 async fn rejects_crit_header() {
-    assert_refusal(with_header(json!({"crit": ["htm"]})), 400, "malformed_proof").await;
+    assert_refusal(with_proof_header(json!({"crit": ["htm"]})), 400, "malformed_proof").await;
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn requires_p256_jwk() {
         json!({"kty": "EC", "crv": "P-256", "x": format!("{x}="), "y": x}),
         json!({"kty": "oct", "k": x}),
     ] {
-        assert_refusal(with_header(json!({"jwk": jwk})), 400, "malformed_proof").await;
+        assert_refusal(with_proof_header(json!({"jwk": jwk})), 400, "malformed_proof").await;
     }
 }
 
@@ -153,7 +153,7 @@ async fn rejects_private_key_in_header() {
 #[tokio::test]
 async fn rejects_point_not_on_curve() {
     let jwk = json!({"kty": "EC", "crv": "P-256", "x": b64([1; 32]), "y": b64([1; 32])});
-    assert_refusal(with_header(json!({"jwk": jwk})), 401, "bad_proof_signature").await;
+    assert_refusal(with_proof_header(json!({"jwk": jwk})), 401, "bad_proof_signature").await;
 }
 
 #[tokio::test]
@@ -204,8 +204,8 @@ async fn rejects_malformed_claim() {
 async fn rejects_non_canonical_salt() {
     let request = ExchangeRequest::new();
     let mut salt = b64(request.login.salt);
-    let last = u8::try_from(salt.pop().unwrap()).unwrap();
-    salt.push(char::from(last + 1));
+    let last_char = u8::try_from(salt.pop().unwrap()).unwrap();
+    salt.push(char::from(last_char + 1));
     assert_refusal(
         ExchangeRequest {
             proof_claims: json!({"salt": salt}),
@@ -235,9 +235,9 @@ async fn rejects_jti_above_256_bytes() {
 
 #[tokio::test]
 async fn rejects_signature_by_other_key() {
-    let attacker = SessionKey::generate();
+    let attacker_key = SessionKey::generate();
     assert_refusal(
-        with_header(json!({"jwk": attacker.jwk()})),
+        with_proof_header(json!({"jwk": attacker_key.jwk()})),
         401,
         "bad_proof_signature",
     )
@@ -246,8 +246,8 @@ async fn rejects_signature_by_other_key() {
 
 #[tokio::test]
 async fn rejects_tampered_claims() {
-    let response = with_proof(|_, valid| {
-        let mut parts: Vec<String> = valid.split('.').map(str::to_owned).collect();
+    let response = exchange_with_proofs(|_, valid_proof| {
+        let mut parts: Vec<String> = valid_proof.split('.').map(str::to_owned).collect();
         let payload = String::from_utf8(unb64(&parts[1])).unwrap();
         parts[1] = b64(payload.replace("POST", "post"));
         vec![parts.join(".")]
@@ -302,14 +302,14 @@ async fn rejects_wrong_cluster() {
 #[tokio::test]
 async fn rejects_wrong_body() {
     let issuer = TestIssuer::new();
-    let valid = ExchangeRequest::new();
-    let body = valid.body();
-    let proofs = valid.proofs(issuer.cluster_id(), &body);
+    let valid_request = ExchangeRequest::new();
+    let body = valid_request.body();
+    let proofs = valid_request.proofs(issuer.cluster_id(), &body);
     // Any change invalidates the proof, whether an extra space or a different CSR.
     let other_csr = json!({"csr": fakes::csr(CsrKey::P256)});
-    let mut changed: Value = serde_json::from_str(&body).unwrap();
-    merge(&mut changed, &other_csr);
-    for body in [format!("{body} "), changed.to_string()] {
+    let mut changed_body: Value = serde_json::from_str(&body).unwrap();
+    merge(&mut changed_body, &other_csr);
+    for body in [format!("{body} "), changed_body.to_string()] {
         let request = ExchangeRequest {
             login: ClientSession::new(NOW.unsigned_abs()),
             raw_body: Some(body),

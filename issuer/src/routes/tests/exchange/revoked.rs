@@ -7,8 +7,8 @@ use super::*;
 
 /// Inserts a revocation created at `NOW` into the cache, as the store would.
 fn revoke(issuer: &TestIssuer, spec: &RevocationSpec) {
-    let checked = ValidRevocation::new(spec, Some(NOW)).unwrap();
-    issuer.app.revocations.update(|view| view.insert("r", &checked));
+    let revocation = ValidRevocation::new(spec, Some(NOW)).unwrap();
+    issuer.app.revocations.update(|view| view.insert("r", &revocation));
 }
 
 fn spec(target: Target) -> RevocationSpec {
@@ -22,26 +22,26 @@ fn spec(target: Target) -> RevocationSpec {
 }
 
 #[tokio::test]
-async fn refuses_revoked_target_with_login_after() {
+async fn revocation_refusal_includes_login_after() {
     let issued = TestIssuer::new().exchange(&ExchangeRequest::new()).await;
     let issued = issued.assert_issued();
-    let text = |name: &str| issued[name].as_str().unwrap().to_owned();
+    let uid = issued["uid"].as_str().unwrap().to_owned();
     let subject = gatepass_api::revocation::Subject {
         issuer: ISSUER.into(),
         subject: "subject-1".into(),
     };
     for target in [
         Target::User("idp:alice".into()),
-        Target::Uid(text("uid")),
+        Target::Uid(uid),
         Target::Group("dev".into()),
         Target::Subject(subject),
     ] {
         let issuer = TestIssuer::new();
         revoke(&issuer, &spec(target));
-        let refused = issuer.exchange(&ExchangeRequest::new()).await;
-        refused.assert_refused(403, "revoked");
-        assert_eq!(refused.body["loginAfter"], "2026-09-21T14:14:20Z");
-        assert_eq!(refused.body["detail"], "access was revoked: laptop\\u{a}stolen");
+        let refusal = issuer.exchange(&ExchangeRequest::new()).await;
+        refusal.assert_refused(403, "revoked");
+        assert_eq!(refusal.body["loginAfter"], "2026-09-21T14:14:20Z");
+        assert_eq!(refusal.body["detail"], "access was revoked: laptop\\u{a}stolen");
     }
 }
 
@@ -50,43 +50,43 @@ async fn session_revocation_allows_other_logins() {
     let (issuer, request) = (TestIssuer::new(), ExchangeRequest::new());
     let session = issuer.exchange(&request).await.assert_issued()["session"].clone();
     revoke(&issuer, &spec(Target::Session(session.as_str().unwrap().into())));
-    let refused = issuer.exchange(&request).await;
-    refused.assert_refused(403, "revoked");
+    let refusal = issuer.exchange(&request).await;
+    refusal.assert_refused(403, "revoked");
     assert_eq!(
-        refused.body["loginAfter"], "2026-09-21T14:13:20Z",
+        refusal.body["loginAfter"], "2026-09-21T14:13:20Z",
         "`loginAfter` is the revoked session's login time"
     );
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
 }
 
 #[tokio::test]
-async fn block_refuses_without_login_after() {
+async fn block_refusal_omits_login_after() {
     let issuer = TestIssuer::new();
-    let blocked = RevocationSpec {
+    let blocking_spec = RevocationSpec {
         block_issuance: true,
         logged_in_before: Some("2026-01-01T00:00:00Z".into()),
         ..spec(Target::User("idp:alice".into()))
     };
-    revoke(&issuer, &blocked);
-    let refused = issuer.exchange(&ExchangeRequest::new()).await;
-    refused.assert_refused(403, "revoked");
-    assert!(refused.body.get("loginAfter").is_none(), "{}", refused.body);
+    revoke(&issuer, &blocking_spec);
+    let refusal = issuer.exchange(&ExchangeRequest::new()).await;
+    refusal.assert_refused(403, "revoked");
+    assert!(refusal.body.get("loginAfter").is_none(), "{}", refusal.body);
 }
 
 #[tokio::test]
 async fn accepts_login_after_revocation_leeway() {
-    let before = RevocationSpec {
+    let outside_leeway = RevocationSpec {
         logged_in_before: Some("2026-09-21T14:12:19Z".into()),
         ..spec(Target::User("idp:alice".into()))
     };
     let issuer = TestIssuer::new();
-    revoke(&issuer, &before);
+    revoke(&issuer, &outside_leeway);
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
-    let within = RevocationSpec {
+    let within_leeway = RevocationSpec {
         logged_in_before: Some("2026-09-21T14:12:20Z".into()),
-        ..before
+        ..outside_leeway
     };
-    revoke(&issuer, &within);
+    revoke(&issuer, &within_leeway);
     issuer
         .exchange(&ExchangeRequest::new())
         .await
@@ -108,11 +108,11 @@ async fn cache_staleness_limits_issuance_by_mode() {
         issuer.app.revocations.mark_synced(NOW - 10);
         issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     }
-    let mut fresh = TestIssuer::new();
-    fresh.app.revocations = Arc::new(RevocationCache::new(
+    let mut unsynced_issuer = TestIssuer::new();
+    unsynced_issuer.app.revocations = Arc::new(RevocationCache::new(
         gatepass_core::policy::revocation::Mode::BestEffort,
     ));
-    fresh
+    unsynced_issuer
         .exchange(&ExchangeRequest::new())
         .await
         .assert_refused(503, "revocation_view_stale");

@@ -11,7 +11,7 @@ fn header(alg: &str) -> Value {
 }
 
 /// A valid request, except that `sign` creates its ID token from the claims.
-fn signed(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
+fn with_signer(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
     let request = ExchangeRequest::new();
     let token = sign(&request.claims);
     ExchangeRequest {
@@ -26,12 +26,12 @@ async fn reports_group_count_above_size_limit() {
     // LDAP-style names. Each takes 88 bytes, including the per-group overhead.
     let group =
         |number| format!("CN=app-{number:04}-administrators,OU=Groups,OU=Region West,DC=example,DC=com");
-    let request =
+    let request_with_groups =
         |count| ExchangeRequest::with_claims(json!({"groups": (0..count).map(group).collect::<Vec<_>>()}));
     let max_groups = limit::NAMES / (group(0).len() + 12);
-    let issued = issuer.exchange(&request(max_groups)).await;
-    let der = issued.assert_issued()["certificate"].as_str().unwrap().len() / 4 * 3;
-    assert!(der < 64 * 1024, "too large for TLS: {der}");
+    let issued = issuer.exchange(&request_with_groups(max_groups)).await;
+    let der_len = issued.assert_issued()["certificate"].as_str().unwrap().len() / 4 * 3;
+    assert!(der_len < 64 * 1024, "too large for TLS: {der_len}");
     let groups_at_limit: Vec<_> = (0..limit::NAMES / 48)
         .map(|number| format!("{number:036}"))
         .collect();
@@ -40,7 +40,7 @@ async fn reports_group_count_above_size_limit() {
         .await
         .assert_issued();
     for count in [max_groups + 1, 800, 1900] {
-        let response = issuer.exchange(&request(count)).await;
+        let response = issuer.exchange(&request_with_groups(count)).await;
         response.assert_refused(413, "too_large");
         let detail = response.body["detail"].as_str().unwrap();
         assert!(detail.contains(&format!("its {count} groups")), "{detail}");
@@ -60,7 +60,7 @@ async fn rejects_token_with_two_parts() {
 #[tokio::test]
 async fn rejects_token_with_four_parts() {
     assert_refusal(
-        signed(|claims| format!("{}.e30", IDP.sign("ES256", claims))),
+        with_signer(|claims| format!("{}.e30", IDP.sign("ES256", claims))),
         400,
         "malformed_token",
     )
@@ -70,7 +70,7 @@ async fn rejects_token_with_four_parts() {
 #[tokio::test]
 async fn rejects_base64_padding() {
     assert_refusal(
-        signed(|claims| format!("{}==", IDP.sign("ES256", claims))),
+        with_signer(|claims| format!("{}==", IDP.sign("ES256", claims))),
         400,
         "malformed_token",
     )
@@ -80,10 +80,10 @@ async fn rejects_base64_padding() {
 #[tokio::test]
 async fn rejects_non_canonical_base64() {
     // 64 bytes of signature leave 4 unused bits in the last character.
-    let request = signed(|claims| {
+    let request = with_signer(|claims| {
         let mut token = IDP.sign("ES256", claims);
-        let last = token.pop().unwrap();
-        token.push(char::from(u8::try_from(last).unwrap() + 1));
+        let last_char = token.pop().unwrap();
+        token.push(char::from(u8::try_from(last_char).unwrap() + 1));
         token
     });
     assert_refusal(request, 400, "malformed_token").await;
@@ -91,43 +91,43 @@ async fn rejects_non_canonical_base64() {
 
 #[tokio::test]
 async fn rejects_duplicate_claim() {
-    let request = signed(|claims| {
-        let twice = claims.to_string().replacen('{', r#"{"sub":"subject-2","#, 1);
-        IDP.sign_text("ES256", &header("ES256").to_string(), &twice)
+    let request = with_signer(|claims| {
+        let payload = claims.to_string().replacen('{', r#"{"sub":"subject-2","#, 1);
+        IDP.sign_text("ES256", &header("ES256").to_string(), &payload)
     });
     assert_refusal(request, 400, "malformed_token").await;
 }
 
 #[tokio::test]
 async fn rejects_duplicate_header_member() {
-    let request = signed(|claims| {
-        let twice = header("ES256").to_string().replacen('{', r#"{"alg":"none","#, 1);
-        IDP.sign_text("ES256", &twice, &claims.to_string())
+    let request = with_signer(|claims| {
+        let header_json = header("ES256").to_string().replacen('{', r#"{"alg":"none","#, 1);
+        IDP.sign_text("ES256", &header_json, &claims.to_string())
     });
     assert_refusal(request, 400, "malformed_token").await;
 }
 
 #[tokio::test]
 async fn rejects_nesting_deeper_than_32() {
-    let deep = |levels| (0..levels).fold(json!(1), |value, _| json!([value]));
+    let nested_array = |levels| (0..levels).fold(json!(1), |value, _| json!([value]));
     assert_refusal(
-        ExchangeRequest::with_claims(json!({"deep": deep(32)})),
+        ExchangeRequest::with_claims(json!({"deep": nested_array(32)})),
         400,
         "malformed_token",
     )
     .await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(json!({"deep": deep(31)})))
+        .exchange(&ExchangeRequest::with_claims(json!({"deep": nested_array(31)})))
         .await
         .assert_issued();
 }
 
 #[tokio::test]
 async fn rejects_array_longer_than_10000() {
-    let long = |count| json!({"list": vec![0; count]});
-    assert_refusal(ExchangeRequest::with_claims(long(10_001)), 400, "malformed_token").await;
+    let claims_with_array = |count| json!({"list": vec![0; count]});
+    assert_refusal(ExchangeRequest::with_claims(claims_with_array(10_001)), 400, "malformed_token").await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(long(10_000)))
+        .exchange(&ExchangeRequest::with_claims(claims_with_array(10_000)))
         .await
         .assert_issued();
 }
@@ -138,7 +138,7 @@ async fn rejects_crit_header() {
     header["crit"] = json!(["exp"]);
     header["exp"] = json!(NOW + 60);
     assert_refusal(
-        signed(|claims| IDP.sign_with_header(&header, claims)),
+        with_signer(|claims| IDP.sign_with_header(&header, claims)),
         400,
         "malformed_token",
     )
@@ -147,15 +147,15 @@ async fn rejects_crit_header() {
 
 #[tokio::test]
 async fn rejects_private_key_in_header() {
-    for private in [
+    for private_key in [
         json!({"jwk": {"kty": "EC", "d": "AA"}}),
         json!({"d": "AA"}),
         json!({"jwk": {"kty": "oct", "k": "AA"}}),
     ] {
         let mut header = header("ES256");
-        merge(&mut header, &private);
+        merge(&mut header, &private_key);
         assert_refusal(
-            signed(|claims| IDP.sign_with_header(&header, claims)),
+            with_signer(|claims| IDP.sign_with_header(&header, claims)),
             400,
             "malformed_token",
         )
@@ -167,7 +167,7 @@ async fn rejects_private_key_in_header() {
 async fn ignores_unknown_header_members() {
     let header = json!({"alg": "ES256", "kid": "p256", "typ": "jwt", "jku": "https://evil.test", "x5c": ["AA"],
         "jwk": SigningKey::p256().public_jwk(), "b64": false});
-    let request = signed(|claims| IDP.sign_with_header(&header, claims));
+    let request = with_signer(|claims| IDP.sign_with_header(&header, claims));
     TestIssuer::new().exchange(&request).await.assert_issued();
 }
 
@@ -176,7 +176,7 @@ async fn does_not_trust_embedded_jwk() {
     let key = SigningKey::p256();
     let header = json!({"alg": "ES256", "kid": "p256", "jwk": key.public_jwk()}).to_string();
     let request =
-        signed(|claims| compact(&header, &claims.to_string(), |message| key.sign("ES256", message)));
+        with_signer(|claims| compact(&header, &claims.to_string(), |message| key.sign("ES256", message)));
     assert_refusal(request, 401, "bad_signature").await;
 }
 
@@ -235,7 +235,7 @@ async fn rejects_unknown_issuer() {
 async fn rejects_alg_none() {
     for alg in ["none", "None", "NONE", ""] {
         assert_refusal(
-            signed(|claims| unsigned(&header(alg), claims)),
+            with_signer(|claims| unsigned(&header(alg), claims)),
             401,
             "unsupported_algorithm",
         )
@@ -249,7 +249,7 @@ async fn rejects_hs256_key_confusion() {
         IDP.key("RS256").1.public_der(),
         IDP.jwks()["keys"][0]["n"].as_str().unwrap().into(),
     ] {
-        let request = signed(|claims| {
+        let request = with_signer(|claims| {
             let header = json!({"alg": "HS256", "kid": "rsa"}).to_string();
             compact(&header, &claims.to_string(), |message| {
                 hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), message)
@@ -265,7 +265,7 @@ async fn rejects_hs256_key_confusion() {
 async fn rejects_unsupported_algorithms() {
     for alg in ["HS384", "ES521", "ES256K", "RS1", "rs256", "Ed25519", "RSA-OAEP"] {
         assert_refusal(
-            signed(|claims| unsigned(&header(alg), claims)),
+            with_signer(|claims| unsigned(&header(alg), claims)),
             401,
             "unsupported_algorithm",
         )
@@ -282,7 +282,7 @@ async fn rejects_kid_of_wrong_key_type() {
         ("ES256", "p384"),
         ("EdDSA", "p256"),
     ] {
-        let request = signed(|claims| IDP.sign_with_header(&json!({"alg": alg, "kid": kid}), claims));
+        let request = with_signer(|claims| IDP.sign_with_header(&json!({"alg": alg, "kid": kid}), claims));
         assert_refusal(request, 401, "unknown_key").await;
     }
 }
@@ -291,7 +291,7 @@ async fn rejects_kid_of_wrong_key_type() {
 async fn rejects_other_key_under_published_kid() {
     for alg in ["RS256", "PS384", "ES256", "ES384", "ES512", "EdDSA"] {
         let key = SigningKey::for_alg(alg);
-        let request = signed(|claims| {
+        let request = with_signer(|claims| {
             compact(&header(alg).to_string(), &claims.to_string(), |message| {
                 key.sign(alg, message)
             })
@@ -302,17 +302,17 @@ async fn rejects_other_key_under_published_kid() {
 
 #[tokio::test]
 async fn rejects_mismatched_rsa_algorithm() {
-    let request = signed(|claims| IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string()));
+    let request = with_signer(|claims| IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string()));
     assert_refusal(request, 401, "bad_signature").await;
 }
 
 #[tokio::test]
 async fn rejects_tampered_claims() {
-    let request = signed(|claims| {
+    let request = with_signer(|claims| {
         let token = IDP.sign("ES256", claims);
         let mut parts: Vec<&str> = token.split('.').collect();
-        let changed = b64(claims.to_string().replace("alice", "admin"));
-        parts[1] = &changed;
+        let changed_payload = b64(claims.to_string().replace("alice", "admin"));
+        parts[1] = &changed_payload;
         parts.join(".")
     });
     assert_refusal(request, 401, "bad_signature").await;
@@ -321,7 +321,7 @@ async fn rejects_tampered_claims() {
 #[tokio::test]
 async fn rejects_empty_signature() {
     assert_refusal(
-        signed(|claims| unsigned(&header("ES256"), claims)),
+        with_signer(|claims| unsigned(&header("ES256"), claims)),
         401,
         "bad_signature",
     )
@@ -333,7 +333,7 @@ async fn rejects_other_typ_in_header() {
     for typ in ["at+jwt", "application/at+jwt", "logout+jwt", "dpop+jwt", ""] {
         let header = json!({"alg": "ES256", "kid": "p256", "typ": typ});
         assert_refusal(
-            signed(|claims| IDP.sign_with_header(&header, claims)),
+            with_signer(|claims| IDP.sign_with_header(&header, claims)),
             401,
             "not_an_id_token",
         )
@@ -495,7 +495,7 @@ async fn rejects_future_iat() {
 }
 
 /// A request for a session that started an hour ago, with an ID token issued at `iat`.
-fn issued_at(iat: i64) -> ExchangeRequest {
+fn with_token_issued_at(iat: i64) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
     request.login = ClientSession::new(NOW.unsigned_abs() - 3600);
     request.claims = claims(&request.login);
@@ -505,9 +505,9 @@ fn issued_at(iat: i64) -> ExchangeRequest {
 
 #[tokio::test]
 async fn rejects_token_older_than_ten_minutes() {
-    assert_refusal(issued_at(NOW - 601), 401, "token_not_fresh").await;
+    assert_refusal(with_token_issued_at(NOW - 601), 401, "token_not_fresh").await;
     TestIssuer::new()
-        .exchange(&issued_at(NOW - 600))
+        .exchange(&with_token_issued_at(NOW - 600))
         .await
         .assert_issued();
 }
@@ -516,10 +516,10 @@ async fn rejects_token_older_than_ten_minutes() {
 async fn max_token_age_is_configurable() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("maxTokenAge: 10m", "maxTokenAge: 1m"));
     issuer
-        .exchange(&issued_at(NOW - 61))
+        .exchange(&with_token_issued_at(NOW - 61))
         .await
         .assert_refused(401, "token_not_fresh");
-    issuer.exchange(&issued_at(NOW - 60)).await.assert_issued();
+    issuer.exchange(&with_token_issued_at(NOW - 60)).await.assert_issued();
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The ways to authenticate: a certificate alone, a key-bound token with its certificate, and a bearer token.
+//! The ways to authenticate: a certificate alone, a gateway token with its certificate, and a bearer token.
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_core::flows::credential::CredentialError;
@@ -8,7 +8,7 @@ use gatepass_core::token::marker::MacDomain;
 use super::*;
 
 const PODS: &str = "/api/v1/namespaces/a/pods";
-const MODES: [&str; 3] = ["off", "whenNeeded", "always"];
+const BEARER_MODES: [&str; 3] = ["off", "whenNeeded", "always"];
 
 /// The credentials that a client received from one exchange.
 struct ClientCredential {
@@ -17,7 +17,7 @@ struct ClientCredential {
 }
 
 impl ClientCredential {
-    fn of(outcome: &Outcome) -> Self {
+    fn from_outcome(outcome: &Outcome) -> Self {
         let response = outcome.assert_issued().clone();
         let (_, pem) = parse_x509_pem(response["certificate"].as_str().unwrap().as_bytes()).unwrap();
         Self {
@@ -26,11 +26,19 @@ impl ClientCredential {
         }
     }
 
-    fn text(&self, member: &str) -> &str {
-        self.response[member].as_str().unwrap()
+    fn member(&self, name: &str) -> &str {
+        self.response[name].as_str().unwrap()
     }
 
-    fn alone(&self) -> Connection {
+    fn gateway_token(&self) -> &str {
+        self.member("pass")
+    }
+
+    fn bearer_token(&self) -> &str {
+        self.member("bearerToken")
+    }
+
+    fn mtls_connection(&self) -> Connection {
         connection(Some(&self.certificate))
     }
 }
@@ -45,7 +53,7 @@ fn with_mode(yaml: &str, mode: &str) -> String {
 }
 
 /// Returns a fixture whose gateway has `bearerTokens` set to `mode`.
-async fn gateway(mode: &str) -> GatewayFixture {
+async fn fixture_with_mode(mode: &str) -> GatewayFixture {
     let section = "gateway: {bearerTokens: always}\nsudo: [{role: debug, for: [dev]}]\n";
     let issuer = TestIssuer::configured(|yaml| yaml + section);
     issuer.reload(|yaml| with_mode(&yaml, mode));
@@ -54,39 +62,39 @@ async fn gateway(mode: &str) -> GatewayFixture {
 
 impl GatewayFixture {
     /// Obtains a credential, requesting a bearer token as well.
-    async fn obtain(&self, mut post: ExchangeRequest) -> ClientCredential {
-        post.proof_claims = json!({"bearerToken": true});
-        ClientCredential::of(&self.issuer.exchange(&post).await)
+    async fn obtain_credential(&self, mut request: ExchangeRequest) -> ClientCredential {
+        request.proof_claims = json!({"bearerToken": true});
+        ClientCredential::from_outcome(&self.issuer.exchange(&request).await)
     }
 
-    async fn open(&self, mut request: Builder, connection: &Connection, token: Option<&str>) -> Response {
+    async fn start_request_on(&self, mut request: Builder, connection: &Connection, token: Option<&str>) -> Response {
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        self.respond_on(request, connection.clone(), Body::empty()).await
+        self.send_on(request, connection.clone(), Body::empty()).await
     }
 
     /// Lists pods. Returns the status and the body.
-    async fn list(&self, connection: &Connection, token: Option<&str>) -> (u16, Value) {
-        read(self.open(Request::get(PODS), connection, token).await).await
+    async fn list_pods_on(&self, connection: &Connection, token: Option<&str>) -> (u16, Value) {
+        read_json(self.start_request_on(Request::get(PODS), connection, token).await).await
     }
 
-    async fn list_as_bearer(&self, token: &str) -> (u16, Value) {
-        self.list(&connection(None), Some(token)).await
+    async fn list_pods_as_bearer(&self, token: &str) -> (u16, Value) {
+        self.list_pods_on(&connection(None), Some(token)).await
     }
 
     fn revoke(&self, spec: &Value) {
         let spec = serde_json::from_value(spec.clone()).unwrap();
-        let checked = ValidRevocation::new(&spec, Some(NOW)).unwrap();
+        let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
         let revocations = &self.issuer.app.revocations;
-        revocations.update(|view| view.insert("revocation", &checked));
+        revocations.update(|view| view.insert("revocation", &revocation));
     }
 
     /// Runs the gateway's periodic check, which closes open requests that are no longer authorized.
-    async fn sweep(&self) {
-        let watching = Arc::clone(&self.gateway).reauthorize_streams();
+    async fn reauthorize_streams(&self) {
+        let reauthorization = Arc::clone(&self.gateway).reauthorize_streams();
         tokio::time::pause();
-        let _never_returns = tokio::time::timeout(Duration::from_secs(1), watching).await;
+        let _never_returns = tokio::time::timeout(Duration::from_secs(1), reauthorization).await;
         tokio::time::resume();
     }
 }
@@ -106,39 +114,39 @@ async fn every_method_yields_the_same_identity() {
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replacen("    claimMappings:\n", extra, 1) + "gateway: {bearerTokens: always}\n"
     });
-    let alice = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
-    let issued = alice.obtain(ExchangeRequest::new()).await;
-    let both = alice.list(&issued.alone(), Some(issued.text("pass"))).await;
+    let fixture = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
+    let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
+    let expected = fixture.list_pods_on(&credential.mtls_connection(), Some(credential.gateway_token())).await;
     assert_eq!(
-        (both.0, &both.1["impersonate-user"]),
+        (expected.0, &expected.1["impersonate-user"]),
         (200, &json!(["idp:alice"]))
     );
     assert_eq!(
-        both.1["impersonate-extra-example.com%2fteam"],
+        expected.1["impersonate-extra-example.com%2fteam"],
         json!(["subject-1"])
     );
-    assert_eq!(alice.list(&issued.alone(), None).await, both);
-    assert_eq!(alice.list(&issued.alone(), Some("")).await, both);
-    assert_eq!(alice.list_as_bearer(issued.text("bearerToken")).await, both);
+    assert_eq!(fixture.list_pods_on(&credential.mtls_connection(), None).await, expected);
+    assert_eq!(fixture.list_pods_on(&credential.mtls_connection(), Some("")).await, expected);
+    assert_eq!(fixture.list_pods_as_bearer(credential.bearer_token()).await, expected);
 }
 
 #[tokio::test]
 async fn issuer_advertises_its_methods() {
-    let advertised = async |issuer: &TestIssuer| {
+    let advertised_methods = async |issuer: &TestIssuer| {
         let request = Request::get("/v1/cluster").body(Body::empty()).unwrap();
         let cluster = Outcome::read(issuer.send(request).await).await.body;
-        let issued = issuer.exchange(&ExchangeRequest::new()).await.body;
-        assert_eq!(cluster["gateway"], issued["gateway"]);
-        issued["gateway"].clone()
+        let response = issuer.exchange(&ExchangeRequest::new()).await.body;
+        assert_eq!(cluster["gateway"], response["gateway"]);
+        response["gateway"].clone()
     };
-    assert_eq!(advertised(&TestIssuer::new()).await, Value::Null);
-    let default = json!({"certificateAlone": true, "bearerTokens": "off"});
-    assert_eq!(advertised(&sudo::issuer()).await, default);
+    assert_eq!(advertised_methods(&TestIssuer::new()).await, Value::Null);
+    let default_methods = json!({"certificateAlone": true, "bearerTokens": "off"});
+    assert_eq!(advertised_methods(&sudo::issuer()).await, default_methods);
     // Helm turns `off` into `false`.
-    assert_eq!(advertised(&gateway("false").await.issuer).await, default);
-    for mode in MODES {
+    assert_eq!(advertised_methods(&fixture_with_mode("false").await.issuer).await, default_methods);
+    for mode in BEARER_MODES {
         assert_eq!(
-            advertised(&gateway(mode).await.issuer).await["bearerTokens"],
+            advertised_methods(&fixture_with_mode(mode).await.issuer).await["bearerTokens"],
             mode
         );
     }
@@ -146,38 +154,38 @@ async fn issuer_advertises_its_methods() {
 
 #[tokio::test]
 async fn expired_certificate_needs_a_current_token() {
-    let alice = gateway("off").await;
-    let connection = alice.obtain(ExchangeRequest::new()).await.alone();
-    alice.issuer.advance_clock(599);
-    assert_eq!(alice.list(&connection, None).await.0, 200);
-    alice.issuer.advance_clock(600);
+    let fixture = fixture_with_mode("off").await;
+    let connection = fixture.obtain_credential(ExchangeRequest::new()).await.mtls_connection();
+    fixture.issuer.set_clock_offset(599);
+    assert_eq!(fixture.list_pods_on(&connection, None).await.0, 200);
+    fixture.issuer.set_clock_offset(600);
     let advice = "the client certificate has expired; reload the kubeconfig";
-    assert_unauthorized(alice.list(&connection, None).await, advice);
+    assert_unauthorized(fixture.list_pods_on(&connection, None).await, advice);
 
     let mut renewal = ExchangeRequest::with_claims(json!({"iat": NOW + 600}));
     renewal.proof_claims = json!({"iat": NOW + 600});
-    let renewed = ClientCredential::of(&alice.issuer.exchange(&renewal).await);
-    assert_eq!(alice.list(&connection, Some(renewed.text("pass"))).await.0, 200);
+    let renewed = ClientCredential::from_outcome(&fixture.issuer.exchange(&renewal).await);
+    assert_eq!(fixture.list_pods_on(&connection, Some(renewed.gateway_token())).await.0, 200);
     // The token of the previous request does not authenticate the connection.
-    assert_unauthorized(alice.list(&connection, None).await, advice);
+    assert_unauthorized(fixture.list_pods_on(&connection, None).await, advice);
 }
 
 #[tokio::test]
 async fn scoped_certificates_need_their_token() {
-    let alice = gateway("always").await;
-    let mut user = sudo::test_user(&alice.issuer, "alice", &["dev"]);
-    let request = user.request_role("debug").await;
-    let elevated = ClientCredential::of(&user.request_token(&request).await);
-    for scoped in [alice.obtain(delegation::delegation_request()).await, elevated] {
+    let fixture = fixture_with_mode("always").await;
+    let mut user = sudo::test_user(&fixture.issuer, "alice", &["dev"]);
+    let request_id = user.request_role("debug").await;
+    let elevated = ClientCredential::from_outcome(&user.request_token(&request_id).await);
+    for scoped in [fixture.obtain_credential(delegation::delegation_request()).await, elevated] {
         assert_eq!(scoped.response["gateway"]["certificateAlone"], false);
         // The gateway token of a scoped credential is itself a certificate for the same key, so a client could present it in the TLS
         // handshake.
-        let token = BASE64URL_NOPAD.decode(scoped.text("pass").as_bytes()).unwrap();
-        for connection in [scoped.alone(), connection(Some(&token))] {
-            assert_unauthorized(alice.list(&connection, None).await, CredentialError::NeedsToken);
+        let token = BASE64URL_NOPAD.decode(scoped.gateway_token().as_bytes()).unwrap();
+        for connection in [scoped.mtls_connection(), connection(Some(&token))] {
+            assert_unauthorized(fixture.list_pods_on(&connection, None).await, CredentialError::NeedsToken);
         }
         assert_eq!(
-            alice.list(&scoped.alone(), Some(scoped.text("pass"))).await.0,
+            fixture.list_pods_on(&scoped.mtls_connection(), Some(scoped.gateway_token())).await.0,
             200
         );
     }
@@ -185,66 +193,66 @@ async fn scoped_certificates_need_their_token() {
 
 #[tokio::test]
 async fn key_bound_token_needs_its_key_in_every_mode() {
-    for mode in MODES {
-        let alice = gateway(mode).await;
+    for mode in BEARER_MODES {
+        let fixture = fixture_with_mode(mode).await;
         let (standard, delegated) = (
-            alice.obtain(ExchangeRequest::new()).await,
-            alice.obtain(delegation::delegation_request()).await,
+            fixture.obtain_credential(ExchangeRequest::new()).await,
+            fixture.obtain_credential(delegation::delegation_request()).await,
         );
         let certificate = BASE64URL_NOPAD.encode(&standard.certificate);
-        for token in [standard.text("pass"), delegated.text("pass"), &certificate] {
-            assert_unauthorized(alice.list_as_bearer(token).await, "kubectl gatepass setup");
-            let disguised = format!("gatepass-bearer.{token}.AA");
-            assert_unauthorized(alice.list_as_bearer(&disguised).await, CredentialError::Forged);
+        for token in [standard.gateway_token(), delegated.gateway_token(), &certificate] {
+            assert_unauthorized(fixture.list_pods_as_bearer(token).await, "kubectl gatepass setup");
+            let disguised_token = format!("gatepass-bearer.{token}.AA");
+            assert_unauthorized(fixture.list_pods_as_bearer(&disguised_token).await, CredentialError::Forged);
         }
     }
 }
 
 #[tokio::test]
 async fn credentials_of_another_cluster_are_refused() {
-    let (alice, other) = (gateway("always").await, gateway("always").await);
-    let (own, foreign) = (
-        alice.obtain(ExchangeRequest::new()).await,
-        other.obtain(ExchangeRequest::new()).await,
+    let (fixture, other_cluster) = (fixture_with_mode("always").await, fixture_with_mode("always").await);
+    let (own_credential, foreign_credential) = (
+        fixture.obtain_credential(ExchangeRequest::new()).await,
+        other_cluster.obtain_credential(ExchangeRequest::new()).await,
     );
     let assert_refused = async |credential: &ClientCredential| {
-        let alone = alice.list(&credential.alone(), None).await;
-        assert_unauthorized(alone, CredentialError::UnknownCertificate);
-        let bearer = alice.list_as_bearer(credential.text("bearerToken")).await;
-        assert_unauthorized(bearer, CredentialError::Forged);
+        let certificate_result = fixture.list_pods_on(&credential.mtls_connection(), None).await;
+        assert_unauthorized(certificate_result, CredentialError::UnknownCertificate);
+        let bearer_result = fixture.list_pods_as_bearer(credential.bearer_token()).await;
+        assert_unauthorized(bearer_result, CredentialError::Forged);
     };
-    assert_refused(&foreign).await;
-    // Change the cluster ID to simulate another cluster with the same CA and marker key.
-    let id = alice.issuer.cluster_id();
-    alice.issuer.reload(|yaml| yaml.replace(id, "another"));
-    assert_refused(&own).await;
+    assert_refused(&foreign_credential).await;
+    // Change the cluster ID to simulate another cluster with the same CA and HMAC key.
+    let id = fixture.issuer.cluster_id();
+    fixture.issuer.reload(|yaml| yaml.replace(id, "another"));
+    assert_refused(&own_credential).await;
 }
 
 #[tokio::test]
 async fn token_decides_over_a_valid_certificate() {
-    let alice = gateway("off").await;
-    let connection = alice.obtain(ExchangeRequest::new()).await.alone();
-    assert_eq!(alice.list(&connection, None).await.0, 200);
+    let fixture = fixture_with_mode("off").await;
+    let connection = fixture.obtain_credential(ExchangeRequest::new()).await.mtls_connection();
+    assert_eq!(fixture.list_pods_on(&connection, None).await.0, 200);
     let service_account = IDP.sign("ES256", &json!({"sub": "system:serviceaccount:a:deployer"}));
     for token in [&*service_account, "abcdef.0123456789abcdef", "opaque", "é"] {
-        let refused = alice.list(&connection, Some(token)).await;
-        assert_unauthorized(refused, "the API server's own address");
+        let refusal = fixture.list_pods_on(&connection, Some(token)).await;
+        assert_unauthorized(refusal, "the API server's own address");
     }
-    let delegated = alice.obtain(delegation::delegation_request()).await;
+    let delegated = fixture.obtain_credential(delegation::delegation_request()).await;
     let secrets = Request::get("/api/v1/namespaces/a/secrets");
-    let response = alice
-        .open(secrets, &connection, Some(delegated.text("pass")))
+    let response = fixture
+        .start_request_on(secrets, &connection, Some(delegated.gateway_token()))
         .await;
     assert_eq!(response.status(), 403);
 }
 
 #[tokio::test]
-async fn certificate_alone_works_for_impersonation_and_who() {
-    let alice = gateway("off").await;
-    let connection = alice.obtain(ExchangeRequest::new()).await.alone();
-    let get = async |request| read(alice.open(request, &connection, None).await).await.1;
-    let sent = get(Request::get(PODS).header("impersonate-user", "bob")).await;
-    assert_eq!(sent["impersonate-user"], json!(["bob"]));
+async fn certificate_alone_can_impersonate_and_list_active_users() {
+    let fixture = fixture_with_mode("off").await;
+    let connection = fixture.obtain_credential(ExchangeRequest::new()).await.mtls_connection();
+    let get = async |request| read_json(fixture.start_request_on(request, &connection, None).await).await.1;
+    let upstream_headers = get(Request::get(PODS).header("impersonate-user", "bob")).await;
+    assert_eq!(upstream_headers["impersonate-user"], json!(["bob"]));
     assert_eq!(
         get(Request::get("/")).await["impersonate-user"],
         json!(["idp:alice"])
@@ -258,80 +266,80 @@ async fn certificate_alone_works_for_impersonation_and_who() {
 #[tokio::test]
 async fn revocation_applies_to_every_method() {
     for member in ["credentialId", "session"] {
-        let alice = gateway("always").await;
-        let issued = alice.obtain(ExchangeRequest::new()).await;
+        let fixture = fixture_with_mode("always").await;
+        let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
         let clients = [
-            (issued.alone(), None),
-            (issued.alone(), Some(issued.text("pass"))),
-            (connection(None), Some(issued.text("bearerToken"))),
+            (credential.mtls_connection(), None),
+            (credential.mtls_connection(), Some(credential.gateway_token())),
+            (connection(None), Some(credential.bearer_token())),
         ];
         let mut watches = Vec::new();
         for (connection, token) in &clients {
             watches.push(
-                alice
-                    .open(Request::get("/api/v1/pods?watch=1"), connection, *token)
+                fixture
+                    .start_request_on(Request::get("/api/v1/pods?watch=1"), connection, *token)
                     .await,
             );
         }
         // A watch stays open after its credential expires.
-        alice.issuer.advance_clock(600);
-        alice.sweep().await;
+        fixture.issuer.set_clock_offset(600);
+        fixture.reauthorize_streams().await;
         assert!(
             clients
                 .iter()
                 .all(|(connection, _)| !connection.cancel_handle().is_cancelled())
         );
-        alice.issuer.advance_clock(0);
-        alice.revoke(&json!({"target": {member: issued.text(member)}}));
-        alice.sweep().await;
+        fixture.issuer.set_clock_offset(0);
+        fixture.revoke(&json!({"target": {member: credential.member(member)}}));
+        fixture.reauthorize_streams().await;
         for (connection, token) in &clients {
             assert!(connection.cancel_handle().is_cancelled(), "{member} {token:?}");
-            assert_unauthorized(alice.list(connection, *token).await, "access was revoked");
+            assert_unauthorized(fixture.list_pods_on(connection, *token).await, "access was revoked");
         }
     }
 }
 
 #[tokio::test]
 async fn revocation_is_401_only_if_the_plugin_can_replace_the_credential() {
-    for (post, is_blocked, status) in [
+    for (request, is_blocked, status) in [
         (ExchangeRequest::new(), false, 401),
         (ExchangeRequest::new(), true, 403),
         (delegation::delegation_request(), false, 403),
     ] {
-        let alice = gateway("off").await;
-        let issued = alice.obtain(post).await;
+        let fixture = fixture_with_mode("off").await;
+        let credential = fixture.obtain_credential(request).await;
         let reason = "\"stolen\"\n";
-        alice
+        fixture
             .revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": is_blocked, "reason": reason}));
-        let response = alice
-            .open(Request::get("/api"), &issued.alone(), Some(issued.text("pass")))
+        let response = fixture
+            .start_request_on(Request::get("/api"), &credential.mtls_connection(), Some(credential.gateway_token()))
             .await;
         assert_eq!(response.status(), status);
-        let warning = r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}""#;
-        let sent = response
+        let expected_warning = r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}""#;
+        let actual_warning = response
             .headers()
             .get("warning")
             .map(|value| value.to_str().unwrap());
-        assert_eq!(sent, (status == 401).then_some(warning));
-        assert_eq!(alice.gateway.activity().refused.len(), 1);
+        assert_eq!(actual_warning, (status == 401).then_some(expected_warning));
+        assert_eq!(fixture.gateway.activity().refused.len(), 1);
     }
 }
 
 #[tokio::test]
 async fn bearer_token_is_issued_only_if_requested_and_allowed() {
-    for (mode, expected) in MODES
+    for (mode, expected) in BEARER_MODES
         .into_iter()
         .zip([[false, false], [true, false], [true, true]])
     {
-        let alice = gateway(mode).await;
-        for (post, is_expected) in [ExchangeRequest::new(), delegation::delegation_request()]
+        let fixture = fixture_with_mode(mode).await;
+        for (request, is_expected) in [ExchangeRequest::new(), delegation::delegation_request()]
             .into_iter()
             .zip(expected)
         {
-            assert!(alice.issuer.exchange(&post).await.assert_issued()["bearerToken"].is_null());
-            let issued = alice.obtain(post).await;
-            assert_eq!(issued.response["bearerToken"].is_string(), is_expected, "{mode}");
-            let record = alice.issuer.memory.records().pop().unwrap();
+            assert!(fixture.issuer.exchange(&request).await.assert_issued()["bearerToken"].is_null());
+            let credential = fixture.obtain_credential(request).await;
+            assert_eq!(credential.response["bearerToken"].is_string(), is_expected, "{mode}");
+            let record = fixture.issuer.memory.records().pop().unwrap();
             assert_eq!(record["bearerToken"], json!(is_expected.then_some(true)));
         }
     }
@@ -341,50 +349,50 @@ async fn bearer_token_is_issued_only_if_requested_and_allowed() {
 
 #[tokio::test]
 async fn bearer_token_keeps_certificate_limits() {
-    let alice = gateway("always").await;
+    let fixture = fixture_with_mode("always").await;
     let (standard, delegated) = (
-        alice.obtain(ExchangeRequest::new()).await,
-        alice.obtain(delegation::delegation_request()).await,
+        fixture.obtain_credential(ExchangeRequest::new()).await,
+        fixture.obtain_credential(delegation::delegation_request()).await,
     );
-    let (standard, delegated) = (standard.text("bearerToken"), delegated.text("bearerToken"));
-    assert_eq!(alice.list_as_bearer(delegated).await.0, 200);
+    let (standard_token, delegated_token) = (standard.bearer_token(), delegated.bearer_token());
+    assert_eq!(fixture.list_pods_as_bearer(delegated_token).await.0, 200);
     let secrets = Request::get("/api/v1/namespaces/a/secrets");
     assert_eq!(
-        alice
-            .open(secrets, &connection(None), Some(delegated))
+        fixture
+            .start_request_on(secrets, &connection(None), Some(delegated_token))
             .await
             .status(),
         403
     );
-    alice.issuer.advance_clock(599);
-    assert_eq!(alice.list_as_bearer(delegated).await.0, 401);
-    assert_eq!(alice.list_as_bearer(standard).await.0, 200);
-    alice.issuer.advance_clock(600);
-    assert_unauthorized(alice.list_as_bearer(standard).await, "bearer token has expired");
+    fixture.issuer.set_clock_offset(599);
+    assert_eq!(fixture.list_pods_as_bearer(delegated_token).await.0, 401);
+    assert_eq!(fixture.list_pods_as_bearer(standard_token).await.0, 200);
+    fixture.issuer.set_clock_offset(600);
+    assert_unauthorized(fixture.list_pods_as_bearer(standard_token).await, "bearer token has expired");
 }
 
 #[tokio::test]
 async fn stricter_mode_invalidates_bearer_tokens() {
-    for (post, mode) in [
+    for (request, mode) in [
         (ExchangeRequest::new(), "off"),
         (delegation::delegation_request(), "whenNeeded"),
     ] {
-        let alice = gateway("always").await;
-        let issued = alice.obtain(post).await;
-        let (bound, bearer) = (issued.alone(), connection(None));
+        let fixture = fixture_with_mode("always").await;
+        let credential = fixture.obtain_credential(request).await;
+        let (mtls_connection, bearer_connection) = (credential.mtls_connection(), connection(None));
         let watch = || Request::get(format!("{PODS}?watch=1"));
         let _watches = [
-            alice.open(watch(), &bound, Some(issued.text("pass"))).await,
-            alice
-                .open(watch(), &bearer, Some(issued.text("bearerToken")))
+            fixture.start_request_on(watch(), &mtls_connection, Some(credential.gateway_token())).await,
+            fixture
+                .start_request_on(watch(), &bearer_connection, Some(credential.bearer_token()))
                 .await,
         ];
-        alice.issuer.reload(|yaml| with_mode(&yaml, mode));
-        let refused = alice.list(&bearer, Some(issued.text("bearerToken"))).await;
-        assert_unauthorized(refused, "no longer allows this bearer token");
-        alice.sweep().await;
+        fixture.issuer.reload(|yaml| with_mode(&yaml, mode));
+        let refusal = fixture.list_pods_on(&bearer_connection, Some(credential.bearer_token())).await;
+        assert_unauthorized(refusal, "no longer allows this bearer token");
+        fixture.reauthorize_streams().await;
         assert!(
-            bearer.cancel_handle().is_cancelled() && !bound.cancel_handle().is_cancelled(),
+            bearer_connection.cancel_handle().is_cancelled() && !mtls_connection.cancel_handle().is_cancelled(),
             "{mode}"
         );
     }
@@ -392,96 +400,96 @@ async fn stricter_mode_invalidates_bearer_tokens() {
 
 #[tokio::test]
 async fn marker_key_cannot_forge_a_bearer_token() {
-    let alice = gateway("always").await;
-    // Distrust tokens that have only the marker key's MAC, as an issuer with an external signer does.
-    let mut active = ActiveConfig::clone(&alice.issuer.app.config.load());
-    let config = RuntimeConfig::load(&alice.issuer.dir.path().join("issuer.yaml"), NOW);
+    let fixture = fixture_with_mode("always").await;
+    // Distrust tokens that have only a MAC, as an issuer with an external signer does.
+    let mut active = ActiveConfig::clone(&fixture.issuer.app.config.load());
+    let config = RuntimeConfig::load(&fixture.issuer.dir.path().join("issuer.yaml"), NOW);
     let mut cluster = config.unwrap().cluster;
     cluster.trust.mac_tokens_until = 0;
     active.cluster = Arc::new(cluster);
-    alice.issuer.app.config.store(Arc::new(active.clone()));
+    fixture.issuer.app.config.store(Arc::new(active.clone()));
 
-    let genuine = alice.obtain(ExchangeRequest::new()).await;
-    let parts: Vec<_> = genuine.text("bearerToken").split('.').collect();
+    let genuine_credential = fixture.obtain_credential(ExchangeRequest::new()).await;
+    let parts: Vec<_> = genuine_credential.bearer_token().split('.').collect();
     let claims = BASE64URL_NOPAD.decode(parts[1].as_bytes()).unwrap();
     let mut claims: Value = serde_json::from_slice(&claims).unwrap();
-    assert_eq!(claims["credentialId"], genuine.text("credentialId"));
+    assert_eq!(claims["credentialId"], genuine_credential.member("credentialId"));
     claims["groups"] = json!(["admins"]);
     let message = format!(
         "{}.{}",
         parts[0],
         active.cluster.encode_with_mac(MacDomain::BearerToken, &claims)
     );
-    let signed_by = async |active: &ActiveConfig| {
+    let token_signed_by = async |active: &ActiveConfig| {
         let signature = active.signer.signature(message.as_bytes()).await.unwrap();
         format!("{message}.{}", BASE64URL_NOPAD.encode(&signature))
     };
-    let other_ca = TestIssuer::new().app.config.load_full();
+    let other_config = TestIssuer::new().app.config.load_full();
     for forged in [
-        signed_by(&other_ca).await,
+        token_signed_by(&other_config).await,
         format!("{message}.{}", parts[3]),
         format!("{message}."),
         message.clone(),
     ] {
-        assert_unauthorized(alice.list_as_bearer(&forged).await, CredentialError::Forged);
+        assert_unauthorized(fixture.list_pods_as_bearer(&forged).await, CredentialError::Forged);
     }
     // With the CA's signature the same message is accepted, which shows that the forgeries failed only because they lacked it.
-    assert_eq!(alice.list_as_bearer(&signed_by(&active).await).await.0, 200);
+    assert_eq!(fixture.list_pods_as_bearer(&token_signed_by(&active).await).await.0, 200);
 }
 
 #[tokio::test]
-async fn audit_records_name_the_method() {
-    let alice = gateway("always").await;
-    let issued = alice.obtain(ExchangeRequest::new()).await;
-    for token in [Some(issued.text("pass")), None, Some(issued.text("bearerToken"))] {
-        alice.open(Request::delete(PODS), &issued.alone(), token).await;
+async fn audit_records_include_auth_method() {
+    let fixture = fixture_with_mode("always").await;
+    let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
+    for token in [Some(credential.gateway_token()), None, Some(credential.bearer_token())] {
+        fixture.start_request_on(Request::delete(PODS), &credential.mtls_connection(), token).await;
     }
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    alice.obtain(ExchangeRequest::new()).await;
-    let mut records = alice.issuer.memory.records();
+    fixture.obtain_credential(ExchangeRequest::new()).await;
+    let mut records = fixture.issuer.memory.records();
     records.retain(|record| record["event"] == "gateway.passed");
     let methods: Vec<_> = records.iter().map(|record| &record["authMethod"]).collect();
     assert_eq!(methods, ["boundToken", "certificate", "bearerToken"]);
     for record in &records {
-        assert_eq!(record["credentialId"], issued.text("credentialId"));
+        assert_eq!(record["credentialId"], credential.member("credentialId"));
     }
 }
 
 #[tokio::test]
 async fn access_reviews_count_as_open_requests() {
-    let (arrived, mut has_arrived) = tokio::sync::mpsc::unbounded_channel();
-    let silent = async move || {
-        arrived.send(()).unwrap();
+    let (arrival_sender, mut arrival_receiver) = tokio::sync::mpsc::unbounded_channel();
+    let never_responds = async move || {
+        arrival_sender.send(()).unwrap();
         std::future::pending::<()>().await;
     };
-    let alice = Arc::new(
-        GatewayFixture::in_front_of(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(silent))).await,
+    let fixture = Arc::new(
+        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))).await,
     );
     let (standard, delegated) = (
-        alice.obtain(ExchangeRequest::new()).await,
-        alice.obtain(delegation::delegation_request()).await,
+        fixture.obtain_credential(ExchangeRequest::new()).await,
+        fixture.obtain_credential(delegation::delegation_request()).await,
     );
     let reviews = [
         (Request::post(SELF_ACCESS_REVIEWS), delegated),
         (Request::get(PODS).header("impersonate-user", "bob"), standard),
     ];
-    let mut waiting = Vec::new();
+    let mut pending_requests = Vec::new();
     for (request, credential) in reviews {
-        let alice = Arc::clone(&alice);
-        waiting.push(tokio::spawn(async move {
-            let response = alice
-                .open(request, &credential.alone(), Some(credential.text("pass")))
+        let fixture = Arc::clone(&fixture);
+        pending_requests.push(tokio::spawn(async move {
+            let response = fixture
+                .start_request_on(request, &credential.mtls_connection(), Some(credential.gateway_token()))
                 .await;
             response.status().as_u16()
         }));
-        has_arrived.recv().await;
+        arrival_receiver.recv().await;
     }
-    alice.assert_metric("open_requests 2");
+    fixture.assert_metric("open_requests 2");
     // A revocation can only close requests that are registered.
-    alice.revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": true}));
-    alice.sweep().await;
-    for request in waiting {
+    fixture.revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": true}));
+    fixture.reauthorize_streams().await;
+    for request in pending_requests {
         assert_eq!(request.await.unwrap(), 403);
     }
-    alice.assert_metric("open_requests 0");
+    fixture.assert_metric("open_requests 0");
 }

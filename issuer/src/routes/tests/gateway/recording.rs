@@ -8,7 +8,7 @@ use crate::config::sections::recording::RecordingSection;
 use crate::recordings::keys::{Identities, hash};
 
 const EXEC: &str = "/api/v1/namespaces/shop/pods/web/exec?command=sh&stdin=1&stdout=1";
-const KUBELET: &str = "/api/v1/nodes/one/proxy/run/shop/web/app";
+const KUBELET_RUN: &str = "/api/v1/nodes/one/proxy/run/shop/web/app";
 /// The fake API server does not perform the upgrade. It responds with 200 and the headers that it received.
 const WEBSOCKET: (&str, &str) = ("upgrade", "websocket");
 const SPDY: (&str, &str) = ("upgrade", "SPDY/3.1");
@@ -18,13 +18,13 @@ struct Recordings(tempfile::TempDir);
 
 impl Recordings {
     /// Enables session recording. `changes` is merged into the recording configuration.
-    fn enable(gateway: &GatewayFixture, changes: &Value) -> Self {
+    fn enable(fixture: &GatewayFixture, changes: &Value) -> Self {
         let (dir, key) = (tempfile::tempdir().unwrap(), age::x25519::Identity::generate());
         std::fs::write(dir.path().join("key"), key.to_string().expose_secret()).unwrap();
         let mut section = json!({"storage": "store", "recipients": [key.to_public().to_string()]});
         merge(&mut section, changes);
         let section: RecordingSection = serde_json::from_value(section).unwrap();
-        let config = &gateway.issuer.app.config;
+        let config = &fixture.issuer.app.config;
         config.store(Arc::new(ActiveConfig {
             recording: Some(section.build(dir.path(), true).unwrap()),
             ..ActiveConfig::clone(&config.load())
@@ -33,12 +33,12 @@ impl Recordings {
     }
 
     /// Like `enable`, with a directory that cannot be created.
-    fn broken(gateway: &GatewayFixture, mode: &str) -> Self {
-        Self::enable(gateway, &json!({"storage": "key/store", "mode": mode}))
+    fn enable_with_broken_storage(fixture: &GatewayFixture, mode: &str) -> Self {
+        Self::enable(fixture, &json!({"storage": "key/store", "mode": mode}))
     }
 
     /// Returns a recording's encrypted first segment, and the metadata in that segment.
-    fn header(&self, id: &Value) -> (Vec<u8>, Value) {
+    fn first_segment(&self, id: &Value) -> (Vec<u8>, Value) {
         let id = id.as_str().unwrap();
         let segment = std::fs::read(
             self.0
@@ -54,8 +54,8 @@ impl Recordings {
 }
 
 impl GatewayFixture {
-    async fn connect(&self, path: &str, headers: &[(&str, &str)]) -> (u16, Value) {
-        self.send(path, Some(&self.key), headers).await
+    async fn get(&self, path: &str, headers: &[(&str, &str)]) -> (u16, Value) {
+        self.get_with_key(path, Some(&self.key_id), headers).await
     }
 
     async fn take_record(&self, event: &str) -> Value {
@@ -67,7 +67,7 @@ impl GatewayFixture {
     }
 
     /// Sends a request with a break-glass certificate.
-    async fn open_in_emergency(&self, upgrade: (&str, &str)) -> u16 {
+    async fn exec_with_break_glass(&self, upgrade: (&str, &str)) -> u16 {
         let (quorum, key) = (Quorum::new(URL, None), rcgen::KeyPair::generate().unwrap());
         let kit = self.issuer.dir.path().join("prod.kit");
         std::fs::write(&kit, quorum.kit.write()).unwrap();
@@ -77,7 +77,7 @@ impl GatewayFixture {
         let certificate = ClientCertificate::parse(&parse_x509_pem(pem.as_bytes()).unwrap().1.contents);
         let connection = Connection::new(certificate, None, CancelHandle::default());
         let request = Request::get(EXEC).header(upgrade.0, upgrade.1);
-        self.respond_on(request, connection, Body::empty())
+        self.send_on(request, connection, Body::empty())
             .await
             .status()
             .as_u16()
@@ -86,16 +86,16 @@ impl GatewayFixture {
 
 #[tokio::test]
 async fn stores_user_role_and_reason_before_forwarding() {
-    let (alice, _) = elevated().await;
-    let recordings = Recordings::enable(&alice, &json!({}));
-    alice.take_records().await;
-    let (_, sent) = alice.connect(EXEC, &[WEBSOCKET]).await;
-    let records = alice.take_records().await;
-    let closed = records
+    let (fixture, _) = sudo_fixture().await;
+    let recordings = Recordings::enable(&fixture, &json!({}));
+    fixture.take_records().await;
+    let (_, upstream_headers) = fixture.get(EXEC, &[WEBSOCKET]).await;
+    let records = fixture.take_records().await;
+    let final_record = records
         .iter()
         .find(|record| record["event"] == "gateway.passed")
         .unwrap();
-    let (segment, metadata) = recordings.header(&closed["recording"]);
+    let (segment, metadata) = recordings.first_segment(&final_record["recording"]);
     for member in [
         "username",
         "session",
@@ -106,53 +106,53 @@ async fn stores_user_role_and_reason_before_forwarding() {
         "requestId",
     ] {
         assert!(
-            !metadata[member].is_null() && metadata[member] == closed[member],
+            !metadata[member].is_null() && metadata[member] == final_record[member],
             "{member}"
         );
     }
     assert_eq!(metadata["sudo"]["role"], "debug");
-    assert_eq!(metadata["sudo"]["reason"], closed["sudo"]["reason"]);
-    assert_eq!(sent["audit-id"][0], closed["requestId"]);
-    let audited = json!({"recording": closed["recording"], "number": 0, "sha256": hash(&segment)});
-    assert_eq!(records[0]["segment"], audited);
+    assert_eq!(metadata["sudo"]["reason"], final_record["sudo"]["reason"]);
+    assert_eq!(upstream_headers["audit-id"][0], final_record["requestId"]);
+    let expected_segment = json!({"recording": final_record["recording"], "number": 0, "sha256": hash(&segment)});
+    assert_eq!(records[0]["segment"], expected_segment);
 }
 
 #[tokio::test]
 async fn applies_only_to_selected_shells() {
-    let (alice, (elevated, _)) = (GatewayFixture::new().await, elevated().await);
+    let (regular_fixture, (elevated_fixture, _)) = (GatewayFixture::new().await, sudo_fixture().await);
     // SPDY shells and `nodes/proxy` commands cannot be recorded, so a 403 for them shows that recording applies.
-    for (user, only, expected) in [
-        (&alice, json!(null), [403, 403]),
-        (&alice, json!({"namespaces": ["shop"]}), [403, 403]),
-        (&alice, json!({"namespaces": ["payments"]}), [200, 403]),
-        (&alice, json!({"sudo": true, "breakGlass": true}), [200, 200]),
-        (&elevated, json!({"sudo": true}), [403, 403]),
-        (&elevated, json!({"breakGlass": true}), [200, 200]),
+    for (fixture, selector, expected) in [
+        (&regular_fixture, json!(null), [403, 403]),
+        (&regular_fixture, json!({"namespaces": ["shop"]}), [403, 403]),
+        (&regular_fixture, json!({"namespaces": ["payments"]}), [200, 403]),
+        (&regular_fixture, json!({"sudo": true, "breakGlass": true}), [200, 200]),
+        (&elevated_fixture, json!({"sudo": true}), [403, 403]),
+        (&elevated_fixture, json!({"breakGlass": true}), [200, 200]),
     ] {
-        let _recordings = Recordings::enable(user, &json!({"only": only}));
+        let _recordings = Recordings::enable(fixture, &json!({"only": selector}));
         let statuses = [
-            user.connect(EXEC, &[SPDY]).await.0,
-            user.connect(KUBELET, &[]).await.0,
+            fixture.get(EXEC, &[SPDY]).await.0,
+            fixture.get(KUBELET_RUN, &[]).await.0,
         ];
-        assert_eq!(statuses, expected, "{only}");
+        assert_eq!(statuses, expected, "{selector}");
         for path in [
             "/api/v1/nodes/one/proxy/metrics",
             "/api/v1/namespaces/shop/pods/web/portforward",
         ] {
-            assert_eq!(user.connect(path, &[SPDY]).await.0, 200);
+            assert_eq!(fixture.get(path, &[SPDY]).await.0, 200);
         }
     }
-    for (only, expected) in [("breakGlass", 403), ("sudo", 200)] {
-        let _recordings = Recordings::enable(&alice, &json!({"only": {only: true}}));
-        assert_eq!(alice.open_in_emergency(SPDY).await, expected);
+    for (selector, expected) in [("breakGlass", 403), ("sudo", 200)] {
+        let _recordings = Recordings::enable(&regular_fixture, &json!({"only": {selector: true}}));
+        assert_eq!(regular_fixture.exec_with_break_glass(SPDY).await, expected);
     }
 }
 
 #[tokio::test]
 async fn refuses_undecodable_protocols_in_both_modes() {
-    let alice = GatewayFixture::new().await;
+    let fixture = GatewayFixture::new().await;
     for mode in ["required", "bestEffort"] {
-        let _recordings = Recordings::enable(&alice, &json!({"mode": mode}));
+        let _recordings = Recordings::enable(&fixture, &json!({"mode": mode}));
         for headers in [
             &[SPDY][..],
             &[SPDY, WEBSOCKET],
@@ -162,11 +162,11 @@ async fn refuses_undecodable_protocols_in_both_modes() {
                 ("sec-websocket-protocol", "SPDY/3.1+v4.channel.k8s.io"),
             ],
         ] {
-            assert_eq!(alice.connect(EXEC, headers).await.0, 403, "{headers:?}");
+            assert_eq!(fixture.get(EXEC, headers).await.0, 403, "{headers:?}");
         }
-        assert_eq!(alice.post(EXEC, &[WEBSOCKET], &json!({})).await.0, 403);
+        assert_eq!(fixture.post(EXEC, &[WEBSOCKET], &json!({})).await.0, 403);
     }
-    let records = alice.take_records().await;
+    let records = fixture.take_records().await;
     assert!(
         records
             .iter()
@@ -177,8 +177,8 @@ async fn refuses_undecodable_protocols_in_both_modes() {
 
 #[tokio::test]
 async fn forwards_only_what_can_be_decoded() {
-    let alice = GatewayFixture::new().await;
-    let _recordings = Recordings::enable(&alice, &json!({}));
+    let fixture = GatewayFixture::new().await;
+    let _recordings = Recordings::enable(&fixture, &json!({}));
     let headers = [
         WEBSOCKET,
         (
@@ -190,61 +190,61 @@ async fn forwards_only_what_can_be_decoded() {
         ("content-length", "6"),
     ];
     let body = Body::from("frames");
-    let (_, sent) = alice
-        .exchange(Request::get(EXEC), Some(&alice.key), &headers, body)
+    let (_, upstream_headers) = fixture
+        .send_and_read(Request::get(EXEC), Some(&fixture.key_id), &headers, body)
         .await;
-    assert_eq!(sent["sec-websocket-protocol"], json!(["v4.channel.k8s.io"]));
+    assert_eq!(upstream_headers["sec-websocket-protocol"], json!(["v4.channel.k8s.io"]));
     for name in ["sec-websocket-extensions", "content-length", "transfer-encoding"] {
-        assert!(sent[name].is_null(), "{sent}");
+        assert!(upstream_headers[name].is_null(), "{upstream_headers}");
     }
 }
 
 #[tokio::test]
 async fn storage_failure_refuses_only_required_shells() {
-    let alice = GatewayFixture::new().await;
-    let _recordings = Recordings::broken(&alice, "required");
-    let (status, refusal) = alice.connect(EXEC, &[WEBSOCKET]).await;
+    let fixture = GatewayFixture::new().await;
+    let _recordings = Recordings::enable_with_broken_storage(&fixture, "required");
+    let (status, refusal) = fixture.get(EXEC, &[WEBSOCKET]).await;
     assert_eq!(status, 503);
     insta::assert_snapshot!(
         refusal["message"].as_str().unwrap(),
         @"Gatepass: this shell must be recorded, but the storage for recordings is unavailable or full; contact your platform team"
     );
     assert_eq!(
-        alice.connect(EXEC, &[SPDY]).await,
+        fixture.get(EXEC, &[SPDY]).await,
         (503, refusal),
         "kubectl falls back to SPDY and shows only that error"
     );
-    assert_eq!(alice.open_in_emergency(WEBSOCKET).await, 200);
+    assert_eq!(fixture.exec_with_break_glass(WEBSOCKET).await, 200);
 
-    let _recordings = Recordings::broken(&alice, "bestEffort");
-    assert_eq!(alice.connect(EXEC, &[WEBSOCKET]).await.0, 200);
+    let _recordings = Recordings::enable_with_broken_storage(&fixture, "bestEffort");
+    assert_eq!(fixture.get(EXEC, &[WEBSOCKET]).await.0, 200);
 }
 
 #[tokio::test]
 async fn memory_limits_refuse_all_shells_but_break_glass() {
     for mode in ["required", "bestEffort"] {
-        let alice = GatewayFixture::new().await;
-        let _recordings = Recordings::enable(&alice, &json!({"mode": mode}));
-        let budget = &alice.gateway.recording_budget;
-        let own: Vec<_> = (0..1000)
+        let fixture = GatewayFixture::new().await;
+        let _recordings = Recordings::enable(&fixture, &json!({"mode": mode}));
+        let budget = &fixture.gateway.recording_budget;
+        let own_reservations: Vec<_> = (0..1000)
             .map_while(|_| budget.reserve("idp:alice").ok())
             .collect();
-        let refusal = alice.connect(EXEC, &[WEBSOCKET]).await;
+        let refusal = fixture.get(EXEC, &[WEBSOCKET]).await;
         assert_eq!(refusal.0, 403);
         assert_eq!(
-            alice.connect(EXEC, &[SPDY]).await,
+            fixture.get(EXEC, &[SPDY]).await,
             refusal,
             "kubectl falls back to SPDY and shows only that error"
         );
-        drop(own);
+        drop(own_reservations);
 
-        let others: Vec<_> = (0..1000)
+        let other_reservations: Vec<_> = (0..1000)
             .map_while(|user: u32| budget.reserve(&user.to_string()).ok())
             .collect();
-        assert_eq!(alice.connect(EXEC, &[WEBSOCKET]).await.0, 503);
-        assert_eq!(alice.open_in_emergency(WEBSOCKET).await, 200);
-        drop(others);
-        assert_eq!(alice.connect(EXEC, &[WEBSOCKET]).await.0, 200);
+        assert_eq!(fixture.get(EXEC, &[WEBSOCKET]).await.0, 503);
+        assert_eq!(fixture.exec_with_break_glass(WEBSOCKET).await, 200);
+        drop(other_reservations);
+        assert_eq!(fixture.get(EXEC, &[WEBSOCKET]).await.0, 200);
     }
 }
 
@@ -252,14 +252,14 @@ async fn memory_limits_refuse_all_shells_but_break_glass() {
 async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
     let forbid = async |headers: HeaderMap| (StatusCode::FORBIDDEN, echo(headers).await.1);
     let routes = |_: &App| Router::new().route(EXEC.split('?').next().unwrap(), get(forbid));
-    let alice = GatewayFixture::in_front_of(routes).await;
-    let recordings = Recordings::enable(&alice, &json!({}));
+    let fixture = GatewayFixture::with_api_routes(routes).await;
+    let recordings = Recordings::enable(&fixture, &json!({}));
     for upgrade in [WEBSOCKET, SPDY] {
-        let (status, sent) = alice.connect(EXEC, &[upgrade, ("connection", "upgrade")]).await;
-        assert_eq!((status, &sent["impersonate-user"]), (403, &json!(["idp:alice"])));
+        let (status, upstream_headers) = fixture.get(EXEC, &[upgrade, ("connection", "upgrade")]).await;
+        assert_eq!((status, &upstream_headers["impersonate-user"]), (403, &json!(["idp:alice"])));
         assert!(
-            sent["upgrade"].is_null() && sent["connection"].is_null(),
-            "{sent}"
+            upstream_headers["upgrade"].is_null() && upstream_headers["connection"].is_null(),
+            "{upstream_headers}"
         );
     }
     assert!(!recordings.0.path().join("store").exists());
@@ -269,9 +269,9 @@ async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
 async fn records_input_unless_a_terminal_echoes_it() {
     let pod = json!({"spec": {"containers": [{"name": "app"}], "ephemeralContainers": [{"name": "debugger", "tty": true}]}});
     let routes = |_: &App| Router::new().route("/api/v1/namespaces/shop/pods/web", get(Json(pod)));
-    let alice = GatewayFixture::in_front_of(routes).await;
-    let recordings = Recordings::enable(&alice, &json!({}));
-    for (request, is_recorded) in [
+    let fixture = GatewayFixture::with_api_routes(routes).await;
+    let recordings = Recordings::enable(&fixture, &json!({}));
+    for (path_and_query, is_recorded) in [
         ("web/exec?stdout=1&tty=1", false),
         ("web/exec?stdout=1", true),
         ("web/exec?stdout=0&tty=1", true),
@@ -280,13 +280,13 @@ async fn records_input_unless_a_terminal_echoes_it() {
         ("web/attach?stdout=1&container=debugger", false),
         ("unreadable/attach?stdout=1&tty=1", true),
     ] {
-        alice
-            .connect(
-                &format!("/api/v1/namespaces/shop/pods/{request}&stdin=1"),
+        fixture
+            .get(
+                &format!("/api/v1/namespaces/shop/pods/{path_and_query}&stdin=1"),
                 &[WEBSOCKET],
             )
             .await;
-        let (_, metadata) = recordings.header(&alice.take_record("gateway.passed").await["recording"]);
-        assert_eq!(metadata["inputRecorded"], is_recorded, "{request}");
+        let (_, metadata) = recordings.first_segment(&fixture.take_record("gateway.passed").await["recording"]);
+        assert_eq!(metadata["inputRecorded"], is_recorded, "{path_and_query}");
     }
 }

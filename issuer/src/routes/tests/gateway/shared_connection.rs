@@ -17,7 +17,7 @@ use crate::server::{
     self, ClientAuthMode, Limits, ListenerConfig, TerminatingProxies, TlsVersion, TrustedProxies,
 };
 
-const HANG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Proxy {
     fixture: GatewayFixture,
@@ -34,23 +34,23 @@ impl Proxy {
         })
         .await;
 
-        let serving = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let (certificate, key) = (serving.cert.pem(), serving.signing_key.serialize_pem());
+        let server_identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let (certificate, key) = (server_identity.cert.pem(), server_identity.signing_key.serialize_pem());
         let tls =
             server::server_config(&certificate, &key, TlsVersion::V1_3, ClientAuthMode::Disabled).unwrap();
-        let trusted = TrustedProxies::new(vec!["127.0.0.1/32".parse().unwrap()]);
+        let trusted_proxies = TrustedProxies::new(vec!["127.0.0.1/32".parse().unwrap()]);
         let config = ArcSwap::from_pointee(ListenerConfig {
-            terminating: Some(TerminatingProxies::new(trusted, Arc::clone(&tls))),
+            terminating: Some(TerminatingProxies::new(trusted_proxies, Arc::clone(&tls))),
             proxy_protocol: TrustedProxies::default(),
             tls,
         });
         let limits = Limits {
             max_connections: 8,
             evicts_unauthenticated: true,
-            handshake_timeout: HANG,
-            header_timeout: HANG,
-            max_connection_age: HANG,
-            shutdown_timeout: HANG,
+            handshake_timeout: TIMEOUT,
+            header_timeout: TIMEOUT,
+            max_connection_age: TIMEOUT,
+            shutdown_timeout: TIMEOUT,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -86,47 +86,47 @@ impl Proxy {
             .to_owned()
     }
 
-    async fn open(&mut self, path: &str, token: &str, client: &str) -> (u16, RecvStream, SendStream<Bytes>) {
+    async fn open(&mut self, path: &str, token: &str, client_ip: &str) -> (u16, RecvStream, SendStream<Bytes>) {
         let request = Request::get(format!("https://h{path}"))
             .header("authorization", format!("Bearer {token}"))
-            .header("x-forwarded-for", client);
-        let (response, sending) = self
+            .header("x-forwarded-for", client_ip);
+        let (response, send_stream) = self
             .connection
             .send_request(request.body(()).unwrap(), true)
             .unwrap();
         let response = response.await.unwrap();
-        (response.status().as_u16(), response.into_body(), sending)
+        (response.status().as_u16(), response.into_body(), send_stream)
     }
 
     /// Returns the user and the address that the API server sees, or the status of a refusal.
-    async fn whoami(&mut self, token: &str, client: &str) -> Result<Value, u16> {
-        let (status, mut body, _) = self.open("/api", token, client).await;
+    async fn whoami(&mut self, token: &str, client_ip: &str) -> Result<Value, u16> {
+        let (status, mut body, _) = self.open("/api", token, client_ip).await;
         if status != 200 {
             return Err(status);
         }
-        let seen: Value = serde_json::from_slice(&body.data().await.unwrap().unwrap()).unwrap();
-        Ok(json!([seen["impersonate-user"][0], seen["x-forwarded-for"][0]]))
+        let upstream_headers: Value = serde_json::from_slice(&body.data().await.unwrap().unwrap()).unwrap();
+        Ok(json!([upstream_headers["impersonate-user"][0], upstream_headers["x-forwarded-for"][0]]))
     }
 }
 
 #[tokio::test]
 async fn each_request_has_its_own_identity() {
     let mut proxy = Proxy::connect().await;
-    let (alice, bob) = (
+    let (alice_token, bob_token) = (
         proxy.bearer_token("alice").await,
         proxy.bearer_token("bobby").await,
     );
-    let key_bound = proxy.fixture.token.clone();
+    let gateway_token = proxy.fixture.gateway_token.clone();
     for _ in 0..2 {
         assert_eq!(
-            proxy.whoami(&alice, "203.0.113.1").await,
+            proxy.whoami(&alice_token, "203.0.113.1").await,
             Ok(json!(["idp:alice", "203.0.113.1"]))
         );
         assert_eq!(
-            proxy.whoami(&bob, "203.0.113.2").await,
+            proxy.whoami(&bob_token, "203.0.113.2").await,
             Ok(json!(["idp:bobby", "203.0.113.2"]))
         );
-        for token in ["", &bob[..bob.len() - 1], &key_bound] {
+        for token in ["", &bob_token[..bob_token.len() - 1], &gateway_token] {
             assert_eq!(proxy.whoami(token, "203.0.113.2").await, Err(401));
         }
     }
@@ -135,50 +135,50 @@ async fn each_request_has_its_own_identity() {
 #[tokio::test]
 async fn revocation_resets_only_that_users_unread_stream() {
     let mut proxy = Proxy::connect().await;
-    let (alice, bob) = (proxy.bearer_token("alice").await, proxy.bearer_token("bob").await);
-    let (_, mut unread, mut sending) = proxy.open("/endless", &alice, "203.0.113.1").await;
-    let (_, mut other, _) = proxy.open("/endless", &bob, "203.0.113.2").await;
-    while unread.flow_control().available_capacity() > 0 {
-        unread.data().await.unwrap().unwrap();
+    let (alice_token, bob_token) = (proxy.bearer_token("alice").await, proxy.bearer_token("bob").await);
+    let (_, mut unread_body, mut send_stream) = proxy.open("/endless", &alice_token, "203.0.113.1").await;
+    let (_, mut bob_body, _) = proxy.open("/endless", &bob_token, "203.0.113.2").await;
+    while unread_body.flow_control().available_capacity() > 0 {
+        unread_body.data().await.unwrap().unwrap();
     }
 
     let spec = serde_json::from_value(json!({"target": {"user": "idp:alice"}})).unwrap();
     let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
     let revocations = &proxy.fixture.issuer.app.revocations;
     revocations.update(|view| view.insert("revocation", &revocation));
-    let reset = timeout(HANG, poll_fn(|context| sending.poll_reset(context))).await;
+    let reset = timeout(TIMEOUT, poll_fn(|context| send_stream.poll_reset(context))).await;
     assert_eq!(reset.unwrap().unwrap(), h2::Reason::CANCEL);
 
     for _ in 0..100 {
-        let chunk = other.data().await.unwrap().unwrap();
-        other.flow_control().release_capacity(chunk.len()).unwrap();
+        let chunk = bob_body.data().await.unwrap().unwrap();
+        bob_body.flow_control().release_capacity(chunk.len()).unwrap();
     }
-    assert!(proxy.whoami(&alice, "203.0.113.1").await.is_err());
-    assert!(proxy.whoami(&bob, "203.0.113.2").await.is_ok());
+    assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_err());
+    assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
 }
 
 #[tokio::test]
 async fn connection_counts_against_its_latest_user() {
     let mut proxy = Proxy::connect().await;
-    let (alice, bob) = (proxy.bearer_token("alice").await, proxy.bearer_token("bob").await);
-    let mut direct = Vec::new();
+    let (alice_token, bob_token) = (proxy.bearer_token("alice").await, proxy.bearer_token("bob").await);
+    let mut direct_connections = Vec::new();
     // Opens direct connections for Alice until she reaches her limit, and returns their total.
-    let mut fill = async |proxy: &Proxy| loop {
+    let mut connect_until_limit = async |proxy: &Proxy| loop {
         let connection = connection_with_key(None);
-        let request = Request::get("/api").header("authorization", format!("Bearer {alice}"));
+        let request = Request::get("/api").header("authorization", format!("Bearer {alice_token}"));
         let response = proxy
             .fixture
-            .respond_on(request, connection.clone(), Body::empty());
-        if read(response.await).await.0 != 200 {
-            return direct.len();
+            .send_on(request, connection.clone(), Body::empty());
+        if read_json(response.await).await.0 != 200 {
+            return direct_connections.len();
         }
-        direct.push(connection);
+        direct_connections.push(connection);
     };
-    assert!(proxy.whoami(&alice, "203.0.113.1").await.is_ok());
-    assert_eq!(fill(&proxy).await, 999);
-    assert!(proxy.whoami(&alice, "203.0.113.1").await.is_ok());
-    assert!(proxy.whoami(&bob, "203.0.113.2").await.is_ok());
-    assert_eq!(fill(&proxy).await, 1000);
-    assert_eq!(proxy.whoami(&alice, "203.0.113.1").await, Err(429));
-    assert!(proxy.whoami(&bob, "203.0.113.2").await.is_ok());
+    assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_ok());
+    assert_eq!(connect_until_limit(&proxy).await, 999);
+    assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_ok());
+    assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
+    assert_eq!(connect_until_limit(&proxy).await, 1000);
+    assert_eq!(proxy.whoami(&alice_token, "203.0.113.1").await, Err(429));
+    assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
 }

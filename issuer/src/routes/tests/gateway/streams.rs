@@ -22,64 +22,64 @@ impl GatewayFixture {
 }
 
 #[tokio::test]
-async fn audits_opening_without_repeating_request_members() {
-    let alice = GatewayFixture::new().await;
-    let watch = alice.response(Request::get("/api/v1/pods?watch=1"), &[]).await;
-    let [opened] = alice.take_records().await.try_into().unwrap();
-    assert_eq!(opened["event"], "gateway.opened");
-    let members: Vec<_> = opened.as_object().unwrap().keys().collect();
+async fn open_record_nests_request_members_under_stream() {
+    let fixture = GatewayFixture::new().await;
+    let watch = fixture.start_request(Request::get("/api/v1/pods?watch=1"), &[]).await;
+    let [open_record] = fixture.take_records().await.try_into().unwrap();
+    assert_eq!(open_record["event"], "gateway.opened");
+    let members: Vec<_> = open_record.as_object().unwrap().keys().collect();
     assert_eq!(members.len(), 6, "{members:?}");
     drop(watch);
-    let [closed] = alice.take_records().await.try_into().unwrap();
-    assert_eq!(closed["event"], "gateway.passed");
+    let [final_record] = fixture.take_records().await.try_into().unwrap();
+    assert_eq!(final_record["event"], "gateway.passed");
     for member in ["username", "session", "credentialId", "path", "status"] {
-        assert!(!closed[member].is_null() && opened[member].is_null(), "{member}");
-        assert_eq!(opened["stream"][member], closed[member]);
+        assert!(!final_record[member].is_null() && open_record[member].is_null(), "{member}");
+        assert_eq!(open_record["stream"][member], final_record[member]);
     }
 
-    let refused = [("x-status", "403")];
-    alice
-        .send("/api/v1/pods?watch=1", Some(&alice.key), &refused)
+    let force_403 = [("x-status", "403")];
+    fixture
+        .get_with_key("/api/v1/pods?watch=1", Some(&fixture.key_id), &force_403)
         .await;
-    let [only] = alice.take_records().await.try_into().unwrap();
-    assert_eq!(only["event"], "gateway.passed");
+    let [only_record] = fixture.take_records().await.try_into().unwrap();
+    assert_eq!(only_record["event"], "gateway.passed");
 }
 
 #[tokio::test]
 async fn audits_pod_container_and_command() {
-    let alice = GatewayFixture::new().await;
-    let details = async |subresource: &str| {
+    let fixture = GatewayFixture::new().await;
+    let audited_members = async |subresource: &str| {
         let path = format!("/api/v1/namespaces/shop/pods/w%65b/{subresource}");
-        alice.send(&path, Some(&alice.key), &WEBSOCKET).await;
-        let [opened, closed] = alice.take_records().await.try_into().unwrap();
-        assert_eq!(opened["requestId"], closed["requestId"]);
+        fixture.get_with_key(&path, Some(&fixture.key_id), &WEBSOCKET).await;
+        let [open_record, final_record] = fixture.take_records().await.try_into().unwrap();
+        assert_eq!(open_record["requestId"], final_record["requestId"]);
         let members = ["namespace", "pod", "container", "command", "tty"];
-        assert!(members.iter().all(|name| opened["stream"][name] == closed[name]));
-        json!(members.map(|name| &closed[name]))
+        assert!(members.iter().all(|name| open_record["stream"][name] == final_record[name]));
+        json!(members.map(|name| &final_record[name]))
     };
     assert_eq!(
-        details("exec?container=app&command=echo&command=a+%1bb&tty=true").await,
+        audited_members("exec?container=app&command=echo&command=a+%1bb&tty=true").await,
         json!(["shop", "web", "app", ["echo", r"a \u{1b}b"], true])
     );
     assert_eq!(
-        details("attach?container=app").await,
+        audited_members("attach?container=app").await,
         json!(["shop", "web", "app", null, false])
     );
     assert_eq!(
-        details("portforward").await,
+        audited_members("portforward").await,
         json!(["shop", "web", null, null, null])
     );
-    let long = details(&format!("exec?{}", "command=&".repeat(5000))).await;
-    assert_eq!(long[3].as_array().unwrap().last().unwrap(), "…");
-    assert!(long.to_string().len() < 9000);
+    let long_command = audited_members(&format!("exec?{}", "command=&".repeat(5000))).await;
+    assert_eq!(long_command[3].as_array().unwrap().last().unwrap(), "…");
+    assert!(long_command.to_string().len() < 9000);
 }
 
 #[tokio::test]
-async fn chooses_audit_id_of_upgrade() {
-    let alice = GatewayFixture::new().await;
+async fn replaces_client_audit_id_on_upgrade() {
+    let fixture = GatewayFixture::new().await;
     let headers = [("upgrade", "websocket"), ("audit-id", "chosen-by-client")];
-    let (_, sent) = alice.send_with_headers(&headers).await;
-    let id = alice.take_records().await.pop().unwrap()["requestId"].take();
+    let (_, upstream_headers) = fixture.list_pods(&headers).await;
+    let id = fixture.take_records().await.pop().unwrap()["requestId"].take();
     assert_eq!(id.as_str().unwrap().len(), 36);
-    assert_eq!(sent["audit-id"], json!([id]));
+    assert_eq!(upstream_headers["audit-id"], json!([id]));
 }

@@ -2,36 +2,36 @@
 
 use super::*;
 
-fn notifying() -> TestIssuer {
+fn notifying_issuer() -> TestIssuer {
     TestIssuer::configured(|yaml| yaml + ROLES + "notifications: {format: slack, urlFile: missing}\n")
 }
 
 #[tokio::test]
 async fn notifies_of_request_and_last_approval() {
-    let mut issuer = notifying();
+    let mut issuer = notifying_issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    alice.call(&role_request(json!({}))).await.is("waiting");
+    alice.send_action(&role_request(json!({}))).await.assert_state("waiting");
     let id = alice.request_role("root").await;
     assert_eq!(alice.request_role("root").await, id);
-    bob.approve(&id).await.is("waiting");
+    bob.approve(&id).await.assert_state("waiting");
     issuer.api_server.state().conflicts = 1;
     test_user(&issuer, "carol", &["oncall"])
         .approve(&id)
         .await
-        .is("granted");
+        .assert_state("granted");
     assert_eq!(issuer.outbox.drain(), ["sudo.requested", "sudo.granted"]);
 }
 
 #[tokio::test]
 async fn notifies_of_denial_but_not_withdrawal() {
-    let mut issuer = notifying();
+    let mut issuer = notifying_issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    let (denied, withdrawn) = (
+    let (denied_id, withdrawn_id) = (
         alice.request_role("admin").await,
         alice.request_role("root").await,
     );
-    bob.call(&json!({"deny": denied})).await.is("denied");
-    alice.call(&json!({"deny": withdrawn})).await.is("withdrawn");
+    bob.send_action(&json!({"deny": denied_id})).await.assert_state("denied");
+    alice.send_action(&json!({"deny": withdrawn_id})).await.assert_state("withdrawn");
     assert_eq!(
         issuer.outbox.drain(),
         ["sudo.requested", "sudo.requested", "sudo.denied"]
@@ -47,20 +47,20 @@ async fn queues_nothing_without_webhook() {
 
 #[tokio::test]
 async fn disconnecting_does_not_suppress_notification() {
-    let mut issuer = notifying();
-    let gate = Arc::clone(&issuer.api_server.state().create_gate);
-    let closed = gate.lock().await;
+    let mut issuer = notifying_issuer();
+    let create_gate = Arc::clone(&issuer.api_server.state().create_gate);
+    let gate_guard = create_gate.lock().await;
     let (mut alice, _) = alice_and_bob(&issuer);
-    let stored = async {
+    let wait_until_stored = async {
         while issuer.api_server.state().by_name.is_empty() {
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
         _ = alice.request_role("debug") => panic!("the API server has not responded yet"),
-        () = stored => {}
+        () = wait_until_stored => {}
     }
-    drop(closed);
+    drop(gate_guard);
     let id = alice.request_role("debug").await;
     alice.request_token(&id).await.assert_issued();
     assert_eq!(issuer.outbox.drain(), ["sudo.granted"]);

@@ -5,8 +5,8 @@ use gatepass_core::policy::sudo::RoleRequest;
 use super::*;
 
 /// Activates this `login` rule for the `admin` role.
-fn require(issuer: &TestIssuer, login: &str) {
-    issuer.reload(|yaml| yaml.replace("login: {acr: phr}", &format!("login: {login}")));
+fn set_login_rule(issuer: &TestIssuer, rule: &str) {
+    issuer.reload(|yaml| yaml.replace("login: {acr: phr}", &format!("login: {rule}")));
 }
 
 /// Pairs of a stricter rule and the claims of a login that does not meet it.
@@ -23,11 +23,11 @@ async fn requester_must_meet_the_current_login_rule() {
     for (rule, weak_login) in stricter_rules() {
         let issuer = issuer();
         let (mut alice, mut bob) = alice_and_bob(&issuer);
-        require(&issuer, "{maxAge: off}");
-        alice.new_login = weak_login;
+        set_login_rule(&issuer, "{maxAge: off}");
+        alice.step_up_claims = weak_login;
         let id = alice.request_role("admin").await;
-        require(&issuer, rule);
-        bob.approve(&id).await.is("granted");
+        set_login_rule(&issuer, rule);
+        bob.approve(&id).await.assert_state("granted");
         alice
             .request_token(&id)
             .await
@@ -40,11 +40,11 @@ async fn approver_must_meet_the_current_login_rule() {
     for (rule, weak_login) in stricter_rules() {
         let issuer = issuer();
         let (mut alice, mut bob) = alice_and_bob(&issuer);
-        require(&issuer, "{maxAge: off}");
+        set_login_rule(&issuer, "{maxAge: off}");
         let id = alice.request_role("admin").await;
-        bob.new_login = weak_login;
-        bob.approve(&id).await.is("granted");
-        require(&issuer, rule);
+        bob.step_up_claims = weak_login;
+        bob.approve(&id).await.assert_state("granted");
+        set_login_rule(&issuer, rule);
         alice
             .request_token(&id)
             .await
@@ -56,11 +56,11 @@ async fn approver_must_meet_the_current_login_rule() {
 async fn logins_that_already_meet_a_new_rule_stay_valid() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    require(&issuer, "{maxAge: off}");
+    set_login_rule(&issuer, "{maxAge: off}");
     let id = alice.request_role("admin").await;
-    issuer.advance_clock(3000);
-    bob.approve(&id).await.is("granted");
-    require(&issuer, "{maxAge: 0s, acr: phr}");
+    issuer.set_clock_offset(3000);
+    bob.approve(&id).await.assert_state("granted");
+    set_login_rule(&issuer, "{maxAge: 0s, acr: phr}");
     alice.request_token(&id).await.assert_issued();
 }
 
@@ -69,12 +69,12 @@ async fn pending_request_lists_only_valid_approvals() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("root").await;
-    bob.approve(&id).await.is("waiting");
+    bob.approve(&id).await.assert_state("waiting");
     issuer.revoke(Target::User("idp:bob".into())).await;
     let pending = test_user(&issuer, "carol", &["oncall"]).approve(&id).await;
     assert_eq!(pending.body["approvedBy"], json!(["idp:carol"]));
     let granted = test_user(&issuer, "dora", &["oncall"]).approve(&id).await;
-    granted.is("granted");
+    granted.assert_state("granted");
     assert_eq!(granted.body["approvedBy"], json!(["idp:carol", "idp:dora"]));
 }
 
@@ -83,16 +83,16 @@ async fn approval_is_lost_when_its_identity_provider_is_removed() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("root").await;
-    bob.approve(&id).await.is("waiting");
+    bob.approve(&id).await.assert_state("waiting");
     let approved_by = || {
         let cluster = Arc::clone(&issuer.app.config.load().cluster);
         let object = issuer.api_server.state().by_name[&id].clone();
         let request = RoleRequest::from_object(&id, &object, &cluster.id, &cluster.marker_keys).unwrap();
-        let shown = issuer
+        let api_request = issuer
             .app
             .revocations
             .query(NOW, |view| request.to_api(&cluster.sudo_policy(), view, NOW));
-        shown.unwrap().approved_by
+        api_request.unwrap().approved_by
     };
     assert_eq!(approved_by(), ["idp:bob"]);
     issuer.reload(|yaml| yaml.replace(ISSUER, OTHER_ISSUER));

@@ -6,13 +6,13 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-type Created = Arc<Mutex<Vec<Value>>>;
+type CreatedSpecs = Arc<Mutex<Vec<Value>>>;
 
 /// Returns the API server's URL, and the specs of the revocations that it accepts.
-async fn api_server() -> (String, Created) {
-    let created = Created::default();
-    let specs = Arc::clone(&created);
-    let revocations = any(async move |headers: HeaderMap, body: String| {
+async fn start_api_server() -> (String, CreatedSpecs) {
+    let created_specs = CreatedSpecs::default();
+    let specs = Arc::clone(&created_specs);
+    let handler = any(async move |headers: HeaderMap, body: String| {
         let user = headers["impersonate-user"].to_str().unwrap();
         let is_allowed = user == "idp:carol" || user.starts_with("idp:auditor") && body.is_empty();
         if !is_allowed {
@@ -25,8 +25,8 @@ async fn api_server() -> (String, Created) {
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(async { axum::serve(listener, Router::new().fallback(revocations)).await });
-    (url, created)
+    tokio::spawn(async { axum::serve(listener, Router::new().fallback(handler)).await });
+    (url, created_specs)
 }
 
 impl<'a> Browser<'a> {
@@ -47,7 +47,7 @@ impl<'a> Browser<'a> {
         let name: String = url::form_urlencoded::byte_serialize(name.as_bytes()).collect();
         let form = format!("block=yes&typed=yes&user={name}");
         let response = self.submit(request, form.into()).await;
-        (response.status().as_u16(), html(response).await)
+        (response.status().as_u16(), read_html(response).await)
     }
 }
 
@@ -58,7 +58,7 @@ fn listed_users(page: &str) -> Vec<&str> {
 
 #[tokio::test]
 async fn filters_by_user_client_or_address() {
-    let (issuer, (url, _)) = (issuer(), api_server().await);
+    let (issuer, (url, _)) = (issuer(), start_api_server().await);
     Browser::visit(&issuer, &url, "Paul").await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let activity = &issuer.app.activity;
@@ -79,7 +79,7 @@ async fn filters_by_user_client_or_address() {
 
 #[tokio::test]
 async fn escapes_names_on_the_page() {
-    let (issuer, (url, _)) = (issuer(), api_server().await);
+    let (issuer, (url, _)) = (issuer(), start_api_server().await);
     Browser::visit(&issuer, &url, "\"><i>").await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let activity = &issuer.app.activity;
@@ -97,20 +97,20 @@ async fn escapes_names_on_the_page() {
 
 #[tokio::test]
 async fn escapes_viewer_and_suggested_names() {
-    let (issuer, (url, _)) = (issuer(), api_server().await);
+    let (issuer, (url, _)) = (issuer(), start_api_server().await);
     let login = ExchangeRequest::with_claims(json!({"sub": "pia", "preferred_username": "pia<i>"}));
     issuer.exchange(&login).await.assert_issued();
     let mut auditor = Browser::visit(&issuer, &url, "auditor<i>").await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
-    let own = auditor.open("/v1/people").await;
-    let (_, warned) = carol.block("pia<i>", "same-origin").await;
-    assert!(own.contains("logged in as idp:auditor&lt;i&gt;"), "{own}");
-    assert!(warned.contains("Similar names: idp:pia&lt;i&gt;"), "{warned}");
+    let auditor_page = auditor.open("/v1/people").await;
+    let (_, warning_page) = carol.block("pia<i>", "same-origin").await;
+    assert!(auditor_page.contains("logged in as idp:auditor&lt;i&gt;"), "{auditor_page}");
+    assert!(warning_page.contains("Similar names: idp:pia&lt;i&gt;"), "{warning_page}");
 }
 
 #[tokio::test]
 async fn page_allows_no_script() {
-    let (issuer, (url, _)) = (issuer(), api_server().await);
+    let (issuer, (url, _)) = (issuer(), start_api_server().await);
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let response = carol.send(Method::GET, "/v1/people?filter=a", "document").await;
     let policy = response.headers()["content-security-policy"].to_str().unwrap();
@@ -123,13 +123,13 @@ async fn page_allows_no_script() {
 
 #[tokio::test]
 async fn blocks_user_who_is_not_listed() {
-    let (issuer, (url, created)) = (issuer(), api_server().await);
+    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (status, page) = carol.block(" idp:alice ", "same-origin").await;
     assert_eq!(status, 200);
     assert!(page.contains("unrevoke --user idp:alice") && !page.contains("notice warning"));
-    let spec = created.lock().unwrap().remove(0);
+    let spec = created_specs.lock().unwrap().remove(0);
     assert_eq!(
         (&spec["target"], &spec["blockIssuance"]),
         (&json!({"user": "idp:alice"}), &json!(true))
@@ -138,7 +138,7 @@ async fn blocks_user_who_is_not_listed() {
 
 #[tokio::test]
 async fn warns_about_mistyped_name() {
-    let (issuer, (url, _)) = (issuer(), api_server().await);
+    let (issuer, (url, _)) = (issuer(), start_api_server().await);
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (_, page) = carol.block("alice", "same-origin").await;
@@ -150,29 +150,29 @@ async fn warns_about_mistyped_name() {
 
 #[tokio::test]
 async fn refuses_names_that_must_not_be_blocked() {
-    let (issuer, (url, created)) = (issuer(), api_server().await);
+    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let too_long = "a".repeat(1025);
     for name in [" ", "system:admin", "break-glass:bob", "idp:carol", &too_long] {
         assert_eq!(carol.block(name, "same-origin").await.0, 400, "{name}");
     }
-    assert!(created.lock().unwrap().is_empty());
+    assert!(created_specs.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn blocking_requires_same_origin_form() {
-    let (issuer, (url, created)) = (issuer(), api_server().await);
+    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     for site in ["cross-site", "same-site", "none", ""] {
         assert_eq!(carol.block("idp:alice", site).await.0, 403, "{site}");
     }
     carol.open("/v1/people?user=idp:alice&block=yes").await;
-    assert!(created.lock().unwrap().is_empty());
+    assert!(created_specs.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn page_requires_rbac_permission() {
-    let (issuer, (url, created)) = (issuer(), api_server().await);
+    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     Browser::visit(&issuer, &url, "carol").await;
     let mut paul = Browser::visit(&issuer, &url, "paul").await;
@@ -180,12 +180,12 @@ async fn page_requires_rbac_permission() {
     let (status, page) = paul.block("alice", "same-origin").await;
     assert!(status == 403 && !page.contains("idp:alice"), "{page}");
     assert_eq!(Browser::new(&issuer).block("alice", "same-origin").await.0, 401);
-    assert!(created.lock().unwrap().is_empty());
+    assert!(created_specs.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn denied_revocation_is_not_reported_as_success() {
-    let (issuer, (url, _)) = (issuer(), api_server().await);
+    let (issuer, (url, _)) = (issuer(), start_api_server().await);
     let mut auditor = Browser::visit(&issuer, &url, "auditor").await;
     assert_eq!(listed_users(&auditor.open("/v1/people").await), ["idp:auditor"]);
     let (status, page) = auditor.block("idp:alice", "same-origin").await;

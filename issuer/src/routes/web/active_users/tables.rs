@@ -9,9 +9,9 @@ use gatepass_break_glass::certificate::USER_PREFIX;
 pub(super) fn sessions(sessions: &[Present], viewer: &str, filter: &str) -> String {
     let is_match = |session: &Present| {
         let addresses = session.from.iter();
-        matches(filter, addresses.chain([&session.user, &session.by]))
+        matches_filter(filter, addresses.chain([&session.user, &session.by]))
     };
-    let users = sessions.chunk_by(|one, other| one.user == other.user);
+    let users = sessions.chunk_by(|a, b| a.user == b.user);
     let rows = users
         .filter(|sessions| sessions.iter().any(is_match))
         .map(|sessions| user_rows(sessions, viewer));
@@ -31,11 +31,11 @@ pub(super) fn sessions(sessions: &[Present], viewer: &str, filter: &str) -> Stri
 pub(super) fn refusals(refusals: &[Refused], filter: &str) -> String {
     let matching = refusals
         .iter()
-        .filter(|refused| matches(filter, [&refused.user, &refused.from]));
-    let rows = matching.map(|refused| {
-        let [user, from, reason] = [&refused.user, &refused.from, &refused.why].map(|raw| text(raw));
-        let time = format_minute(&refused.time);
-        format!(r#"<tr><th scope="row">{user}</th><td>{time}</td><td>{from}</td><td>{reason}</td></tr>"#)
+        .filter(|refusal| matches_filter(filter, [&refusal.user, &refusal.from]));
+    let rows = matching.map(|refusal| {
+        let [user, address, reason] = [&refusal.user, &refusal.from, &refusal.why].map(|raw| text(raw));
+        let time = format_minute(&refusal.time);
+        format!(r#"<tr><th scope="row">{user}</th><td>{time}</td><td>{address}</td><td>{reason}</td></tr>"#)
     });
     let columns = ["User", "Time", "Address", "Reason"];
     table("Recently denied", &columns, &rows.collect::<String>(), filter)
@@ -48,7 +48,7 @@ pub(in crate::routes::web) fn format_minute(rfc3339: &str) -> String {
 }
 
 /// Whether one of the fields contains `filter`, ignoring case.
-fn matches<'a>(filter: &str, fields: impl IntoIterator<Item = &'a String>) -> bool {
+fn matches_filter<'a>(filter: &str, fields: impl IntoIterator<Item = &'a String>) -> bool {
     let filter = filter.to_lowercase();
     fields
         .into_iter()
@@ -70,26 +70,26 @@ fn table(label: &str, columns: &[&str], rows: &str, filter: &str) -> String {
 /// Renders one row for each of a user's sessions. The cells with the username and the buttons span all of these rows.
 fn user_rows(sessions: &[Present], viewer: &str) -> String {
     let (first, count) = (&sessions[0], sessions.len());
-    let others = sessions[1..]
+    let other_rows = sessions[1..]
         .iter()
-        .map(|other| format!("<tr>{}</tr>", session_cells(other)));
+        .map(|session| format!("<tr>{}</tr>", session_cells(session)));
     format!(
         r#"<tbody><tr><th scope="rowgroup" rowspan="{count}">{}</th>{}<td rowspan="{count}">{}</td></tr>{}</tbody>"#,
         text(&first.user),
         session_cells(first),
         actions(sessions, viewer),
-        others.collect::<String>(),
+        other_rows.collect::<String>(),
     )
 }
 
 fn session_cells(session: &Present) -> String {
-    let open = Some(session.open_in_words()).filter(|open| !open.is_empty());
+    let open_requests = Some(session.open_in_words()).filter(|open_requests| !open_requests.is_empty());
     let cells = [
         text(&session.by),
         text(&session.from.join(", ")),
         format_minute(&session.since),
         format_minute(&session.last_seen),
-        text(open.as_deref().unwrap_or("none")),
+        text(open_requests.as_deref().unwrap_or("none")),
     ];
     format!("<td>{}</td>", cells.join("</td><td>"))
 }
