@@ -117,11 +117,11 @@ pub struct FleetEntryArgs {
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// Label by which users can select the cluster, such as `env=prod`. Can be repeated.
-    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = parse_label)]
     pub labels: Vec<(String, String)>,
 }
 
-fn label(text: &str) -> Result<(String, String), String> {
+fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
     check_label_key(key).map_err(|error| format!("the key {error}"))?;
     check_label_value(value).map_err(|error| format!("the value {error}"))?;

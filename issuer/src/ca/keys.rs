@@ -12,9 +12,9 @@ use zeroize::Zeroizing;
 use crate::ca::pki::{self, PemPair};
 
 /// The common name of the API servers' client certificate.
-const API_SERVER: &str = "kube-apiserver";
+const API_SERVER_NAME: &str = "kube-apiserver";
 /// The name in the webhook serving certificate. API servers connect by address and verify this name.
-const WEBHOOKS: &str = "gatepass-issuer";
+const WEBHOOK_SERVER_NAME: &str = "gatepass-issuer";
 
 /// Key generation errors.
 #[derive(Debug, thiserror::Error)]
@@ -59,25 +59,25 @@ pub(crate) fn generate(
     now: i64,
     random: &dyn SecureRandom,
 ) -> Result<Vec<OutputFile>, GenerateError> {
-    let mut marker = Zeroizing::new([0; 32]);
-    random.fill(&mut marker[..]).map_err(|_| GenerateError::Random)?;
+    let mut marker_key = Zeroizing::new([0; 32]);
+    random.fill(&mut marker_key[..]).map_err(|_| GenerateError::Random)?;
     // The name must be unique: an API server advertises the client CAs that it trusts by name only.
     let user_ca = pki::generate_ca(&unique_name("gatepass", random)?, &[ClientAuth], now)?;
-    let serving = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
+    let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
     // This CA's private key is never stored, so the CA can sign only the two certificates below.
-    let webhooks = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
-    let dates = pki::ten_years(now);
-    let hosts = [WEBHOOKS, "localhost"];
-    let server = pki::issue_certificate(&webhooks, WEBHOOKS, &hosts, ServerAuth, dates)?;
-    let client = pki::issue_certificate(&webhooks, API_SERVER, &[], ClientAuth, dates)?;
-    let kubeconfig = |path| kubeconfig(&format!("https://{address}{path}"), &webhooks.pem(), &client);
+    let webhook_ca = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
+    let validity = pki::ten_years(now);
+    let hosts = [WEBHOOK_SERVER_NAME, "localhost"];
+    let server = pki::issue_certificate(&webhook_ca, WEBHOOK_SERVER_NAME, &hosts, ServerAuth, validity)?;
+    let client = pki::issue_certificate(&webhook_ca, API_SERVER_NAME, &[], ClientAuth, validity)?;
+    let kubeconfig = |path| kubeconfig(&format!("https://{address}{path}"), &webhook_ca.pem(), &client);
     Ok(vec![
         OutputFile::public("ca.crt", user_ca.pem()),
         OutputFile::secret("ca.key", user_ca.key().serialize_pem()),
-        OutputFile::secret("marker.key", format!("{}\n", BASE64.encode(&marker[..]))),
-        OutputFile::public("serving-ca.crt", serving.pem()),
-        OutputFile::secret("serving-ca.key", serving.key().serialize_pem()),
-        OutputFile::public("webhook-ca.crt", webhooks.pem()),
+        OutputFile::secret("marker.key", format!("{}\n", BASE64.encode(&marker_key[..]))),
+        OutputFile::public("serving-ca.crt", serving_ca.pem()),
+        OutputFile::secret("serving-ca.key", serving_ca.key().serialize_pem()),
+        OutputFile::public("webhook-ca.crt", webhook_ca.pem()),
         OutputFile::public("webhooks.crt", server.certificate),
         OutputFile::secret("webhooks.key", server.key),
         OutputFile::public("apiserver/gatepass-ca.crt", user_ca.pem()),
@@ -97,16 +97,16 @@ clusters:
   cluster:
     # Any address at which the API server can reach the `webhooks` port in issuer.yaml.
     server: {url}
-    tls-server-name: {WEBHOOKS}
+    tls-server-name: {WEBHOOK_SERVER_NAME}
     certificate-authority-data: {}
 users:
-- name: {API_SERVER}
+- name: {API_SERVER_NAME}
   user:
     client-certificate-data: {}
     client-key-data: {}
 contexts:
 - name: gatepass
-  context: {{cluster: gatepass-issuer, user: {API_SERVER}}}
+  context: {{cluster: gatepass-issuer, user: {API_SERVER_NAME}}}
 current-context: gatepass
 "#,
         *base64(ca),

@@ -35,12 +35,12 @@ pub(crate) fn extract_certificates(file: &[u8]) -> Option<String> {
         "-----END CERTIFICATE----------BEGIN",
         "-----END CERTIFICATE-----\n-----BEGIN",
     );
-    let found = CertificateDer::pem_slice_iter(text.as_bytes()).map(|certificate| {
+    let certificates = CertificateDer::pem_slice_iter(text.as_bytes()).map(|certificate| {
         let certificate = certificate.ok()?;
         x509_parser::parse_x509_certificate(&certificate).ok()?;
         encode_string("CERTIFICATE", LineEnding::LF, &certificate).ok()
     });
-    found.collect::<Option<String>>().filter(|pem| !pem.is_empty())
+    certificates.collect::<Option<String>>().filter(|pem| !pem.is_empty())
 }
 
 pub(crate) fn validity(certificate: &x509_cert::Certificate) -> Validity {
@@ -101,17 +101,17 @@ pub(crate) fn self_signed_ca<K: SigningKey>(
     CertifiedIssuer::self_signed(params, key)
 }
 
-/// Issues a certificate for a new key. `dates` is the inclusive validity period in Unix seconds.
+/// Issues a certificate for a new key. `validity` has the inclusive bounds in Unix seconds.
 pub(crate) fn issue_certificate(
     ca: &Issuer<'_, KeyPair>,
     name: &str,
     hosts: &[&str],
     usage: ExtendedKeyUsagePurpose,
-    dates: (i64, i64),
+    validity: (i64, i64),
 ) -> Result<PemPair, rcgen::Error> {
     let hosts: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
     let mut params = CertificateParams::new(hosts)?;
-    set_name_and_validity(&mut params, name, dates)?;
+    set_name_and_validity(&mut params, name, validity)?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![usage];
     params.use_authority_key_identifier_extension = true;
@@ -131,13 +131,13 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
     if parsed.public_key().raw != key.subject_public_key_info() {
         return Err(ServingError::KeyMismatch);
     }
-    let dates = parsed.validity();
-    let dates = (dates.not_before.timestamp(), dates.not_after.timestamp());
+    let validity = parsed.validity();
+    let validity = (validity.not_before.timestamp(), validity.not_after.timestamp());
     let ca = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)?;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let hosts = [host, "localhost", "127.0.0.1", "::1"];
     let usage = ExtendedKeyUsagePurpose::ServerAuth;
-    Ok(issue_certificate(&ca, "gatepass-issuer", &hosts, usage, dates)?)
+    Ok(issue_certificate(&ca, "gatepass-issuer", &hosts, usage, validity)?)
 }
 
 /// If the first certificate in `pem` is not valid for `host`, returns a DNS name that it is valid for.
@@ -159,12 +159,12 @@ pub(crate) fn other_dns_name(pem: &str, host: &str) -> Option<String> {
 pub(crate) fn set_name_and_validity(
     params: &mut CertificateParams,
     name: &str,
-    (first, last): (i64, i64),
+    (not_before, not_after): (i64, i64),
 ) -> Result<(), rcgen::Error> {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     let date = |unix| OffsetDateTime::from_unix_timestamp(unix).map_err(|_| rcgen::Error::Time);
-    (params.not_before, params.not_after) = (date(first)?, date(last)?);
+    (params.not_before, params.not_after) = (date(not_before)?, date(not_after)?);
     Ok(())
 }
 
@@ -180,24 +180,24 @@ mod tests {
                 .pem()
                 .replace("\r\n", "\n")
         };
-        let (one, two) = (pem("one"), pem("two"));
-        let both = format!("{one}{two}");
+        let (first, second) = (pem("one"), pem("two"));
+        let both = format!("{first}{second}");
         let key = KeyPair::generate().unwrap().serialize_pem();
         // Java and some web pages wrap base64 at 76 columns.
-        let [begin, body @ .., end] = &one.trim_end().split('\n').collect::<Vec<_>>()[..] else {
-            panic!("{one}")
+        let [begin, body @ .., end] = &first.trim_end().split('\n').collect::<Vec<_>>()[..] else {
+            panic!("{first}")
         };
         let body = body.concat();
-        let wide = body.as_bytes().chunks(76).map(String::from_utf8_lossy);
-        let wide = format!("{begin}\n{}\n{end}\n{two}", wide.collect::<Vec<_>>().join("\n"));
+        let rewrapped = body.as_bytes().chunks(76).map(String::from_utf8_lossy);
+        let rewrapped = format!("{begin}\n{}\n{end}\n{second}", rewrapped.collect::<Vec<_>>().join("\n"));
         for file in [
-            format!("# Ask the network team\n\n{one}\n# valid until 2030\n{two}\nthe end"),
+            format!("# Ask the network team\n\n{first}\n# valid until 2030\n{second}\nthe end"),
             both.replace('\n', "\r\n"),
-            wide,
-            format!("\u{feff}{one}\u{feff}{two}"),
-            format!("{}{two}", one.trim_end()),
-            format!("{key}{one}{key}{two}"),
-            format!("subject=CN = one\n{}\n\n\n{two}", one.replace('\n', " \n")),
+            rewrapped,
+            format!("\u{feff}{first}\u{feff}{second}"),
+            format!("{}{second}", first.trim_end()),
+            format!("{key}{first}{key}{second}"),
+            format!("subject=CN = one\n{}\n\n\n{second}", first.replace('\n', " \n")),
         ] {
             assert_eq!(
                 extract_certificates(file.as_bytes()).as_ref(),
@@ -211,8 +211,8 @@ mod tests {
             "",
             "no certificate",
             &key,
-            &one[..200],
-            &one.replace("MII", "AAA"),
+            &first[..200],
+            &first.replace("MII", "AAA"),
         ] {
             assert_eq!(extract_certificates(file.as_bytes()), None, "{file}");
         }

@@ -27,8 +27,8 @@ use crate::telemetry::audit::{AuditLog, Event, Record};
 pub(crate) use pod_ca::PodCa;
 
 const GROUP: &str = "certificates.k8s.io";
-const SIGNER: &str = "gatepass.dev/service";
-const BUNDLE: &str = "gatepass.dev:service:1";
+const SIGNER_NAME: &str = "gatepass.dev/service";
+const TRUST_BUNDLE_NAME: &str = "gatepass.dev:service:1";
 /// The certificate lifetime in seconds, which is the minimum that Kubernetes allows. It includes `BACKDATE` seconds for clock skew.
 const LIFETIME: i64 = 3600;
 const BACKDATE: i64 = 120;
@@ -50,23 +50,23 @@ impl PodSigner {
     /// Publishes the trust bundle and signs pending requests. Never returns.
     pub(crate) async fn run(self) {
         loop {
-            let round = tokio::time::timeout(2 * Duration::from_secs(RELIST_INTERVAL.into()), self.round());
-            if let Ok(Err(error)) = round.await {
+            let iteration = tokio::time::timeout(2 * Duration::from_secs(RELIST_INTERVAL.into()), self.list_and_watch());
+            if let Ok(Err(error)) = iteration.await {
                 tracing::error!(%error, "failed to process PodCertificateRequests");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
 
-    async fn round(&self) -> Result<(), BoxError> {
-        self.publish().await?;
-        let resource = self.resource("PodCertificateRequest").await?;
-        let kind = ResourceClient {
+    async fn list_and_watch(&self) -> Result<(), BoxError> {
+        self.publish_trust_bundle().await?;
+        let resource = self.discover_resource("PodCertificateRequest").await?;
+        let requests = ResourceClient {
             api: Api::all_with(self.client.clone(), &resource),
             client: self.client.clone(),
         };
-        let (selector, mut pending) = (format!("spec.signerName={SIGNER}"), Vec::new());
-        let version = kind
+        let (selector, mut pending) = (format!("spec.signerName={SIGNER_NAME}"), Vec::new());
+        let version = requests
             .list(ListParams::default().fields(&selector), |request| {
                 pending.extend(Some(request).filter(is_pending))
             })
@@ -79,7 +79,7 @@ impl PodSigner {
         for request in pending {
             issue(request).await;
         }
-        let mut changes = kind
+        let mut changes = requests
             .watch(
                 &WatchParams::default().fields(&selector).timeout(RELIST_INTERVAL),
                 &version,
@@ -96,14 +96,14 @@ impl PodSigner {
     }
 
     /// Finds the newest API version in which the cluster serves `kind`.
-    async fn resource(&self, kind: &str) -> Result<ApiResource, BoxError> {
+    async fn discover_resource(&self, kind: &str) -> Result<ApiResource, BoxError> {
         for version in ["v1", "v1beta1"] {
             match self
                 .client
                 .list_api_group_resources(&format!("{GROUP}/{version}"))
                 .await
             {
-                Ok(list) if list.resources.iter().any(|one| one.kind == kind) => {
+                Ok(list) if list.resources.iter().any(|resource| resource.kind == kind) => {
                     return Ok(ApiResource::from_gvk(&GroupVersionKind::gvk(
                         GROUP, version, kind,
                     )));
@@ -115,13 +115,13 @@ impl PodSigner {
         Err(format!("the cluster does not serve the {kind} API: see docs/pod-certificates.md").into())
     }
 
-    async fn publish(&self) -> Result<(), BoxError> {
-        let resource = self.resource("ClusterTrustBundle").await?;
-        let bundle = DynamicObject::new(BUNDLE, &resource)
-            .data(json!({"spec": {"signerName": SIGNER, "trustBundle": self.ca.bundle}}));
+    async fn publish_trust_bundle(&self) -> Result<(), BoxError> {
+        let resource = self.discover_resource("ClusterTrustBundle").await?;
+        let bundle = DynamicObject::new(TRUST_BUNDLE_NAME, &resource)
+            .data(json!({"spec": {"signerName": SIGNER_NAME, "trustBundle": self.ca.bundle}}));
         let api = Api::<DynamicObject>::all_with(self.client.clone(), &resource);
         api.patch(
-            BUNDLE,
+            TRUST_BUNDLE_NAME,
             &PatchParams::apply("gatepass-issuer").force(),
             &Patch::Apply(bundle),
         )
@@ -135,16 +135,16 @@ impl PodSigner {
             request.name_any(),
             request.namespace().unwrap_or_default(),
         );
-        let [account, pod, node] =
+        let [service_account, pod, node] =
             ["serviceAccountName", "podName", "nodeName"].map(|key| spec[key].as_str().unwrap_or_default());
         let now = (self.clock)();
-        let begin = now - BACKDATE;
+        let not_before = now - BACKDATE;
         let certificate = self
             .ca
-            .sign(&namespace, account, &public_key(spec)?, (begin, begin + LIFETIME))?;
+            .sign(&namespace, service_account, &public_key(spec)?, (not_before, not_before + LIFETIME))?;
         let mut audit_context = AuditContext::default();
         audit_context.add("namespace", &namespace);
-        audit_context.add("serviceAccount", account);
+        audit_context.add("serviceAccount", service_account);
         audit_context.add("pod", pod);
         let record = Record {
             time: rfc3339(now),
@@ -163,13 +163,14 @@ impl PodSigner {
             "status": {
                 "conditions": [{"type": "Issued", "status": "True", "reason": "Issued", "message": "", "lastTransitionTime": rfc3339(now)}],
                 "certificateChain": certificate,
-                "notBefore": rfc3339(begin), "beginRefreshAt": rfc3339(begin + RENEW_AFTER), "notAfter": rfc3339(begin + LIFETIME),
+                "notBefore": rfc3339(not_before), "beginRefreshAt": rfc3339(not_before + RENEW_AFTER),
+                "notAfter": rfc3339(not_before + LIFETIME),
             },
         }));
         let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, resource);
         match api.patch_status(&name, &PatchParams::default(), &status).await {
             Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => Ok(()),
-            written => Ok(written.map(drop)?),
+            result => Ok(result.map(drop)?),
         }
     }
 }

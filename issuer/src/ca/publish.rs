@@ -20,9 +20,9 @@ use super::pki;
 use crate::kubernetes::store::error_message;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-const KEY: &str = "ca.crt";
+const DATA_KEY: &str = "ca.crt";
 /// The key under which HAProxy's ingress controller looks for a CA in a Secret.
-const HAPROXY_KEY: &str = "tls.crt";
+const HAPROXY_DATA_KEY: &str = "tls.crt";
 
 /// Errors from publishing the CA.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub(crate) struct CaPublisher {
     name: String,
     file: PathBuf,
     /// The PEM certificates that this replica last published.
-    published: String,
+    published_pem: String,
 }
 
 impl CaPublisher {
@@ -61,20 +61,20 @@ impl CaPublisher {
             config_maps: Api::default_namespaced(client),
             name,
             file,
-            published: String::new(),
+            published_pem: String::new(),
         })
     }
 
     pub(crate) async fn publish_forever(mut self) {
-        let mut is_logged = false;
+        let mut is_error_logged = false;
         loop {
             let result = self.publish().await;
             if let Err(error) = &result
-                && !is_logged
+                && !is_error_logged
             {
                 tracing::warn!(%error, "failed to publish the CA that ingress controllers use to verify the issuer; retrying");
             }
-            is_logged = result.is_err();
+            is_error_logged = result.is_err();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -84,22 +84,22 @@ impl CaPublisher {
     async fn publish(&mut self) -> Result<(), PublishError> {
         // The file may also contain the CA's private key.
         let pem = pki::extract_certificates(&fs::read(&self.file)?).ok_or(PublishError::NoCertificate)?;
-        let is_new = pem != self.published;
+        let is_pem_new = pem != self.published_pem;
         update(&self.secrets, &self.name, |secret| {
             let data = secret.data.get_or_insert_default();
-            if is_new || !data.contains_key(KEY) {
-                data.extend([KEY, HAPROXY_KEY].map(|key| (key.to_owned(), ByteString(pem.clone().into()))));
+            if is_pem_new || !data.contains_key(DATA_KEY) {
+                data.extend([DATA_KEY, HAPROXY_DATA_KEY].map(|key| (key.to_owned(), ByteString(pem.clone().into()))));
             }
         })
         .await?;
-        update(&self.config_maps, &self.name, |map| {
-            let data = map.data.get_or_insert_default();
-            if is_new || !data.contains_key(KEY) {
-                data.insert(KEY.to_owned(), pem.clone());
+        update(&self.config_maps, &self.name, |config_map| {
+            let data = config_map.data.get_or_insert_default();
+            if is_pem_new || !data.contains_key(DATA_KEY) {
+                data.insert(DATA_KEY.to_owned(), pem.clone());
             }
         })
         .await?;
-        self.published = pem;
+        self.published_pem = pem;
         Ok(())
     }
 }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     impl Objects {
-        fn empty(&self) {
+        fn clear(&self) {
             for server in [&self.secrets, &self.config_maps] {
                 server.state().insert("ca", json!({"metadata": {"name": "ca"}}));
             }
@@ -147,12 +147,12 @@ mod tests {
                 config_maps: Api::default_namespaced(self.config_maps.client()),
                 name: "ca".into(),
                 file: file.path().to_owned(),
-                published: String::new(),
+                published_pem: String::new(),
             }
         }
 
         #[track_caller]
-        fn expect(&self, pem: &str) {
+        fn assert_published(&self, pem: &str) {
             let encoded = BASE64.encode(pem.as_bytes());
             let secret = json!({"ca.crt": encoded, "tls.crt": encoded});
             assert_eq!(self.secrets.state().by_name["ca"]["data"], secret);
@@ -173,40 +173,40 @@ mod tests {
     #[tokio::test]
     async fn publishes_certificate_without_private_key() {
         let (objects, file) = (Objects::default(), NamedTempFile::new().unwrap());
-        objects.empty();
+        objects.clear();
         let mut replica = objects.replica(&file);
         for _rotation in 0..2 {
             let pem = write_ca(&file);
             replica.publish().await.unwrap();
-            objects.expect(&pem);
+            objects.assert_published(&pem);
         }
     }
 
     #[tokio::test]
     async fn old_replica_only_refills_emptied_objects() {
         let objects = Objects::default();
-        objects.empty();
+        objects.clear();
         let files = [(); 2].map(|()| NamedTempFile::new().unwrap());
         let [old_ca, new_ca] = files.each_ref().map(write_ca);
-        let [mut old, mut new] = files.each_ref().map(|file| objects.replica(file));
-        old.publish().await.unwrap();
-        new.publish().await.unwrap();
-        old.publish().await.unwrap();
-        objects.expect(&new_ca);
+        let [mut old_replica, mut new_replica] = files.each_ref().map(|file| objects.replica(file));
+        old_replica.publish().await.unwrap();
+        new_replica.publish().await.unwrap();
+        old_replica.publish().await.unwrap();
+        objects.assert_published(&new_ca);
 
-        objects.empty();
-        old.publish().await.unwrap();
-        objects.expect(&old_ca);
+        objects.clear();
+        old_replica.publish().await.unwrap();
+        objects.assert_published(&old_ca);
     }
 
     #[tokio::test]
     async fn retries_after_conflict() {
         let (objects, file) = (Objects::default(), NamedTempFile::new().unwrap());
-        objects.empty();
+        objects.clear();
         let (pem, mut replica) = (write_ca(&file), objects.replica(&file));
         objects.config_maps.state().conflicts = 1;
         assert!(matches!(replica.publish().await, Err(PublishError::Api(_))));
         replica.publish().await.unwrap();
-        objects.expect(&pem);
+        objects.assert_published(&pem);
     }
 }

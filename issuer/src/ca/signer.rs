@@ -46,7 +46,7 @@ impl Signer {
     /// Loads the CA certificate and its key from PEM.
     pub fn from_pem(certificate: &str, key: &str, now: i64) -> Result<Self, LoadError> {
         let ca = CaCertificate::from_pem(certificate, now)?;
-        let key = key_pair(key)?;
+        let key = parse_key_pair(key)?;
         // SubjectPublicKeyInfo ends with the public key's bytes.
         if !ca.public_key().ends_with(key.public_key().as_ref()) {
             return Err(LoadError::KeyMismatch);
@@ -101,7 +101,7 @@ impl fmt::Debug for Signer {
     }
 }
 
-fn key_pair(pem: &str) -> Result<EcdsaKeyPair, LoadError> {
+fn parse_key_pair(pem: &str) -> Result<EcdsaKeyPair, LoadError> {
     let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
     match PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| LoadError::Key)? {
         PrivateKeyDer::Pkcs8(der) => EcdsaKeyPair::from_pkcs8(algorithm, der.secret_pkcs8_der()),

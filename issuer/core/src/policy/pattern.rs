@@ -5,7 +5,7 @@ use std::fmt;
 use regex_lite::Regex;
 
 /// The maximum length of a string that a pattern can match, in bytes. Gatepass never issues a longer name.
-const MAX_NAME: usize = 1024;
+const MAX_NAME_LEN: usize = 1024;
 
 /// A regular expression that must match an entire name.
 #[derive(Clone, Debug)]
@@ -22,17 +22,17 @@ pub struct PatternError(String);
 impl Pattern {
     /// Parses an expression in the syntax of the crate `regex-lite`.
     pub fn new(text: &str) -> Result<Self, PatternError> {
-        let failed = |error: regex_lite::Error| PatternError(error.to_string());
+        let to_error = |error: regex_lite::Error| PatternError(error.to_string());
         // Compile it on its own first, because the parentheses added below would make `a)|(b` valid.
-        Regex::new(text).map_err(failed)?;
+        Regex::new(text).map_err(to_error)?;
         Ok(Self {
             source: text.to_owned(),
-            anchored: Regex::new(&format!(r"\A(?:{text})\z")).map_err(failed)?,
+            anchored: Regex::new(&format!(r"\A(?:{text})\z")).map_err(to_error)?,
         })
     }
 
     pub(crate) fn matches(&self, name: &str) -> bool {
-        name.len() <= MAX_NAME && self.anchored.is_match(name)
+        name.len() <= MAX_NAME_LEN && self.anchored.is_match(name)
     }
 }
 

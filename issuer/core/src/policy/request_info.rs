@@ -88,19 +88,19 @@ impl RequestInfo {
 
     /// Whether the response is a single object or list. Watches, subresources and non-resource paths may stream.
     pub fn returns_one_document(&self) -> bool {
-        let is_plain = |resource: &Value| resource["subresource"] == "";
-        self.verb != "watch" && self.resource.as_ref().is_some_and(is_plain)
+        let has_no_subresource = |resource: &Value| resource["subresource"] == "";
+        self.verb != "watch" && self.resource.as_ref().is_some_and(has_no_subresource)
     }
 }
 
 /// Decodes a query as Go does, which ignores pairs that contain a semicolon or an invalid escape.
 pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
-    let is_broken = |pair: &str| {
+    let is_malformed = |pair: &str| {
         let mut escapes = pair.split('%').skip(1).map(|rest| rest.as_bytes().get(..2));
         let is_hex = |escape: &[u8]| escape.iter().all(u8::is_ascii_hexdigit);
         pair.contains(';') || !escapes.all(|escape| escape.is_some_and(is_hex))
     };
-    let pairs = query.split('&').filter(move |pair| !is_broken(pair));
+    let pairs = query.split('&').filter(move |pair| !is_malformed(pair));
     pairs.flat_map(|pair| form_urlencoded::parse(pair.as_bytes()))
 }
 
@@ -195,9 +195,9 @@ mod tests {
             let info = RequestInfo::parse(method, path, query);
             assert_eq!(info.verb, verb, "{method} {path}");
             let resource = info.resource.unwrap();
-            let names = ["group", "version", "namespace", "resource", "name", "subresource"];
+            let attributes = ["group", "version", "namespace", "resource", "name", "subresource"];
             assert_eq!(
-                names.map(|name| resource[name].as_str().unwrap()),
+                attributes.map(|name| resource[name].as_str().unwrap()),
                 expected,
                 "{method} {path}"
             );

@@ -75,21 +75,21 @@ impl<'a> ValidRevocation<'a> {
         if spec.block_issuance && matches!(spec.target, Target::CredentialId(_)) {
             return Err(SpecError::BlockedCredential);
         }
-        let time = |text: &Option<String>, name| {
+        let parse_time = |text: &Option<String>, name| {
             text.as_deref()
                 .map(|text| parse_rfc3339(text).ok_or(SpecError::Time(name)))
                 .transpose()
         };
-        let before = time(&spec.logged_in_before, "loggedInBefore")?;
-        let end = time(&spec.expires_at, "expiresAt")?;
+        let logged_in_before = parse_time(&spec.logged_in_before, "loggedInBefore")?;
+        let expires_at = parse_time(&spec.expires_at, "expiresAt")?;
         let session_end = matches!(spec.target, Target::Session(_))
             .then_some(created)
             .flatten()
             .map(|created| created.saturating_add(MAX_SESSION_AGE));
         Ok(Self {
             spec,
-            logged_in_before: before.or(created).ok_or(SpecError::NoLoginTime)?,
-            expires_at: end.or(session_end),
+            logged_in_before: logged_in_before.or(created).ok_or(SpecError::NoLoginTime)?,
+            expires_at: expires_at.or(session_end),
         })
     }
 
@@ -226,7 +226,7 @@ impl CacheState {
     /// The age is an absolute difference, because `synced_at` is in the future after the clock is set back. A negative age would make a
     /// disconnected replica look up to date until the clock caught up.
     fn age(&self, now: i64) -> Option<i64> {
-        self.synced_at.map(|at| now.saturating_sub(at).saturating_abs())
+        self.synced_at.map(|synced_at| now.saturating_sub(synced_at).saturating_abs())
     }
 }
 

@@ -17,10 +17,11 @@ pub struct ExitStatus {
 impl ExitStatus {
     /// Inspects the next bytes from the server.
     pub fn inspect(&mut self, bytes: &[u8]) {
-        let _code_stays_unknown = self.decoder.decode(bytes, |channel, data| {
+        // After a decoding error, the exit code stays unknown.
+        let _ignored = self.decoder.decode(bytes, |channel, data| {
             if channel == Channel::Status {
-                let room = MAX_STATUS_LEN - self.status.len();
-                self.status.extend(data.iter().take(room));
+                let capacity_left = MAX_STATUS_LEN - self.status.len();
+                self.status.extend(data.iter().take(capacity_left));
             }
         });
     }
@@ -43,10 +44,10 @@ mod tests {
 
     #[test]
     fn reads_exit_code() {
-        let failed = r#"{"status":"Failure","details":{"causes":[{"reason":"ExitCode","message":"7"}]}}"#;
-        for (sent, code) in [
+        let failure = r#"{"status":"Failure","details":{"causes":[{"reason":"ExitCode","message":"7"}]}}"#;
+        for (status_json, code) in [
             (r#"{"metadata":{},"status":"Success"}"#, Some(0)),
-            (failed, Some(7)),
+            (failure, Some(7)),
             (
                 r#"{"status":"Failure","details":{"causes":[{"message":"7"}]}}"#,
                 None,
@@ -56,10 +57,10 @@ mod tests {
         ] {
             let mut status = ExitStatus::default();
             status.inspect(&Channel::Stdout.frame(br#"{"status":"Success"}"#));
-            for piece in Channel::Status.frame(sent.as_bytes()).chunks(5) {
-                status.inspect(piece);
+            for chunk in Channel::Status.frame(status_json.as_bytes()).chunks(5) {
+                status.inspect(chunk);
             }
-            assert_eq!(status.code(), code, "{sent}");
+            assert_eq!(status.code(), code, "{status_json}");
         }
     }
 }

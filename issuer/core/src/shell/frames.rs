@@ -19,8 +19,8 @@ pub const PROTOCOLS: [&str; 5] = [
 /// A frame that closes the connection with status 1000, "normal closure".
 pub const CLOSE_FRAME: [u8; 4] = [0x88, 2, 0x03, 0xe8];
 
-/// The size of the pieces in which masked data is unmasked.
-const UNMASK_LEN: usize = 4096;
+/// The size of the chunks in which masked data is unmasked.
+const UNMASK_CHUNK_LEN: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
@@ -94,7 +94,7 @@ enum Payload {
 }
 
 impl Decoder {
-    /// Decodes the next bytes of the stream, which may be split anywhere, and passes each piece of data to `receive`.
+    /// Decodes the next bytes of the stream, which may be split anywhere, and passes each chunk of data to `receive`.
     pub fn decode(&mut self, mut bytes: &[u8], mut receive: impl FnMut(Channel, &[u8])) -> Result<(), Error> {
         while let ([first, rest @ ..], None) = (bytes, self.error) {
             if self.remaining == 0 {
@@ -104,9 +104,9 @@ impl Decoder {
                 continue;
             }
             let available = bytes.len().min(self.missing());
-            let (piece, rest) = bytes.split_at(match self.payload {
+            let (chunk, rest) = bytes.split_at(match self.payload {
                 Payload::ChannelNumber => 1,
-                _ if self.mask.is_some() => available.min(UNMASK_LEN),
+                _ if self.mask.is_some() => available.min(UNMASK_CHUNK_LEN),
                 _ => available,
             });
             match (self.payload, self.mask) {
@@ -115,9 +115,9 @@ impl Decoder {
                     let channel = Channel::ALL.get(usize::from(number));
                     self.payload = channel.map_or(Payload::Ignored, |channel| Payload::Data(*channel));
                 }
-                (Payload::Data(channel), None) => receive(channel, piece),
+                (Payload::Data(channel), None) => receive(channel, chunk),
                 (Payload::Data(channel), Some(mask)) => {
-                    let unmasked = piece
+                    let unmasked = chunk
                         .iter()
                         .zip(mask.iter().cycle())
                         .map(|(byte, key)| byte ^ key);
@@ -126,9 +126,9 @@ impl Decoder {
                 (Payload::Ignored, _) => {}
             }
             if let Some(mask) = &mut self.mask {
-                mask.rotate_left(piece.len() % 4);
+                mask.rotate_left(chunk.len() % 4);
             }
-            self.remaining -= piece.len() as u64;
+            self.remaining -= chunk.len() as u64;
             bytes = rest;
         }
         self.error.map_or(Ok(()), Err)

@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 use crate::policy::request_info::{is_true, query_pairs};
 
 /// The kubelet's endpoints that reach a container's processes.
-const KUBELET_SHELLS: [&str; 3] = ["exec", "attach", "run"];
+const KUBELET_SHELL_ENDPOINTS: [&str; 3] = ["exec", "attach", "run"];
 
 /// The target of a request that connects to a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,13 +43,13 @@ impl Target {
         // The API server decodes a path before it splits it.
         let path = percent_decode_str(path).decode_utf8_lossy();
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-        let names_shell = |parts: &[&str]| parts.iter().any(|part| KUBELET_SHELLS.contains(part));
+        let has_shell_endpoint = |parts: &[&str]| parts.iter().any(|part| KUBELET_SHELL_ENDPOINTS.contains(part));
         if parts.contains(&"..") || parts.contains(&".") {
-            return names_shell(&parts).then_some(Self::IndirectShell);
+            return has_shell_endpoint(&parts).then_some(Self::IndirectShell);
         }
         match parts[..] {
             ["api", _, "nodes", _, "proxy", ref rest @ ..] => {
-                names_shell(rest).then_some(Self::IndirectShell)
+                has_shell_endpoint(rest).then_some(Self::IndirectShell)
             }
             ["api", _, "namespaces", namespace, "pods", name, subresource, ..] => {
                 let pod = || Pod {

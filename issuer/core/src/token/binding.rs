@@ -18,7 +18,7 @@ pub enum Error {
     #[error("{0} belongs to a different login: its `nonce` does not match the key that signed this request")]
     Mismatch(&'static str),
     #[error(
-        "the ID token is dated before the login began; check the clocks of the issuer and the identity provider"
+        "the ID token was issued before the login began; check the clocks of the issuer and the identity provider"
     )]
     LoginTime,
     #[error("the session expired {0} s ago")]
@@ -41,10 +41,10 @@ pub fn bind(
     id_token: &Claims,
     login_token: Option<&Claims>,
     proof: &Proof,
-    session_max: Duration,
+    max_session_age: Duration,
     now: i64,
 ) -> Result<Binding, Error> {
-    let binding = bind_ignoring_expiry(id_token, login_token, proof, session_max)?;
+    let binding = bind_ignoring_expiry(id_token, login_token, proof, max_session_age)?;
     if now >= binding.session_end {
         return Err(Error::SessionExpired(now - binding.session_end));
     }
@@ -56,11 +56,11 @@ pub fn bind_ignoring_expiry(
     id_token: &Claims,
     login_token: Option<&Claims>,
     proof: &Proof,
-    session_max: Duration,
+    max_session_age: Duration,
 ) -> Result<Binding, Error> {
     let commitment = proof.commitment();
     // Find the earliest `iat` of the tokens that have the nonce. The login cannot have begun after that time.
-    let mut earliest = None;
+    let mut earliest_iat = None;
     for (name, token) in [(ID_TOKEN, Some(id_token)), (FIRST_ID_TOKEN, login_token)] {
         let Some(token) = token else { continue };
         let Some(nonce) = token.nonce() else { continue };
@@ -68,20 +68,20 @@ pub fn bind_ignoring_expiry(
         if nonce != commitment {
             return Err(Error::Mismatch(name));
         }
-        earliest = Some(earliest.map_or(token.issued_at(), |other: i64| other.min(token.issued_at())));
+        earliest_iat = Some(earliest_iat.map_or(token.issued_at(), |other: i64| other.min(token.issued_at())));
     }
-    let is_bound = earliest.is_some();
+    let is_bound = earliest_iat.is_some();
     if id_token.may_be_unbound() {
-        earliest = earliest.or(Some(id_token.issued_at()));
+        earliest_iat = earliest_iat.or(Some(id_token.issued_at()));
     } else if login_token.is_some_and(|token| token.nonce().is_none()) {
         return Err(Error::Missing(FIRST_ID_TOKEN));
     }
-    let earliest = earliest.ok_or(Error::Missing(ID_TOKEN))?;
+    let earliest_iat = earliest_iat.ok_or(Error::Missing(ID_TOKEN))?;
     let login_time = i64::try_from(proof.login_time())
         .ok()
-        .filter(|time| *time <= earliest + seconds_dated_back(id_token.issuer()) + LEEWAY)
+        .filter(|time| *time <= earliest_iat + seconds_dated_back(id_token.issuer()) + LEEWAY)
         .ok_or(Error::LoginTime)?;
-    let session_max = i64::try_from(session_max.as_secs()).unwrap_or(i64::MAX);
+    let max_session_age = i64::try_from(max_session_age.as_secs()).unwrap_or(i64::MAX);
     Ok(Binding {
         is_bound,
         // For an unbound token, derive the session ID from the token's own ID. The client chooses the key and the salt freely, so it could
@@ -91,18 +91,18 @@ pub fn bind_ignoring_expiry(
             false => id_token.id(),
         },
         login_time,
-        session_end: login_time.saturating_add(session_max),
+        session_end: login_time.saturating_add(max_session_age),
     })
 }
 
 impl Binding {
     /// The binding for a login that the issuer itself has just completed. A browser has no key.
-    pub(crate) fn for_browser(nonce: &str, session_max: Duration, now: i64) -> Self {
+    pub(crate) fn for_browser(nonce: &str, max_session_age: Duration, now: i64) -> Self {
         Self {
             is_bound: false,
             nonce: nonce.to_owned(),
             login_time: now,
-            session_end: now.saturating_add_unsigned(session_max.as_secs()),
+            session_end: now.saturating_add_unsigned(max_session_age.as_secs()),
         }
     }
 

@@ -55,8 +55,8 @@ impl VerifiedCsr {
         if !matches!(key.subject_public_key.as_bytes(), Some([4, point @ ..]) if point.len() == 64) {
             return Err(Error::Malformed("its public key is not an uncompressed point"));
         }
-        let signed = &request.algorithm;
-        if signed.oid != ECDSA_WITH_SHA256 || signed.parameters.is_some() {
+        let signature_algorithm = &request.algorithm;
+        if signature_algorithm.oid != ECDSA_WITH_SHA256 || signature_algorithm.parameters.is_some() {
             return Err(Error::BadSignature);
         }
         csr.verify_signature().map_err(|_| Error::BadSignature)?;

@@ -69,9 +69,9 @@ impl<'a> UnverifiedJws<'a> {
             return Err(Error::PrivateKey);
         }
         Ok(Self {
-            alg: optional_text(&mut header, "alg")?.ok_or(Error::Member("alg"))?,
-            kid: optional_text(&mut header, "kid")?,
-            typ: optional_text(&mut header, "typ")?,
+            alg: take_string(&mut header, "alg")?.ok_or(Error::Member("alg"))?,
+            kid: take_string(&mut header, "kid")?,
+            typ: take_string(&mut header, "typ")?,
             jwk,
             payload: strict_json::object(&base64url(payload)?).map_err(Error::Payload)?,
             signing_input: signing_input.as_bytes(),
@@ -80,7 +80,7 @@ impl<'a> UnverifiedJws<'a> {
     }
 }
 
-fn optional_text(header: &mut Map<String, Value>, name: &'static str) -> Result<Option<String>, Error> {
+fn take_string(header: &mut Map<String, Value>, name: &'static str) -> Result<Option<String>, Error> {
     match header.remove(name) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),

@@ -10,12 +10,12 @@ use crate::token::id_token::{self, KeySet, LEEWAY, UnverifiedToken};
 use crate::token::idp::IdentityProvider;
 
 /// The member of `events` that makes a token a logout token.
-const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
+const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 /// The maximum age of a logout token, in seconds. It leaves providers time to retry, but prevents an attacker from using a captured token
 /// much later.
 const MAX_AGE: i64 = 300;
 /// The maximum length of a subject, which must fit in a revocation's target.
-const MAX_SUBJECT: usize = gatepass_api::revocation::MAX_TARGET;
+const MAX_SUBJECT_LEN: usize = gatepass_api::revocation::MAX_TARGET;
 
 /// Why a logout token is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,13 +62,13 @@ impl LogoutToken {
         let is_allowed = |typ: &str| {
             ["logout+jwt", "JWT"]
                 .iter()
-                .any(|one| typ.eq_ignore_ascii_case(one))
+                .any(|allowed| typ.eq_ignore_ascii_case(allowed))
         };
         if !token.typ().is_none_or(is_allowed) {
             return Err(Error::Type);
         }
         let claims = id_token::verify_signature(token, idp, keys)?;
-        if !is_logout(&claims) {
+        if !has_logout_event(&claims) {
             return Err(Error::Event);
         }
         if claims.contains_key("nonce") {
@@ -79,29 +79,29 @@ impl LogoutToken {
             .find(|audience| idp.client(audience).is_some())
             .ok_or(id_token::Error::WrongAudience)?
             .to_owned();
-        let issued = numeric_date(&claims, "iat", f64::floor)?.ok_or(id_token::Error::Claim("iat"))?;
-        if issued > now + LEEWAY {
-            return Err(id_token::Error::NotYetValid(issued - now).into());
+        let issued_at = numeric_date(&claims, "iat", f64::floor)?.ok_or(id_token::Error::Claim("iat"))?;
+        if issued_at > now + LEEWAY {
+            return Err(id_token::Error::NotYetValid(issued_at - now).into());
         }
-        if now - issued > MAX_AGE {
-            return Err(Error::TooOld(now - issued));
+        if now - issued_at > MAX_AGE {
+            return Err(Error::TooOld(now - issued_at));
         }
-        if let Some(expires) = numeric_date(&claims, "exp", f64::floor)?
-            && now >= expires + LEEWAY
+        if let Some(expires_at) = numeric_date(&claims, "exp", f64::floor)?
+            && now >= expires_at + LEEWAY
         {
-            return Err(id_token::Error::Expired(now - expires).into());
+            return Err(id_token::Error::Expired(now - expires_at).into());
         }
         let id = string_claim(&claims, "jti")?
             .filter(|id| !id.is_empty())
             .ok_or(id_token::Error::Claim("jti"))?;
         let subject = string_claim(&claims, "sub")?
-            .filter(|subject| (1..=MAX_SUBJECT).contains(&subject.len()))
+            .filter(|subject| (1..=MAX_SUBJECT_LEN).contains(&subject.len()))
             .ok_or(Error::Subject)?;
         Ok(Self {
             client_id,
             subject: subject.to_owned(),
             id: id.to_owned(),
-            issued_at: issued,
+            issued_at,
         })
     }
 
@@ -125,10 +125,10 @@ impl LogoutToken {
     }
 }
 
-fn is_logout(claims: &Map<String, Value>) -> bool {
+fn has_logout_event(claims: &Map<String, Value>) -> bool {
     claims
         .get("events")
         .and_then(Value::as_object)
-        .and_then(|events| events.get(EVENT))
+        .and_then(|events| events.get(LOGOUT_EVENT))
         .is_some_and(Value::is_object)
 }

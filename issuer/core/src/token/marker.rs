@@ -74,25 +74,25 @@ impl MarkerKey {
         groups: impl Iterator<Item = &'a str>,
         marker: &Marker<'_>,
     ) -> String {
-        let (login_text, end_text) = (marker.login_time.to_string(), marker.not_after.to_string());
+        let (login_time, not_after) = (marker.login_time.to_string(), marker.not_after.to_string());
         let mut groups: Vec<&str> = groups.collect();
         groups.sort_unstable();
-        let fixed = [
+        let fixed_fields = [
             "gatepass/marker/v1",
             cluster_id,
             username,
             marker.session,
-            &login_text,
-            &end_text,
+            &login_time,
+            &not_after,
         ];
-        self.tag(fixed.into_iter().chain(groups))
+        self.tag(fixed_fields.into_iter().chain(groups))
     }
 }
 
 /// The marker keys. The first key creates MACs, and a MAC from any of the keys is accepted, which allows key rotation.
 #[derive(Debug)]
 pub struct MarkerKeys {
-    first: MarkerKey,
+    primary: MarkerKey,
     others: Vec<MarkerKey>,
 }
 
@@ -101,7 +101,7 @@ impl MarkerKeys {
     pub fn new(keys: Vec<MarkerKey>) -> Option<Self> {
         let mut keys = keys.into_iter();
         Some(Self {
-            first: keys.next()?,
+            primary: keys.next()?,
             others: keys.collect(),
         })
     }
@@ -123,7 +123,7 @@ impl MarkerKeys {
             tag: "",
         };
         let tag = self
-            .first
+            .primary
             .marker_tag(cluster_id, username, groups.into_iter(), &marker);
         marker.tag = &tag;
         marker.to_string()
@@ -143,18 +143,18 @@ impl MarkerKeys {
     }
 
     /// Computes the MAC that proves that an issuer of this cluster wrote `text`.
-    pub fn mac(&self, kind: MacDomain, cluster_id: &str, text: &str) -> String {
-        self.first.tag([kind.label(), cluster_id, text].into_iter())
+    pub fn mac(&self, domain: MacDomain, cluster_id: &str, text: &str) -> String {
+        self.primary.tag([domain.label(), cluster_id, text].into_iter())
     }
 
     /// Whether `tag` is the MAC of `text` under one of the keys.
-    pub(crate) fn verify_mac(&self, kind: MacDomain, cluster_id: &str, text: &str, tag: &str) -> bool {
-        self.any_key_matches(tag, |key| key.tag([kind.label(), cluster_id, text].into_iter()))
+    pub(crate) fn verify_mac(&self, domain: MacDomain, cluster_id: &str, text: &str, tag: &str) -> bool {
+        self.any_key_matches(tag, |key| key.tag([domain.label(), cluster_id, text].into_iter()))
     }
 
-    fn any_key_matches(&self, tag: &str, make: impl Fn(&MarkerKey) -> String) -> bool {
-        let mut keys = std::iter::once(&self.first).chain(&self.others);
-        keys.any(|key| verify_slices_are_equal(make(key).as_bytes(), tag.as_bytes()).is_ok())
+    fn any_key_matches(&self, tag: &str, compute_tag: impl Fn(&MarkerKey) -> String) -> bool {
+        let mut keys = std::iter::once(&self.primary).chain(&self.others);
+        keys.any(|key| verify_slices_are_equal(compute_tag(key).as_bytes(), tag.as_bytes()).is_ok())
     }
 }
 

@@ -70,8 +70,8 @@ struct UnverifiedClaims {
     method: String,
     url: String,
     cluster_id: String,
-    body: Vec<u8>,
-    issued: i64,
+    body_hash: Vec<u8>,
+    issued_at: i64,
     id: String,
     salt: Salt,
     wants_bearer_token: bool,
@@ -92,7 +92,7 @@ impl<'a> UnverifiedProof<'a> {
     pub fn from_headers(values: &[&'a str]) -> Result<Self, Error> {
         match values {
             [] => Err(Error::Missing),
-            [one] => Self::parse(one),
+            [value] => Self::parse(value),
             _ => Err(Error::Several),
         }
     }
@@ -135,10 +135,10 @@ impl<'a> UnverifiedProof<'a> {
         if claims.cluster_id != expected.cluster_id {
             return Err(Error::WrongCluster);
         }
-        if claims.body != digest(&SHA256, expected.body).as_ref() {
+        if claims.body_hash != digest(&SHA256, expected.body).as_ref() {
             return Err(Error::WrongBody);
         }
-        if claims.issued.abs_diff(expected.now) > MAX_AGE.unsigned_abs() {
+        if claims.issued_at.abs_diff(expected.now) > MAX_AGE.unsigned_abs() {
             return Err(Error::NotFresh);
         }
         Ok(Proof {
@@ -186,26 +186,26 @@ impl Proof {
 
 impl UnverifiedClaims {
     fn read(claims: &Map<String, Value>) -> Result<Self, Error> {
-        let text = |name: &'static str| claims.get(name).and_then(Value::as_str).ok_or(Error::Claim(name));
-        let bytes = |name: &'static str| jws::base64url(text(name)?).map_err(|_| Error::Claim(name));
-        let id = text("jti")?;
+        let string_claim = |name: &'static str| claims.get(name).and_then(Value::as_str).ok_or(Error::Claim(name));
+        let base64_claim = |name: &'static str| jws::base64url(string_claim(name)?).map_err(|_| Error::Claim(name));
+        let id = string_claim("jti")?;
         if id.is_empty() {
             return Err(Error::Claim("jti"));
         }
         if id.len() > limit::JTI {
             return Err(Error::IdTooLarge);
         }
-        let salt: [u8; SALT_LEN] = bytes("salt")?.try_into().map_err(|_| Error::Claim("salt"))?;
-        let body = bytes("body")?;
-        if body.len() != SHA256.output_len() {
+        let salt: [u8; SALT_LEN] = base64_claim("salt")?.try_into().map_err(|_| Error::Claim("salt"))?;
+        let body_hash = base64_claim("body")?;
+        if body_hash.len() != SHA256.output_len() {
             return Err(Error::Claim("body"));
         }
         Ok(Self {
-            method: text("htm")?.to_owned(),
-            url: text("htu")?.to_owned(),
-            cluster_id: text("cluster")?.to_owned(),
-            body,
-            issued: claims
+            method: string_claim("htm")?.to_owned(),
+            url: string_claim("htu")?.to_owned(),
+            cluster_id: string_claim("cluster")?.to_owned(),
+            body_hash,
+            issued_at: claims
                 .get("iat")
                 .and_then(Value::as_i64)
                 .ok_or(Error::Claim("iat"))?,
@@ -220,8 +220,8 @@ impl UnverifiedClaims {
 }
 
 fn p256_point(jwk: &Map<String, Value>) -> Option<Vec<u8>> {
-    let is = |name: &str, value: &str| jwk.get(name).is_some_and(|member| member == value);
-    if !is("kty", "EC") || !is("crv", "P-256") {
+    let has_member = |name: &str, value: &str| jwk.get(name).is_some_and(|member| member == value);
+    if !has_member("kty", "EC") || !has_member("crv", "P-256") {
         return None;
     }
     ec_point(jwk, 32)

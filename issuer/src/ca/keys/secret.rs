@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a new replica waits for running replicas to restore an empty Secret before it generates new keys.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
-const ADDRESS: &str = "ADDRESS";
+const ADDRESS_PLACEHOLDER: &str = "ADDRESS";
 
 /// Errors from loading or creating the keys.
 #[derive(Debug, thiserror::Error)]
@@ -68,22 +68,22 @@ impl KeySecret {
             name,
             directory: DIRECTORY.into(),
         };
-        let are_new = keys.fetch(now, random).await?;
+        let are_new = keys.load_or_generate(now, random).await?;
         Ok((keys, are_new))
     }
 
-    async fn fetch(&self, now: i64, random: &dyn SecureRandom) -> Result<bool, SecretError> {
-        let (began, mut are_new) = (Instant::now(), false);
-        while let Some(empty) = self.copy().await? {
-            if began.elapsed() < RESTORE_TIMEOUT {
+    async fn load_or_generate(&self, now: i64, random: &dyn SecureRandom) -> Result<bool, SecretError> {
+        let (started_at, mut are_new) = (Instant::now(), false);
+        while let Some(empty_secret) = self.sync().await? {
+            if started_at.elapsed() < RESTORE_TIMEOUT {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
-            let files = super::generate(ADDRESS, now, random)?.into_iter().map(|file| {
+            let files = super::generate(ADDRESS_PLACEHOLDER, now, random)?.into_iter().map(|file| {
                 let name = file.name.trim_start_matches("apiserver/");
                 (name.to_owned(), ByteString(file.content.as_bytes().to_vec()))
             });
-            self.fill(empty, files.collect()).await?;
+            self.update_secret(empty_secret, files.collect()).await?;
             are_new = true;
         }
         Ok(are_new)
@@ -92,7 +92,7 @@ impl KeySecret {
     /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends nothing if the Secret has changed since it
     /// was last copied.
     pub(crate) async fn add(&self, additions: &[(PathBuf, String)]) -> Result<(), SecretError> {
-        let (secret, mut files) = (self.secrets.get(&self.name).await?, self.read()?);
+        let (secret, mut files) = (self.secrets.get(&self.name).await?, self.read_local()?);
         if secret.data.as_ref() == Some(&files) {
             for (path, text) in additions {
                 let name = path
@@ -108,65 +108,65 @@ impl KeySecret {
                     files.insert("gatepass-ca.crt".into(), ByteString(text.clone().into()));
                 }
             }
-            self.fill(secret, files).await?;
+            self.update_secret(secret, files).await?;
         }
-        self.copy().await.map(drop)
+        self.sync().await.map(drop)
     }
 
     /// Polls the Secret and keeps the local copy up to date.
     pub(crate) async fn sync_forever(self) {
-        let mut is_logged = false;
+        let mut is_error_logged = false;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let copied = self.copy().await;
-            if let Err(error) = &copied
-                && !is_logged
+            let result = self.sync().await;
+            if let Err(error) = &result
+                && !is_error_logged
             {
                 tracing::warn!(%error, "failed to sync the Secret that holds the keys; changes to it take effect once a retry succeeds");
             }
-            is_logged = copied.is_err();
+            is_error_logged = result.is_err();
         }
     }
 
     /// Copies the Secret to the directory, or restores an empty Secret from the directory. Returns the Secret if both are empty.
-    async fn copy(&self) -> Result<Option<Secret>, SecretError> {
+    async fn sync(&self) -> Result<Option<Secret>, SecretError> {
         let secret = self.secrets.get(&self.name).await?;
-        let (remote, local) = (secret.data.clone().unwrap_or_default(), self.read()?);
+        let (remote, local) = (secret.data.clone().unwrap_or_default(), self.read_local()?);
         match (remote.is_empty(), local.is_empty()) {
             (true, true) => return Ok(Some(secret)),
             (true, false) => {
                 tracing::warn!(
                     "the Secret that holds the keys is empty; restoring it from this replica's copy"
                 );
-                self.fill(secret, local).await?;
+                self.update_secret(secret, local).await?;
             }
-            _ if remote != local => self.write(&remote)?,
+            _ if remote != local => self.write_local(&remote)?,
             _ => {}
         }
         Ok(None)
     }
 
     /// Writes `files` to the Secret, unless another replica has updated it first.
-    async fn fill(&self, mut secret: Secret, files: Files) -> Result<(), SecretError> {
+    async fn update_secret(&self, mut secret: Secret, files: Files) -> Result<(), SecretError> {
         secret.data = Some(files);
         let parameters = PostParams::default();
         match self.secrets.replace(&self.name, &parameters, &secret).await {
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(()),
-            filled => Ok(filled.map(drop)?),
+            result => Ok(result.map(drop)?),
         }
     }
 
-    fn read(&self) -> io::Result<Files> {
-        let read = |entry: io::Result<fs::DirEntry>| {
+    fn read_local(&self) -> io::Result<Files> {
+        let read_entry = |entry: io::Result<fs::DirEntry>| {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             Ok((name, ByteString(fs::read(entry.path())?)))
         };
-        fs::read_dir(&self.directory)?.map(read).collect()
+        fs::read_dir(&self.directory)?.map(read_entry).collect()
     }
 
-    fn write(&self, files: &Files) -> io::Result<()> {
-        for name in self.read()?.keys() {
+    fn write_local(&self, files: &Files) -> io::Result<()> {
+        for name in self.read_local()?.keys() {
             fs::remove_file(self.directory.join(name))?;
         }
         for (name, content) in files {

@@ -26,7 +26,7 @@ pub(crate) struct PodCa {
     pub(super) bundle: String,
     issuer: Issuer<'static, KeyPair>,
     /// The SPIFFE trust domain.
-    domain: String,
+    trust_domain: String,
 }
 
 impl PodCa {
@@ -38,14 +38,14 @@ impl PodCa {
         user_ca: &CaCertificate,
         now: i64,
     ) -> Result<Self, PodCaError> {
-        let own = Signer::from_pem(certificates, key, now)?;
-        if own.ca().public_key() == user_ca.public_key() {
+        let signer = Signer::from_pem(certificates, key, now)?;
+        if signer.ca().public_key() == user_ca.public_key() {
             return Err(PodCaError::SameAsUserCa);
         }
         Ok(Self {
             bundle: certificates.to_owned(),
             issuer: Issuer::from_ca_cert_pem(certificates, KeyPair::from_pem(key)?)?,
-            domain: Url::parse(url)?
+            trust_domain: Url::parse(url)?
                 .host_str()
                 .unwrap_or_default()
                 .replace(['[', ']', ':'], "-"),
@@ -56,15 +56,15 @@ impl PodCa {
     pub(super) fn sign(
         &self,
         namespace: &str,
-        account: &str,
+        service_account: &str,
         key: &[u8],
-        dates: (i64, i64),
+        validity: (i64, i64),
     ) -> Result<String, rcgen::Error> {
-        let mut params = CertificateParams::new([format!("{account}.{namespace}.svc")])?;
-        let id = format!("spiffe://{}/ns/{namespace}/sa/{account}", self.domain);
-        params.subject_alt_names.push(SanType::URI(id.try_into()?));
+        let mut params = CertificateParams::new([format!("{service_account}.{namespace}.svc")])?;
+        let spiffe_id = format!("spiffe://{}/ns/{namespace}/sa/{service_account}", self.trust_domain);
+        params.subject_alt_names.push(SanType::URI(spiffe_id.try_into()?));
         // nginx identifies clients only by subject. The slash stops legacy clients from treating the common name as a hostname.
-        pki::set_name_and_validity(&mut params, &format!("{namespace}/{account}"), dates)?;
+        pki::set_name_and_validity(&mut params, &format!("{namespace}/{service_account}"), validity)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ServerAuth, ClientAuth];
         params.use_authority_key_identifier_extension = true;
@@ -81,11 +81,11 @@ mod tests {
     #[test]
     fn rejects_user_ca_as_pod_ca() {
         const NOW: i64 = 1_790_000_000;
-        let generated = pki::generate_ca("users", &[], NOW).unwrap();
-        let user_ca = CaCertificate::from_pem(&generated.pem(), NOW).unwrap();
+        let ca = pki::generate_ca("users", &[], NOW).unwrap();
+        let user_ca = CaCertificate::from_pem(&ca.pem(), NOW).unwrap();
         let result = PodCa::new(
-            &generated.pem(),
-            &generated.key().serialize_pem(),
+            &ca.pem(),
+            &ca.key().serialize_pem(),
             "https://example.com",
             &user_ca,
             NOW,

@@ -59,19 +59,19 @@ impl KeyService for Client {
         Box::pin(async {
             let mut keys = gatepass_agent::keys(&self.socket.lock().await).await?;
             keys.retain(|key| key.point.is_some());
-            let all: Vec<_> = keys.iter().map(|key| key.fingerprint.clone()).collect();
-            keys.retain(|key| self.key.as_ref().is_none_or(|wanted| *wanted == key.fingerprint));
-            let only = keys.pop().filter(|_| keys.is_empty()).and_then(|key| key.point);
-            Ok(only.ok_or(format!(
-                "set signer.agent.key to one of the agent's P-256 keys: {all:?}"
+            let fingerprints: Vec<_> = keys.iter().map(|key| key.fingerprint.clone()).collect();
+            keys.retain(|key| self.key.as_ref().is_none_or(|configured| *configured == key.fingerprint));
+            let point = keys.pop().filter(|_| keys.is_empty()).and_then(|key| key.point);
+            Ok(point.ok_or(format!(
+                "set signer.agent.key to one of the agent's P-256 keys: {fingerprints:?}"
             ))?)
         })
     }
 
     fn sign<'a>(&'a self, point: &'a [u8], message: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
         Box::pin(async {
-            let numbers = gatepass_agent::sign(&self.socket.lock().await, point, message).await?;
-            Ok(vec![UintRef::new(&numbers[..32])?, UintRef::new(&numbers[32..])?].to_der()?)
+            let r_and_s = gatepass_agent::sign(&self.socket.lock().await, point, message).await?;
+            Ok(vec![UintRef::new(&r_and_s[..32])?, UintRef::new(&r_and_s[32..])?].to_der()?)
         })
     }
 }

@@ -48,7 +48,7 @@ struct Client {
     kms: Url,
     sts: Url,
     http: reqwest::Client,
-    login: CredentialCache<Credentials>,
+    credentials: CredentialCache<Credentials>,
 }
 
 #[derive(Default, Deserialize)]
@@ -74,10 +74,10 @@ impl Aws {
         else {
             return Err("`key` must be a key ARN of the form arn:aws:kms:REGION:ACCOUNT:key/ID".into());
         };
-        let domain = domain(partition);
-        let url = |named: &Option<String>, service| {
+        let domain = dns_suffix(partition);
+        let endpoint = |configured_url: &Option<String>, service| {
             Url::parse(
-                &named
+                &configured_url
                     .clone()
                     .unwrap_or(format!("https://{service}.{region}.{domain}")),
             )
@@ -88,16 +88,16 @@ impl Aws {
                 ..self.clone()
             },
             region: region.to_owned(),
-            kms: url(&self.url, "kms")?,
-            sts: url(&self.sts_url, "sts")?,
+            kms: endpoint(&self.url, "kms")?,
+            sts: endpoint(&self.sts_url, "sts")?,
             http: https::client(self.certificate_authority.as_deref())?,
-            login: CredentialCache::default(),
+            credentials: CredentialCache::default(),
         })
     }
 }
 
 /// The DNS suffix of a partition's service endpoints.
-fn domain(partition: &str) -> &'static str {
+fn dns_suffix(partition: &str) -> &'static str {
     match partition {
         "aws-cn" => "amazonaws.com.cn",
         "aws-eusc" => "amazonaws.eu",
@@ -115,19 +115,19 @@ impl Client {
             clippy::disallowed_methods,
             reason = "AWS passes these to a pod only through the environment"
         )]
-        let variable = |name| {
+        let env_var = |name| {
             std::env::var(name).map_err(|_| {
                 format!("signer.aws has no `role`, and the environment variable {name} is not set; see docs/keys.md#aws-kms")
             })
         };
         if let Some(role) = &self.aws.role {
-            return self.assume(role).await;
+            return self.assume_role(role).await;
         }
-        if let Ok(access_key_id) = variable("AWS_ACCESS_KEY_ID") {
+        if let Ok(access_key_id) = env_var("AWS_ACCESS_KEY_ID") {
             return Ok(Credentials {
                 access_key_id,
-                secret_access_key: variable("AWS_SECRET_ACCESS_KEY")?,
-                token: variable("AWS_SESSION_TOKEN").ok(),
+                secret_access_key: env_var("AWS_SECRET_ACCESS_KEY")?,
+                token: env_var("AWS_SESSION_TOKEN").ok(),
             });
         }
         // The Pod Identity agent runs on the pod's node and serves plain HTTP.
@@ -135,14 +135,14 @@ impl Client {
             .https_only(false)
             .no_proxy()
             .build()?
-            .get(variable("AWS_CONTAINER_CREDENTIALS_FULL_URI")?);
-        let token = read_token(variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?.as_ref())?;
+            .get(env_var("AWS_CONTAINER_CREDENTIALS_FULL_URI")?);
+        let token = read_token(env_var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?.as_ref())?;
         Ok(serde_json::from_str(
             &response_body(request.header(AUTHORIZATION, &*token)).await?,
         )?)
     }
 
-    async fn assume(&self, role: &str) -> Result<Credentials, BoxError> {
+    async fn assume_role(&self, role: &str) -> Result<Credentials, BoxError> {
         let token = read_token(&self.aws.token_file)?;
         let form = [
             ("Action", "AssumeRoleWithWebIdentity"),
@@ -160,23 +160,23 @@ impl Client {
         )
         .await?;
         // The response is XML. The values are base64, so they need no unescaping.
-        let value = |name: &str| {
-            let found = response
+        let element_text = |name: &str| {
+            let content_and_rest = response
                 .split_once(&format!("<{name}>"))
                 .and_then(|(_, rest)| rest.split_once('<'));
-            found
-                .map(|(value, _)| value.trim().to_owned())
+            content_and_rest
+                .map(|(content, _)| content.trim().to_owned())
                 .ok_or(format!("the STS response has no {name}"))
         };
         Ok(Credentials {
-            access_key_id: value("AccessKeyId")?,
-            secret_access_key: value("SecretAccessKey")?,
-            token: Some(value("SessionToken")?),
+            access_key_id: element_text("AccessKeyId")?,
+            secret_access_key: element_text("SecretAccessKey")?,
+            token: Some(element_text("SessionToken")?),
         })
     }
 
     /// Builds a KMS request and signs it with AWS Signature Version 4.
-    fn request(&self, credentials: &Credentials, action: &str, body: String) -> RequestBuilder {
+    fn signed_request(&self, credentials: &Credentials, action: &str, body: String) -> RequestBuilder {
         let (time, target) = (
             rfc3339(clock::now()).replace(['-', ':'], ""),
             format!("TrentService.{action}"),
@@ -194,19 +194,19 @@ impl Client {
                 .map(|token| ("x-amz-security-token", token)),
         );
         headers.push(("x-amz-target", &target));
-        let names = headers
+        let signed_headers = headers
             .iter()
             .map(|(name, _)| *name)
             .collect::<Vec<_>>()
             .join(";");
-        let lines: String = headers
+        let canonical_headers: String = headers
             .iter()
             .map(|(name, value)| format!("{name}:{value}\n"))
             .collect();
         let hash = |text: &str| HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref());
-        let canonical = format!("POST\n{}\n\n{lines}\n{names}\n{}", self.kms.path(), hash(&body));
+        let canonical_request = format!("POST\n{}\n\n{canonical_headers}\n{signed_headers}\n{}", self.kms.path(), hash(&body));
         let scope = format!("{}/{}/kms/aws4_request", &time[..8], self.region);
-        let signed = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(&canonical));
+        let string_to_sign = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(&canonical_request));
         let mac = |key: Vec<u8>, text: &str| {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes())
                 .as_ref()
@@ -215,9 +215,9 @@ impl Client {
         let key = scope
             .split('/')
             .fold(format!("AWS4{}", credentials.secret_access_key).into_bytes(), mac);
-        let (id, signature) = (&credentials.access_key_id, HEXLOWER.encode(&mac(key, &signed)));
+        let (id, signature) = (&credentials.access_key_id, HEXLOWER.encode(&mac(key, &string_to_sign)));
         let authorization =
-            format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
+            format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={signed_headers}, Signature={signature}");
         let request = self
             .http
             .post(self.kms.clone())
@@ -231,9 +231,9 @@ impl Client {
     /// Calls a KMS action on the key, and decodes the base64 value at `pointer` in the response.
     async fn call(&self, action: &str, mut body: Value, pointer: &str) -> Result<Vec<u8>, BoxError> {
         body["KeyId"] = self.aws.key.clone().into();
-        let response = self.login.send(
+        let response = self.credentials.send(
             || self.log_in(),
-            |credentials| self.request(credentials, action, body.to_string()),
+            |credentials| self.signed_request(credentials, action, body.to_string()),
         );
         Ok(BASE64.decode(json_string(&response.await?, pointer)?.as_bytes())?)
     }

@@ -58,8 +58,8 @@ impl CaCertificate {
         let intermediates = chain
             .iter()
             // Omit the self-signed root, which the API server already has.
-            .filter(|one| one.tbs_certificate().issuer() != one.tbs_certificate().subject())
-            .map(|one| one.to_pem(LineEnding::LF))
+            .filter(|certificate| certificate.tbs_certificate().issuer() != certificate.tbs_certificate().subject())
+            .map(|certificate| certificate.to_pem(LineEnding::LF))
             .collect::<Result<String, _>>()
             .map_err(|_| LoadError::Certificate)?;
         Ok(Self {
@@ -99,11 +99,11 @@ where
 
 fn check_ca(certificate: &Certificate) -> Result<(), LoadError> {
     let is_ca = extension::<BasicConstraints>(certificate)?.is_some_and(|basic| basic.ca);
-    let may_sign = extension::<KeyUsage>(certificate)?.is_none_or(|usage| usage.key_cert_sign());
-    let for_clients = extension::<ExtendedKeyUsage>(certificate)?.is_none_or(|usage| {
+    let allows_cert_sign = extension::<KeyUsage>(certificate)?.is_none_or(|usage| usage.key_cert_sign());
+    let allows_client_auth = extension::<ExtendedKeyUsage>(certificate)?.is_none_or(|usage| {
         usage.0.contains(&ID_KP_CLIENT_AUTH) || usage.0.contains(&ANY_EXTENDED_KEY_USAGE)
     });
-    if is_ca && may_sign && for_clients {
+    if is_ca && allows_cert_sign && allows_client_auth {
         Ok(())
     } else {
         Err(LoadError::NotACa)

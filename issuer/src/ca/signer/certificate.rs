@@ -29,14 +29,14 @@ use super::{CaCertificate, SignError, SignedCertificate};
 #[derive(Debug)]
 pub(super) struct Draft<'a> {
     ca: &'a CaCertificate,
-    content: Content,
+    tbs: TbsCertificate,
     /// The bytes to sign, with ECDSA and SHA-256.
     pub(super) to_be_signed: Vec<u8>,
 }
 
 /// The `TBSCertificate` structure of RFC 5280: the part of a certificate that is signed.
 #[derive(Debug, Sequence)]
-struct Content {
+struct TbsCertificate {
     #[asn1(context_specific = "0", tag_mode = "EXPLICIT")]
     version: Version,
     serial_number: SerialNumber,
@@ -50,8 +50,8 @@ struct Content {
 }
 
 #[derive(Sequence)]
-struct Signed {
-    content: Content,
+struct Certificate {
+    tbs: TbsCertificate,
     algorithm: AlgorithmIdentifierOwned,
     signature: BitString,
 }
@@ -60,14 +60,14 @@ impl CaCertificate {
     /// Builds the unsigned certificate for `approved`, with a random serial number.
     pub(super) fn draft(&self, approved: &ApprovedCertificate) -> Result<Draft<'_>, SignError> {
         // The extension is critical on a scoped credential, so verifiers that cannot enforce the scope reject the certificate.
-        let context = approved.authn_context().map(|text| {
+        let authn_extension = approved.authn_context().map(|text| {
             Ok::<_, der::Error>(Extension {
                 extn_id: AUTHN_CONTEXT_OID,
                 critical: approved.is_scoped(),
                 extn_value: OctetString::new(Utf8StringRef::new(&text)?.to_der()?)?,
             })
         });
-        self.draft_for(approved, subject(approved)?, context.transpose()?)
+        self.draft_with_subject(approved, subject(approved)?, authn_extension.transpose()?)
     }
 
     /// Builds a certificate that has the key of `approved` but identifies no user. A client with a scoped credential presents it to prove
@@ -78,16 +78,16 @@ impl CaCertificate {
         approved: &ApprovedCertificate,
     ) -> Result<SignedCertificate, SignError> {
         let subject = vec![rdn(COMMON_NAME, PLACEHOLDER_NAME)?];
-        let draft = self.draft_for(approved, subject.into(), None)?;
-        let failed = |_| SignError("failed to generate a key".into());
-        let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(failed)?;
+        let draft = self.draft_with_subject(approved, subject.into(), None)?;
+        let to_error = |_| SignError("failed to generate a key".into());
+        let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(to_error)?;
         let signature = key
             .sign(&SystemRandom::new(), &draft.to_be_signed)
-            .map_err(failed)?;
+            .map_err(to_error)?;
         draft.finish(signature.as_ref())
     }
 
-    fn draft_for(
+    fn draft_with_subject(
         &self,
         approved: &ApprovedCertificate,
         subject: RdnSequence,
@@ -115,10 +115,10 @@ impl CaCertificate {
             extension(false, &authority_key_id)?,
         ];
         extensions.extend(extra_extension);
-        let content = Content {
+        let tbs = TbsCertificate {
             version: Version::V3,
             serial_number: SerialNumber::new(&serial)?,
-            signature: ecdsa(),
+            signature: ecdsa_with_sha256(),
             issuer: self.name.clone(),
             validity: Validity::new(
                 time(approved.validity().not_before)?,
@@ -130,8 +130,8 @@ impl CaCertificate {
         };
         Ok(Draft {
             ca: self,
-            to_be_signed: content.to_der()?,
-            content,
+            to_be_signed: tbs.to_der()?,
+            tbs,
         })
     }
 }
@@ -139,13 +139,13 @@ impl CaCertificate {
 impl Draft<'_> {
     /// Attaches the signature, an ECDSA-Sig-Value in DER.
     pub(super) fn finish(self, signature: &[u8]) -> Result<SignedCertificate, SignError> {
-        let serial = HEXLOWER.encode(self.content.serial_number.as_bytes());
-        let signed = Signed {
-            content: self.content,
-            algorithm: ecdsa(),
+        let serial = HEXLOWER.encode(self.tbs.serial_number.as_bytes());
+        let certificate = Certificate {
+            tbs: self.tbs,
+            algorithm: ecdsa_with_sha256(),
             signature: BitString::from_bytes(signature)?,
         };
-        let der = signed.to_der()?;
+        let der = certificate.to_der()?;
         let pem = encode_string("CERTIFICATE", LineEnding::LF, &der)
             .map_err(|error| SignError(error.to_string()))?;
         Ok(SignedCertificate {
@@ -181,7 +181,7 @@ pub(super) fn key_id(key: &SubjectPublicKeyInfoOwned) -> der::Result<OctetString
     OctetString::new(&digest.as_ref()[..20])
 }
 
-fn ecdsa() -> AlgorithmIdentifierOwned {
+fn ecdsa_with_sha256() -> AlgorithmIdentifierOwned {
     AlgorithmIdentifierOwned {
         oid: ECDSA_WITH_SHA_256,
         parameters: None,

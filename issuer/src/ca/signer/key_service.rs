@@ -50,11 +50,11 @@ pub(super) async fn verified_signature(
     message: &[u8],
 ) -> Result<Vec<u8>, Refusal> {
     with_timeout(service, async {
-        let public = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
+        let public_key = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
             .map_err(|_| "the key is not ECDSA with P-256")?;
         let signature = service.sign(point(key), message).await?;
         // Verify the signature, because the plugin would otherwise replace a working certificate with one signed by the wrong key.
-        public
+        public_key
             .verify_sig(message, &signature)
             .map_err(|_| "the signing key does not match the CA certificate; check the key and certificate under `signer`")?;
         Ok(signature)
@@ -64,13 +64,13 @@ pub(super) async fn verified_signature(
 
 async fn with_timeout<T>(
     service: &dyn KeyService,
-    work: impl Future<Output = Result<T, BoxError>>,
+    operation: impl Future<Output = Result<T, BoxError>>,
 ) -> Result<T, Refusal> {
     let limit = service.timeout();
-    let done = timeout(limit, work)
+    let result = timeout(limit, operation)
         .await
         .unwrap_or_else(|_| Err(format!("timed out after {limit:?}").into()));
-    done.map_err(|error| Refusal::Signer {
+    result.map_err(|error| Refusal::Signer {
         service: service.name(),
         cause: error_chain(&*error),
     })
@@ -95,9 +95,9 @@ pub(crate) async fn create_ca(
     now: i64,
 ) -> Result<String, BoxError> {
     /// Adapts a key service to rcgen. rcgen signs synchronously, so this type must not be used on the runtime's worker threads.
-    struct Key(Arc<dyn KeyService>, Vec<u8>);
+    struct RcgenKey(Arc<dyn KeyService>, Vec<u8>);
 
-    impl rcgen::PublicKeyData for Key {
+    impl rcgen::PublicKeyData for RcgenKey {
         fn der_bytes(&self) -> &[u8] {
             point(&self.1)
         }
@@ -107,20 +107,20 @@ pub(crate) async fn create_ca(
         }
     }
 
-    impl rcgen::SigningKey for Key {
+    impl rcgen::SigningKey for RcgenKey {
         fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-            let signed = Handle::current().block_on(verified_signature(&*self.0, &self.1, message));
-            signed.map_err(|_| rcgen::Error::RemoteKeyError)
+            let signature = Handle::current().block_on(verified_signature(&*self.0, &self.1, message));
+            signature.map_err(|_| rcgen::Error::RemoteKeyError)
         }
     }
 
     let key = with_timeout(&*service, service.public_key()).await?;
     // Try a signature first, because rcgen would hide the cause of a failure.
     verified_signature(&*service, &key, b"gatepass: a trial").await?;
-    let created = tokio::task::spawn_blocking(move || {
-        pki::self_signed_ca(Key(service, key), &name, &[ClientAuth], now)
+    let ca = tokio::task::spawn_blocking(move || {
+        pki::self_signed_ca(RcgenKey(service, key), &name, &[ClientAuth], now)
     });
-    Ok(created.await??.pem())
+    Ok(ca.await??.pem())
 }
 
 /// Caches the issuer's credentials for a key service.
@@ -139,24 +139,24 @@ impl<T> CredentialCache<T> {
     pub(super) async fn send<F: Future<Output = Result<T, BoxError>>>(
         &self,
         log_in: impl Fn() -> F,
-        request: impl Fn(&T) -> RequestBuilder,
+        build_request: impl Fn(&T) -> RequestBuilder,
     ) -> Result<Zeroizing<String>, BoxError> {
         /// Limits the login rate when a service rejects every request.
         const MIN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
-        let login = async |oldest: Duration| {
-            let mut last = self.0.lock().await;
-            if let Some((_, login)) = last.as_ref().filter(|(at, _)| at.elapsed() < oldest) {
-                return Ok::<_, BoxError>(Arc::clone(login));
+        let get_credentials = async |max_age: Duration| {
+            let mut cached = self.0.lock().await;
+            if let Some((_, credentials)) = cached.as_ref().filter(|(cached_at, _)| cached_at.elapsed() < max_age) {
+                return Ok::<_, BoxError>(Arc::clone(credentials));
             }
-            let login = Arc::new(log_in().await?);
-            *last = Some((Instant::now(), Arc::clone(&login)));
-            Ok(login)
+            let credentials = Arc::new(log_in().await?);
+            *cached = Some((Instant::now(), Arc::clone(&credentials)));
+            Ok(credentials)
         };
-        match response_body(request(&*login(Duration::MAX).await?)).await {
+        match response_body(build_request(&*get_credentials(Duration::MAX).await?)).await {
             Err(RequestError::Status(status, _)) if status.is_client_error() => {}
             response => return Ok(response?),
         }
-        Ok(response_body(request(&*login(MIN_LOGIN_INTERVAL).await?)).await?)
+        Ok(response_body(build_request(&*get_credentials(MIN_LOGIN_INTERVAL).await?)).await?)
     }
 }
 
@@ -191,8 +191,8 @@ pub(super) fn read_token(file: &Path) -> Result<Zeroizing<String>, String> {
 /// Returns the string at a JSON pointer in a response body.
 pub(super) fn json_string(response: &str, pointer: &str) -> Result<String, BoxError> {
     let response: serde_json::Value = serde_json::from_str(response)?;
-    let found = response.pointer(pointer).and_then(|found| found.as_str());
-    Ok(found
+    let value = response.pointer(pointer).and_then(|value| value.as_str());
+    Ok(value
         .ok_or(format!("the JSON response has no string at {pointer}"))?
         .to_owned())
 }

@@ -46,7 +46,7 @@ pub struct Vault {
 struct Client {
     vault: Vault,
     http: reqwest::Client,
-    login: CredentialCache<Zeroizing<String>>,
+    credentials: CredentialCache<Zeroizing<String>>,
 }
 
 impl Vault {
@@ -65,7 +65,7 @@ impl Vault {
         Ok(Client {
             vault,
             http: https::client(self.certificate_authority.as_deref())?,
-            login: CredentialCache::default(),
+            credentials: CredentialCache::default(),
         })
     }
 
@@ -105,7 +105,7 @@ impl Client {
     async fn call(&self, action: &str, body: Option<Value>, pointer: &str) -> Result<String, BoxError> {
         let path = format!("{}/{action}/{}", self.vault.mount(), self.vault.key);
         let request = |token: &Zeroizing<String>| self.request(&path, body.as_ref()).bearer_auth(&**token);
-        json_string(&self.login.send(|| self.log_in(), request).await?, pointer)
+        json_string(&self.credentials.send(|| self.log_in(), request).await?, pointer)
     }
 }
 

@@ -3,11 +3,11 @@ use std::fmt;
 use gatepass_escape::plainly;
 
 /// These prefixes are reserved by Kubernetes, kubeadm or Gatepass. No claim may map to a name that has one.
-const RESERVED: [&str; 4] = ["system:", "kubeadm:", "gatepass:", "break-glass:"];
-const MAX_USERNAME: usize = 253;
+const RESERVED_PREFIXES: [&str; 4] = ["system:", "kubeadm:", "gatepass:", "break-glass:"];
+const MAX_USERNAME_LEN: usize = 253;
 /// The maximum length of a group name or UID, in bytes. It is far longer than any real name, and prevents a single claim from bloating the
 /// credential that every request carries.
-const MAX_GROUP_OR_UID: usize = 1024;
+const MAX_GROUP_OR_UID_LEN: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameKind {
@@ -83,20 +83,20 @@ impl fmt::Display for Violation {
 
 /// The reserved prefix that `name` begins with, if any.
 pub fn reserved_prefix(name: &str) -> Option<&'static str> {
-    RESERVED.into_iter().find(|prefix| name.starts_with(prefix))
+    RESERVED_PREFIXES.into_iter().find(|prefix| name.starts_with(prefix))
 }
 
-/// Prefixes and validates a claim's value. `others` are the prefixes of other identity providers.
+/// Prefixes and validates a claim's value. `other_prefixes` are those of other identity providers.
 pub(super) fn validate_name(
     kind: NameKind,
     prefix: &str,
     value: &str,
-    others: &[String],
+    other_prefixes: &[String],
 ) -> Result<String, ForbiddenName> {
     let limit = if kind == NameKind::Username {
-        MAX_USERNAME
+        MAX_USERNAME_LEN
     } else {
-        MAX_GROUP_OR_UID
+        MAX_GROUP_OR_UID_LEN
     };
     let name = format!("{prefix}{value}");
     // Check the value itself: with a prefix, an empty value would map to the bare prefix.
@@ -104,7 +104,7 @@ pub(super) fn validate_name(
         Violation::Empty
     } else if let Some(prefix) = reserved_prefix(&name) {
         Violation::Reserved(prefix)
-    } else if others.iter().any(|prefix| name.starts_with(prefix)) {
+    } else if other_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
         Violation::OtherProvider
     } else if name.starts_with(char::is_whitespace) || name.ends_with(char::is_whitespace) {
         Violation::SurroundingSpace

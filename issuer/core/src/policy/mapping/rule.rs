@@ -1,6 +1,6 @@
 //! The validation rules that decide whether a user may log in.
 
-use cel::Value as Outcome;
+use cel::Value as CelValue;
 use serde_json::Value;
 
 use super::Error;
@@ -35,19 +35,19 @@ pub struct Condition {
 impl RequiredClaim {
     /// As in the API server, only strings match. `null` equals the empty string, but a missing claim does not.
     pub(super) fn check(&self, token: &TokenClaims<'_>) -> Result<(), Error> {
-        let fits = match token.get(&self.claim) {
+        let is_match = match token.get(&self.claim) {
             Some(Value::String(text)) => *text == self.value,
             Some(Value::Null) => self.value.is_empty(),
             _ => false,
         };
-        fits.then_some(()).ok_or_else(|| Error::Rule(self.claim.clone()))
+        is_match.then_some(()).ok_or_else(|| Error::Rule(self.claim.clone()))
     }
 }
 
 impl Condition {
-    pub(super) fn check(&self, location: &str, outcome: Result<Outcome, EvalError>) -> Result<(), Error> {
-        match outcome {
-            Ok(Outcome::Bool(true)) => Ok(()),
+    pub(super) fn check(&self, location: &str, result: Result<CelValue, EvalError>) -> Result<(), Error> {
+        match result {
+            Ok(CelValue::Bool(true)) => Ok(()),
             Ok(_) => Err(Error::Condition {
                 location: location.to_owned(),
                 message: self.message.clone(),

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use cel::Value as Outcome;
+use cel::Value as CelValue;
 use serde_json::{Map, Value};
 
 use super::expression::{EvalError, Expression, Variable};
@@ -10,8 +10,9 @@ use super::{Error, NameKind, standard_scope};
 
 const WRONG_TYPE: &str = "has the wrong type: it must be a string (or, for groups, a list of strings)";
 /// The hint for nested claims, which Keycloak uses for roles.
-const NESTED: &str = "contains nested claims, but `claim` supports only top-level claims. Select the nested claim with an `expression` \
-                      such as `claims.realm_access.roles`, or configure the identity provider to send the values in a top-level claim";
+const NESTED_CLAIMS_HINT: &str = "contains nested claims, but `claim` supports only top-level claims. Select the nested claim with an \
+                                  `expression` such as `claims.realm_access.roles`, or configure the identity provider to send the values \
+                                  in a top-level claim";
 
 /// A claim whose value gets a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,12 +75,12 @@ impl<'a> TokenClaims<'a> {
     ) -> Result<(&'s str, String), Error> {
         match source {
             NameSource::Claim(PrefixedClaim { claim, prefix }) => match self.get(claim) {
-                None | Some(Value::Null) => Err(self.missing(kind, claim)),
+                None | Some(Value::Null) => Err(self.missing_claim_error(kind, claim)),
                 Some(Value::String(text)) => Ok((prefix, text.clone())),
-                Some(other) => Err(wrong_type(kind, claim, other)),
+                Some(other) => Err(wrong_type_error(kind, claim, other)),
             },
-            NameSource::Expression(expression) => match self.outcome(kind, expression)? {
-                Outcome::String(text) => Ok(("", text.to_string())),
+            NameSource::Expression(expression) => match self.evaluate_name(kind, expression)? {
+                CelValue::String(text) => Ok(("", text.to_string())),
                 _ => Err(Error::NotAString(kind)),
             },
         }
@@ -94,26 +95,26 @@ impl<'a> TokenClaims<'a> {
         let (claim, prefix) = match source {
             NameSource::Claim(PrefixedClaim { claim, prefix }) => (claim, prefix),
             NameSource::Expression(expression) => {
-                let values = to_strings(self.outcome(kind, expression)?).ok_or(Error::NotAString(kind))?;
+                let values = to_strings(self.evaluate_name(kind, expression)?).ok_or(Error::NotAString(kind))?;
                 return Ok(("", values));
             }
         };
-        let wrong = |value| wrong_type(kind, claim, value);
+        let type_error = |value| wrong_type_error(kind, claim, value);
         let values = match self.get(claim) {
             None | Some(Value::Null) => Vec::new(),
-            Some(Value::String(one)) => vec![one.clone()],
+            Some(Value::String(text)) => vec![text.clone()],
             Some(Value::Array(list)) => {
                 let values = list
                     .iter()
-                    .map(|value| value.as_str().map(str::to_owned).ok_or_else(|| wrong(value)));
+                    .map(|value| value.as_str().map(str::to_owned).ok_or_else(|| type_error(value)));
                 values.collect::<Result<_, _>>()?
             }
-            Some(other) => return Err(wrong(other)),
+            Some(other) => return Err(type_error(other)),
         };
         Ok((prefix, values))
     }
 
-    fn outcome(&self, kind: NameKind, expression: &Expression) -> Result<Outcome, Error> {
+    fn evaluate_name(&self, kind: NameKind, expression: &Expression) -> Result<CelValue, Error> {
         self.evaluate(expression).map_err(|fault| match fault {
             EvalError::Missing { claim, hint } => Error::Missing { kind, claim, hint },
             fault => Error::Expression {
@@ -124,11 +125,11 @@ impl<'a> TokenClaims<'a> {
     }
 
     /// Evaluates an expression over the claims.
-    pub(super) fn evaluate(&self, expression: &Expression) -> Result<Outcome, EvalError> {
+    pub(super) fn evaluate(&self, expression: &Expression) -> Result<CelValue, EvalError> {
         let variable = self.variable.get_or_init(|| Variable::new("claims", self.claims));
         expression.evaluate(variable).map_err(|fault| match fault {
             EvalError::NoKey(claim)
-                if expression.claims().any(|read| read == claim) && !self.claims.contains_key(&claim) =>
+                if expression.claims().any(|name| name == claim) && !self.claims.contains_key(&claim) =>
             {
                 let hint = self.hint(&claim);
                 EvalError::Missing { claim, hint }
@@ -137,7 +138,7 @@ impl<'a> TokenClaims<'a> {
         })
     }
 
-    fn missing(&self, kind: NameKind, claim: &str) -> Error {
+    fn missing_claim_error(&self, kind: NameKind, claim: &str) -> Error {
         Error::Missing {
             kind,
             claim: claim.to_owned(),
@@ -160,7 +161,7 @@ impl<'a> TokenClaims<'a> {
         if let Some((outer, _)) = claim.split_once('.')
             && self.get(outer).is_some_and(Value::is_object)
         {
-            return format!("`{outer}` {NESTED}");
+            return format!("`{outer}` {NESTED_CLAIMS_HINT}");
         }
         let scope = standard_scope(claim);
         if self
@@ -183,26 +184,26 @@ impl<'a> TokenClaims<'a> {
 }
 
 /// Converts an expression's result to names. As in the API server, empty strings are dropped.
-pub(super) fn to_strings(outcome: Outcome) -> Option<Vec<String>> {
-    let values = match outcome {
-        Outcome::Null => Vec::new(),
-        Outcome::String(one) => vec![one.to_string()],
-        Outcome::List(list) => {
-            let text = |value: &Outcome| match value {
-                Outcome::String(text) => Some(text.to_string()),
+pub(super) fn to_strings(result: CelValue) -> Option<Vec<String>> {
+    let values = match result {
+        CelValue::Null => Vec::new(),
+        CelValue::String(text) => vec![text.to_string()],
+        CelValue::List(list) => {
+            let as_string = |value: &CelValue| match value {
+                CelValue::String(text) => Some(text.to_string()),
                 _ => None,
             };
-            list.iter().map(text).collect::<Option<_>>()?
+            list.iter().map(as_string).collect::<Option<_>>()?
         }
         _ => return None,
     };
     Some(values.into_iter().filter(|text| !text.is_empty()).collect())
 }
 
-fn wrong_type(kind: NameKind, claim: &str, value: &Value) -> Error {
+fn wrong_type_error(kind: NameKind, claim: &str, value: &Value) -> Error {
     Error::WrongType {
         kind,
         claim: claim.to_owned(),
-        problem: if value.is_object() { NESTED } else { WRONG_TYPE },
+        problem: if value.is_object() { NESTED_CLAIMS_HINT } else { WRONG_TYPE },
     }
 }

@@ -11,7 +11,7 @@ fn expression(text: &str) -> Expression {
     Expression::new(text, variable).unwrap()
 }
 
-fn named_by(text: &str) -> Mapping {
+fn mapping_with_username(text: &str) -> Mapping {
     Mapping::new(NameSource::Expression(expression(text)))
 }
 
@@ -30,17 +30,17 @@ fn omits_empty_extra_values() {
     ];
     let mapping = Mapping {
         extra: extra.map(|(key, text)| (key.into(), expression(text))).into(),
-        ..named_by("claims.sub")
+        ..mapping_with_username("claims.sub")
     };
     let identity = mapping.identity(&claims(), "id", &[]).unwrap();
     assert_eq!(json!(identity.extra()), json!({"a": ["sre"], "c": ["alice"]}));
 }
 
-fn with_extra(office: Value, groups: &[String]) -> Result<Identity, Error> {
+fn identity_with_extra(office: Value, groups: &[String]) -> Result<Identity, Error> {
     let mapping = Mapping {
         groups: Some(NameSource::Expression(expression("claims.groups"))),
         extra: vec![("example.com/office".into(), expression("claims.office"))],
-        ..named_by("claims.sub")
+        ..mapping_with_username("claims.sub")
     };
     let claims = json!({"sub": "alice", "office": office, "groups": groups});
     mapping.identity(claims.as_object().unwrap(), "id", &[])
@@ -49,7 +49,7 @@ fn with_extra(office: Value, groups: &[String]) -> Result<Identity, Error> {
 #[test]
 fn omits_header_unsafe_extra_values_with_warning() {
     for value in ["Main St 1\nBerlin", "a\rb", "a\0b", "a\u{7f}b", " a", "a\t"] {
-        let identity = with_extra(json!([value, "Köln\t1"]), &[]).unwrap();
+        let identity = identity_with_extra(json!([value, "Köln\t1"]), &[]).unwrap();
         assert_eq!(
             json!(identity.extra()),
             json!({"example.com/office": ["Köln\t1"]})
@@ -58,20 +58,20 @@ fn omits_header_unsafe_extra_values_with_warning() {
             identity.warnings()[0].contains("`extra` example.com/office"),
             "{value:?}"
         );
-        assert!(with_extra(json!(value), &[]).unwrap().extra().is_empty());
+        assert!(identity_with_extra(json!(value), &[]).unwrap().extra().is_empty());
     }
-    assert!(with_extra(json!("Köln"), &[]).unwrap().warnings().is_empty());
+    assert!(identity_with_extra(json!("Köln"), &[]).unwrap().warnings().is_empty());
 }
 
 #[test]
 fn extra_values_share_the_size_limit_with_groups() {
     let groups: Vec<_> = (0..30).map(|number| format!("{number:01000}")).collect();
     let office = json!("x".repeat(30_000));
-    assert!(with_extra(office.clone(), &[]).is_ok());
-    assert_eq!(with_extra(office, &groups), Err(Error::ExtraTooLarge));
+    assert!(identity_with_extra(office.clone(), &[]).is_ok());
+    assert_eq!(identity_with_extra(office, &groups), Err(Error::ExtraTooLarge));
     // Each quotation mark takes two bytes in a token, because JSON escapes it.
     assert_eq!(
-        with_extra(json!("\"".repeat(30_000)), &[]),
+        identity_with_extra(json!("\"".repeat(30_000)), &[]),
         Err(Error::ExtraTooLarge)
     );
 }
@@ -82,17 +82,17 @@ fn one_failing_rule_rejects_user() {
         expression: expression(text),
         message: String::new(),
     };
-    let empty = RequiredClaim {
+    let required_claim = RequiredClaim {
         claim: "nothing".into(),
         value: String::new(),
     };
     let mapping = Mapping {
-        rules: vec![Rule::Claim(empty)],
+        rules: vec![Rule::Claim(required_claim)],
         user_rules: vec![condition("user.username == 'bob'")],
-        ..named_by("claims.sub")
+        ..mapping_with_username("claims.sub")
     };
     let results = mapping.rule_results(&claims(), "id");
-    let results: Vec<_> = results.iter().map(|one| (one.rule, one.result.is_ok())).collect();
+    let results: Vec<_> = results.iter().map(|entry| (entry.rule, entry.result.is_ok())).collect();
     assert_eq!(results, [("nothing", true), ("user.username == 'bob'", false)]);
     assert!(mapping.identity(&claims(), "id", &[]).is_err());
 }
@@ -108,10 +108,10 @@ fn mapping_error_explains_cause() {
             "the username begins with the reserved prefix `system:`",
         ),
     ] {
-        let refusal = named_by(text)
+        let message = mapping_with_username(text)
             .identity(&claims(), "id", &[])
             .unwrap_err()
             .to_string();
-        assert!(refusal.contains(expected), "{text}: {refusal}");
+        assert!(message.contains(expected), "{text}: {message}");
     }
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::token::ids;
 
 const NOW: i64 = 1_790_000_000;
+const LEEWAY: i64 = gatepass_api::revocation::LOGIN_LEEWAY;
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
 
 fn spec(target: Target) -> RevocationSpec {
@@ -18,8 +19,8 @@ fn spec(target: Target) -> RevocationSpec {
 
 fn view(specs: &[RevocationSpec]) -> RevocationView {
     let mut view = RevocationView::default();
-    for (at, spec) in specs.iter().enumerate() {
-        view.insert(&format!("r{at}"), &ValidRevocation::new(spec, Some(NOW)).unwrap());
+    for (i, spec) in specs.iter().enumerate() {
+        view.insert(&format!("r{i}"), &ValidRevocation::new(spec, Some(NOW)).unwrap());
     }
     view
 }
@@ -33,11 +34,11 @@ fn principal<'a>(login: Option<LoginSession<'a>>) -> Principal<'a> {
     }
 }
 
-fn session() -> String {
+fn session_id() -> String {
     format!("{ID}-{ID}")
 }
 
-fn credential(n: u32) -> String {
+fn credential_id(n: u32) -> String {
     format!("X509SHA256={n:064x}")
 }
 
@@ -55,7 +56,7 @@ fn each_target_kind_denies_only_its_match() {
         issuer: "https://i".into(),
         subject: subject.into(),
     };
-    for (target, denied) in [
+    for (target, is_denied) in [
         (Target::User("alice".into()), true),
         (Target::User("Alice".into()), false),
         (Target::User("u1".into()), false),
@@ -64,96 +65,94 @@ fn each_target_kind_denies_only_its_match() {
         (Target::Group("sre".into()), true),
         (Target::Group("sr".into()), false),
         (Target::Session(session.clone()), true),
-        (Target::Session(self::session()), false),
+        (Target::Session(session_id()), false),
         (Target::Subject(account("s")), true),
         (Target::Subject(account("S")), false),
     ] {
         let kind = target.kind();
         let denial = view(&[spec(target.clone())]).denies(&alice, NOW);
         let reason = Some("stolen".to_owned());
-        assert_eq!(denial, denied.then_some(Denial { kind, reason }), "{target:?}");
+        assert_eq!(denial, is_denied.then_some(Denial { kind, reason }), "{target:?}");
     }
 }
 
 #[test]
 fn allows_later_login_unless_blocked() {
-    let session = session();
-    let at = |time| {
+    let session = session_id();
+    let logged_in_at = |time| {
         principal(Some(LoginSession {
             session: &session,
             subject_id: ID,
             time,
         }))
     };
-    let blocked = RevocationSpec {
+    let blocking = RevocationSpec {
         block_issuance: true,
         ..spec(Target::User("alice".into()))
     };
-    let plain = view(&[spec(Target::User("alice".into()))]);
-    for (time, denied) in [(NOW - 5, true), (NOW + LEEWAY, true), (NOW + LEEWAY + 1, false)] {
-        assert_eq!(plain.denies(&at(time), NOW).is_some(), denied, "{time}");
-        let login_after = plain
-            .denies_issuance(&at(time), NOW)
-            .map(|refused| refused.login_after);
-        assert_eq!(login_after, denied.then_some(Some(NOW + LEEWAY)), "{time}");
+    let non_blocking = view(&[spec(Target::User("alice".into()))]);
+    for (time, is_denied) in [(NOW - 5, true), (NOW + LEEWAY, true), (NOW + LEEWAY + 1, false)] {
+        assert_eq!(non_blocking.denies(&logged_in_at(time), NOW).is_some(), is_denied, "{time}");
+        let login_after = non_blocking
+            .denies_issuance(&logged_in_at(time), NOW)
+            .map(|denial| denial.login_after);
+        assert_eq!(login_after, is_denied.then_some(Some(NOW + LEEWAY)), "{time}");
     }
-    for always in [blocked, spec(Target::Session(session.clone()))] {
-        assert!(view(&[always]).denies(&at(NOW + 9999), NOW).is_some());
+    for unconditional in [blocking, spec(Target::Session(session.clone()))] {
+        assert!(view(&[unconditional]).denies(&logged_in_at(NOW + 9999), NOW).is_some());
     }
     // A credential that Gatepass did not issue has no login time, so it is always denied.
-    assert!(plain.denies(&principal(None), NOW + 9999).is_some());
+    assert!(non_blocking.denies(&principal(None), NOW + 9999).is_some());
 }
-
-const LEEWAY: i64 = gatepass_api::revocation::LOGIN_LEEWAY;
 
 #[test]
 fn strictest_revocation_sets_login_after() {
-    let session = session();
+    let session = session_id();
     let alice = principal(Some(LoginSession {
         session: &session,
         subject_id: ID,
         time: NOW - 100,
     }));
-    let user = spec(Target::User("alice".into()));
-    let later = RevocationSpec {
+    let by_user = spec(Target::User("alice".into()));
+    let by_group = RevocationSpec {
         logged_in_before: Some("2026-09-21T15:13:20+01:00".into()),
         ..spec(Target::Group("dev".into()))
     };
-    let own = spec(Target::Session(session.clone()));
-    let blocked = RevocationSpec {
+    let by_session = spec(Target::Session(session.clone()));
+    let blocking = RevocationSpec {
         block_issuance: true,
         reason: Some("left".into()),
         ..spec(Target::Uid("u1".into()))
     };
     let login_after =
-        |specs: &[RevocationSpec]| view(specs).denies_issuance(&alice, NOW).map(|r| r.login_after);
+        |specs: &[RevocationSpec]| view(specs).denies_issuance(&alice, NOW).map(|denial| denial.login_after);
     assert_eq!(login_after(&[]), None);
-    assert_eq!(login_after(std::slice::from_ref(&own)), Some(Some(NOW - 100)));
-    assert_eq!(login_after(&[own, user.clone()]), Some(Some(NOW + LEEWAY)));
+    assert_eq!(login_after(std::slice::from_ref(&by_session)), Some(Some(NOW - 100)));
+    assert_eq!(login_after(&[by_session, by_user.clone()]), Some(Some(NOW + LEEWAY)));
     assert_eq!(parse_rfc3339("2026-09-21T15:13:20+01:00"), Some(NOW));
-    assert_eq!(login_after(&[user.clone(), later]), Some(Some(NOW + LEEWAY)));
-    let all = view(&[blocked, user]);
-    let refused = all.denies_issuance(&alice, NOW).unwrap();
+    assert_eq!(login_after(&[by_user.clone(), by_group]), Some(Some(NOW + LEEWAY)));
+    let with_block = view(&[blocking, by_user]);
+    let denial = with_block.denies_issuance(&alice, NOW).unwrap();
     assert_eq!(
-        (refused.login_after, refused.reason.unwrap().as_str()),
+        (denial.login_after, denial.reason.unwrap().as_str()),
         (None, "left")
     );
 }
 
 #[test]
 fn expired_revocation_denies_nothing() {
-    let ends = RevocationSpec {
+    let by_user = RevocationSpec {
         expires_at: Some("2026-09-21T14:13:21Z".into()),
         ..spec(Target::User("alice".into()))
     };
-    let certificate = RevocationSpec {
-        expires_at: ends.expires_at.clone(),
-        ..spec(Target::CredentialId(credential(7)))
+    let by_credential = RevocationSpec {
+        expires_at: by_user.expires_at.clone(),
+        ..spec(Target::CredentialId(credential_id(7)))
     };
-    let view = view(&[ends, certificate]);
-    for (now, denied) in [(NOW, true), (NOW + 1, false)] {
-        assert_eq!(view.denies(&principal(None), now).is_some(), denied);
-        assert_eq!(view.denies_credential(&credential(7), now).is_some(), denied);
+    let view = view(&[by_user, by_credential]);
+    for (now, is_denied) in [(NOW, true), (NOW + 1, false)] {
+        assert_eq!(view.denies(&principal(None), now).is_some(), is_denied);
+        assert_eq!(view.denies_credential(&credential_id(7), now).is_some(), is_denied);
     }
 }
 
@@ -175,71 +174,71 @@ fn revocations_of_same_target_are_independent() {
 #[test]
 fn tracks_credential_revocations_in_any_order() {
     let mut view = RevocationView::default();
-    let put = |view: &mut RevocationView, name: &str, n| {
-        let spec = spec(Target::CredentialId(credential(n)));
+    let insert_revocation = |view: &mut RevocationView, name: &str, n| {
+        let spec = spec(Target::CredentialId(credential_id(n)));
         view.insert(name, &ValidRevocation::new(&spec, Some(NOW)).unwrap());
     };
     for n in 0..1000 {
-        put(&mut view, &format!("r{n}"), n);
+        insert_revocation(&mut view, &format!("r{n}"), n);
     }
-    put(&mut view, "again", 5);
-    put(&mut view, "r6", 6);
+    insert_revocation(&mut view, "again", 5);
+    insert_revocation(&mut view, "r6", 6);
     assert_eq!(view.len(), 1001);
     for n in (0..1000).filter(|n| n % 3 != 0) {
-        view.remove(&format!("r{n}"), &Target::CredentialId(credential(n)));
+        view.remove(&format!("r{n}"), &Target::CredentialId(credential_id(n)));
     }
     for n in 0..1100 {
-        let denied = n == 5 || (n < 1000 && n % 3 == 0);
+        let is_denied = n == 5 || (n < 1000 && n % 3 == 0);
         assert_eq!(
-            view.denies_credential(&credential(n), NOW).is_some(),
-            denied,
+            view.denies_credential(&credential_id(n), NOW).is_some(),
+            is_denied,
             "{n}"
         );
     }
     assert_eq!(view.denies_credential("X509SHA256=00", NOW), None);
     assert_eq!(
-        view.denies_credential(&credential(12).replace("c", "C"), NOW),
+        view.denies_credential(&credential_id(12).replace("c", "C"), NOW),
         None
     );
-    view.remove("again", &Target::CredentialId(credential(5)));
+    view.remove("again", &Target::CredentialId(credential_id(5)));
     assert_eq!(view.len(), 334);
 }
 
 #[test]
 fn rejects_invalid_spec() {
-    let alice = || spec(Target::User("alice".into()));
-    let with = |change: fn(&mut RevocationSpec)| {
-        let mut spec = alice();
+    let valid_spec = || spec(Target::User("alice".into()));
+    let error_after = |change: fn(&mut RevocationSpec)| {
+        let mut spec = valid_spec();
         change(&mut spec);
         ValidRevocation::new(&spec, Some(NOW)).map(|_| ()).unwrap_err()
     };
     assert_eq!(
-        with(|spec| spec.logged_in_before = Some("yesterday".into())),
+        error_after(|spec| spec.logged_in_before = Some("yesterday".into())),
         SpecError::Time("loggedInBefore")
     );
     assert_eq!(
-        with(|spec| spec.expires_at = Some("2026-09-21".into())),
+        error_after(|spec| spec.expires_at = Some("2026-09-21".into())),
         SpecError::Time("expiresAt")
     );
     assert_eq!(
-        with(|spec| spec.reason = Some("r".repeat(1025))),
+        error_after(|spec| spec.reason = Some("r".repeat(1025))),
         SpecError::Reason
     );
     assert!(matches!(
-        with(|spec| spec.target = Target::Group("system:nodes".into())),
+        error_after(|spec| spec.target = Target::Group("system:nodes".into())),
         SpecError::Target(TargetError::Reserved(_))
     ));
-    let blocked = with(|spec| {
-        spec.target = Target::CredentialId(credential(1));
+    let error = error_after(|spec| {
+        spec.target = Target::CredentialId(credential_id(1));
         spec.block_issuance = true;
     });
-    assert_eq!(blocked, SpecError::BlockedCredential);
-    assert_eq!(ValidRevocation::new(&alice(), None), Err(SpecError::NoLoginTime));
+    assert_eq!(error, SpecError::BlockedCredential);
+    assert_eq!(ValidRevocation::new(&valid_spec(), None), Err(SpecError::NoLoginTime));
 }
 
 #[test]
 fn unloaded_or_stale_view_is_an_error() {
-    for (mode, old) in [
+    for (mode, expected_when_stale) in [
         (Mode::BestEffort, Ok(0)),
         (Mode::Strict, Err(StaleView::TooOld(11))),
     ] {
@@ -252,7 +251,7 @@ fn unloaded_or_stale_view_is_an_error() {
         assert_eq!(revocations.query(NOW + MAX_VIEW_AGE, RevocationView::len), Ok(0));
         assert_eq!(
             revocations.query(NOW + MAX_VIEW_AGE + 1, RevocationView::len),
-            old
+            expected_when_stale
         );
     }
 }

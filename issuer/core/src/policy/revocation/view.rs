@@ -17,7 +17,7 @@ pub struct RevocationView {
 #[derive(Debug)]
 struct Rule {
     name: Box<str>,
-    denied: Logins,
+    denied_logins: Logins,
     /// Unix seconds.
     expires_at: i64,
     reason: Option<Box<str>>,
@@ -38,7 +38,7 @@ impl Rule {
         let spec = revocation.spec;
         Self {
             name: name.into(),
-            denied: match spec.target {
+            denied_logins: match spec.target {
                 _ if spec.block_issuance => Logins::All,
                 Target::Session(_) => Logins::OfSession,
                 _ => Logins::UpTo(revocation.logged_in_before.saturating_add(LOGIN_LEEWAY)),
@@ -53,16 +53,16 @@ impl Rule {
         }
     }
 
-    /// `login` is the credential's login time; `None` if it is not known.
-    fn denies(&self, login: Option<i64>) -> bool {
-        match self.denied {
-            Logins::UpTo(time) => login.is_none_or(|login| login <= time),
+    /// `login_time` is `None` if the credential's login time is not known.
+    fn denies(&self, login_time: Option<i64>) -> bool {
+        match self.denied_logins {
+            Logins::UpTo(cutoff) => login_time.is_none_or(|time| time <= cutoff),
             Logins::OfSession | Logins::All => true,
         }
     }
 }
 
-/// The holder or requester of a credential.
+/// The user who presents or requests a credential.
 #[derive(Clone, Copy, Debug)]
 pub struct Principal<'a> {
     pub user: &'a str,
@@ -121,17 +121,17 @@ impl RevocationView {
 
     /// Removes the revocation with this name and target.
     pub fn remove(&mut self, name: &str, target: &Target) {
-        let (Some(kind), key) = (self.rules.get_mut(target.kind()), index_key(target)) else {
+        let (Some(by_key), key) = (self.rules.get_mut(target.kind()), index_key(target)) else {
             return;
         };
-        let Some(rules) = kind.get_mut(&key) else {
+        let Some(rules) = by_key.get_mut(&key) else {
             return;
         };
-        let before = rules.len();
+        let count_before = rules.len();
         rules.retain(|rule| *rule.name != *name);
-        self.count -= before - rules.len();
+        self.count -= count_before - rules.len();
         if rules.is_empty() {
-            kind.remove(&key);
+            by_key.remove(&key);
         }
     }
 
@@ -146,14 +146,14 @@ impl RevocationView {
     /// The number of revoked session IDs that start with `prefix`. An expired revocation is counted until it is deleted.
     pub(super) fn count_sessions(&self, prefix: &str) -> usize {
         self.rules.get("session").map_or(0, |sessions| {
-            let from = sessions.range::<str, _>((Included(prefix), Unbounded));
-            from.take_while(|(id, _)| id.starts_with(prefix)).count()
+            let from_prefix = sessions.range::<str, _>((Included(prefix), Unbounded));
+            from_prefix.take_while(|(id, _)| id.starts_with(prefix)).count()
         })
     }
 
     /// Whether a certificate is revoked by its credential ID.
     pub fn denies_credential(&self, credential_id: &str, now: i64) -> Option<Denial> {
-        self.unexpired("credentialId", credential_id, now)
+        self.unexpired_rules("credentialId", credential_id, now)
             .next()
             .map(|rule| denial("credentialId", rule))
     }
@@ -161,32 +161,32 @@ impl RevocationView {
     /// Whether a credential of this principal is denied. This does not check the credential ID, so also call
     /// [`RevocationView::denies_credential`].
     pub fn denies(&self, principal: &Principal<'_>, now: i64) -> Option<Denial> {
-        let login = principal.login.map(|login| login.time);
-        self.targeting(principal, now)
-            .find(|(_, rule)| rule.denies(login))
+        let login_time = principal.login.map(|login| login.time);
+        self.rules_targeting(principal, now)
+            .find(|(_, rule)| rule.denies(login_time))
             .map(|(kind, rule)| denial(kind, rule))
     }
 
     /// Whether this principal is refused a new certificate.
     pub fn denies_issuance(&self, principal: &Principal<'_>, now: i64) -> Option<IssuanceDenial> {
-        let login = principal.login.map(|login| login.time);
-        self.targeting(principal, now)
-            .filter(|(_, rule)| rule.denies(login))
+        let login_time = principal.login.map(|login| login.time);
+        self.rules_targeting(principal, now)
+            .filter(|(_, rule)| rule.denies(login_time))
             .map(|(_, rule)| IssuanceDenial {
                 reason: rule.reason.as_deref().map(str::to_owned),
-                login_after: match rule.denied {
-                    Logins::UpTo(time) => Some(time),
+                login_after: match rule.denied_logins {
+                    Logins::UpTo(cutoff) => Some(cutoff),
                     // A new login starts a different session, which is not revoked.
-                    Logins::OfSession => login,
+                    Logins::OfSession => login_time,
                     Logins::All => None,
                 },
             })
             // Report the latest `login_after`, because a new login must satisfy every revocation.
-            .max_by_key(|refused| refused.login_after.unwrap_or(i64::MAX))
+            .max_by_key(|denial| denial.login_after.unwrap_or(i64::MAX))
     }
 
     /// All unexpired revocations that target this principal, each with the kind of its target.
-    fn targeting<'a>(
+    fn rules_targeting<'a>(
         &'a self,
         principal: &Principal<'a>,
         now: i64,
@@ -196,11 +196,11 @@ impl RevocationView {
             .into_iter()
             .chain(login.flat_map(|login| [("session", login.session), ("subject", login.subject_id)]))
             .chain(principal.groups.iter().map(|group| ("group", *group)))
-            .flat_map(move |(kind, text)| self.unexpired(kind, text, now).map(move |rule| (kind, rule)))
+            .flat_map(move |(kind, key)| self.unexpired_rules(kind, key, now).map(move |rule| (kind, rule)))
     }
 
-    fn unexpired(&self, kind: &str, text: &str, now: i64) -> impl Iterator<Item = &Rule> {
-        let rules = self.rules.get(kind).and_then(|rules| rules.get(text));
+    fn unexpired_rules(&self, kind: &str, key: &str, now: i64) -> impl Iterator<Item = &Rule> {
+        let rules = self.rules.get(kind).and_then(|rules| rules.get(key));
         rules
             .into_iter()
             .flatten()

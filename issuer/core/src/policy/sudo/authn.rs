@@ -29,11 +29,11 @@ impl AuthnContext {
         let claims = token.all();
         // Entra ID reports authentication contexts in the list `acrs`. authentik, Authelia and Zitadel report only methods, such as `mfa`,
         // in `amr`.
-        let listed = ["acrs", "amr"]
+        let list_values = ["acrs", "amr"]
             .into_iter()
-            .filter_map(|list| claims.get(list)?.as_array())
+            .filter_map(|name| claims.get(name)?.as_array())
             .flatten();
-        let values = claims.get("acr").into_iter().chain(listed);
+        let values = claims.get("acr").into_iter().chain(list_values);
         let auth_time = numeric_date(claims, "auth_time", f64::floor).ok().flatten();
         Self {
             provider: token.issuer().to_owned(),
@@ -48,14 +48,14 @@ impl AuthnContext {
     }
 
     /// Adds this context to a user record that is about to be stored in a request.
-    pub(super) fn record(&self, mut user: UserSession) -> UserSession {
+    pub(super) fn store_in(&self, mut user: UserSession) -> UserSession {
         let json = serde_json::to_string(self).expect("the value serializes to JSON");
         user.groups.push(format!("{GROUP_PREFIX}{json}"));
         user
     }
 
     /// The context in a stored user record; `None` if an earlier release stored the record.
-    pub(super) fn recorded(user: &UserSession) -> Option<Self> {
+    pub(super) fn stored_in(user: &UserSession) -> Option<Self> {
         let mut groups = user.groups.iter();
         serde_json::from_str(groups.find_map(|group| group.strip_prefix(GROUP_PREFIX))?).ok()
     }

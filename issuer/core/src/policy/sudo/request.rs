@@ -52,7 +52,7 @@ impl RoleRequest {
     pub(crate) fn new(
         cluster_id: &str,
         terms: Terms,
-        asker: &UserSession,
+        requester: &UserSession,
         login: Option<&AuthnContext>,
         role: &Role,
         now: i64,
@@ -60,7 +60,7 @@ impl RoleRequest {
         role.check_terms(&terms)?;
         Ok(Self(Spec {
             cluster: cluster_id.to_owned(),
-            asker: with_login(asker.with_groups_limited_to(&role.eligible_groups), login),
+            asker: with_login(requester.with_groups_limited_to(&role.eligible_groups), login),
             asked: now,
             approvals: Vec::new(),
             until: (role.approval.count == 0).then(|| now + i64::from(terms.seconds)),
@@ -72,7 +72,7 @@ impl RoleRequest {
     /// The fields of the Kubernetes object. A user with an elevated role may be able to write such objects, but cannot forge one without
     /// the MAC in the `seal` field.
     pub fn to_object(&self, keys: &MarkerKeys) -> Value {
-        json!({"spec": self.0, "seal": keys.mac(MacDomain::SudoRequest, &self.0.cluster, &self.text())})
+        json!({"spec": self.0, "seal": keys.mac(MacDomain::SudoRequest, &self.0.cluster, &self.spec_json())})
     }
 
     /// Reads the object named `id`; `None` unless an issuer of this cluster wrote it with this name and content.
@@ -81,28 +81,28 @@ impl RoleRequest {
         let is_authentic = keys.verify_mac(
             MacDomain::SudoRequest,
             cluster_id,
-            &request.text(),
+            &request.spec_json(),
             object["seal"].as_str()?,
         );
         (is_authentic && request.id() == id).then_some(request)
     }
 
-    fn text(&self) -> String {
+    fn spec_json(&self) -> String {
         serde_json::to_string(&self.0).expect("a request serializes to JSON")
     }
 
-    fn digest(&self) -> Digest {
+    fn terms_digest(&self) -> Digest {
         digest(&SHA256, self.0.terms.preimage(&self.0.cluster).as_bytes())
     }
 
     /// The object's name. It is derived from the terms, so a repeated call does not create a second request.
     pub fn id(&self) -> String {
-        base32(self.digest().as_ref())[..ID_LEN].to_owned()
+        base32(self.terms_digest().as_ref())[..ID_LEN].to_owned()
     }
 
     /// The nonce of a login that confirms this request.
     pub fn nonce(&self) -> String {
-        BASE64URL_NOPAD.encode(self.digest().as_ref())
+        BASE64URL_NOPAD.encode(self.terms_digest().as_ref())
     }
 
     pub fn terms(&self) -> &Terms {
@@ -119,12 +119,12 @@ impl RoleRequest {
     }
 
     fn state(&self, view: &RevocationView, now: i64) -> State {
-        let Spec { asker, terms, .. } = &self.0;
+        let (requester, terms) = (self.requester(), self.terms());
         match (&self.0.denied_by, self.0.until) {
-            (Some(user), _) if user.is_same_user(asker) => State::Withdrawn,
+            (Some(user), _) if user.is_same_user(requester) => State::Withdrawn,
             (Some(_), _) => State::Denied,
             (None, None) if now >= self.0.asked + PENDING_TIMEOUT => State::Expired,
-            _ if asker.issuance_denial(&terms.session, view, now).is_some() => State::Ended,
+            _ if requester.issuance_denial(&terms.session, view, now).is_some() => State::Ended,
             (None, None) => State::Waiting,
             (None, Some(until)) if now < until => State::Granted,
             (None, Some(_)) => State::Ended,
@@ -165,11 +165,11 @@ impl RoleRequest {
     ) -> impl Iterator<Item = &UserSession> {
         let approvals = self.0.approvals.iter();
         let rule = role.login.for_approver();
-        approvals.filter(move |user| {
-            user.is_in_any(&role.approval.by)
-                && rule.was_met_by(user)
-                && AuthnContext::recorded(user).is_none_or(|login| login.is_trusted_by(policy))
-                && user.issuance_denial(&user.session, view, now).is_none()
+        approvals.filter(move |approver| {
+            approver.is_in_any(&role.approval.by)
+                && rule.was_met_by(approver)
+                && AuthnContext::stored_in(approver).is_none_or(|login| login.is_trusted_by(policy))
+                && approver.issuance_denial(&approver.session, view, now).is_none()
         })
     }
 
@@ -279,7 +279,7 @@ impl RoleRequest {
 
 fn with_login(user: UserSession, login: Option<&AuthnContext>) -> UserSession {
     match login {
-        Some(login) => login.record(user),
+        Some(login) => login.store_in(user),
         None => user,
     }
 }
@@ -291,21 +291,21 @@ mod tests {
     use crate::token::marker::MarkerKey;
 
     #[test]
-    fn reads_first_format_only_in_own_cluster() {
+    fn stored_request_is_valid_only_in_its_cluster() {
         let keys = MarkerKeys::new(vec![MarkerKey::new(&[7; 32]).unwrap()]).unwrap();
         let object = serde_json::from_str(include_str!("first.json")).unwrap();
-        let open = |cluster| RoleRequest::from_object("cvhnx5bd", &object, cluster, &keys);
-        assert_eq!(open("one").unwrap().to_object(&keys), object);
-        assert_eq!(open("two"), None);
+        let read_in = |cluster| RoleRequest::from_object("cvhnx5bd", &object, cluster, &keys);
+        assert_eq!(read_in("one").unwrap().to_object(&keys), object);
+        assert_eq!(read_in("two"), None);
     }
 
     #[test]
     fn unrecorded_logins_meet_any_age_but_no_acr() {
         let object: Value = serde_json::from_str(include_str!("first.json")).unwrap();
-        let asker = Spec::deserialize(&object["spec"]).unwrap().asker;
+        let requester = Spec::deserialize(&object["spec"]).unwrap().asker;
         for (acr, expected) in [(vec![], true), (vec!["phr".into()], false)] {
             let max_age = Some(300);
-            assert_eq!(StepUpRule { acr, max_age }.was_met_by(&asker), expected);
+            assert_eq!(StepUpRule { acr, max_age }.was_met_by(&requester), expected);
         }
     }
 

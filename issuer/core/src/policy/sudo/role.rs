@@ -8,7 +8,7 @@ use crate::policy::pattern::Pattern;
 use crate::policy::user::UserSession;
 
 /// The maximum length of a reason, in bytes.
-const MAX_REASON: usize = 500;
+const MAX_REASON_LEN: usize = 500;
 
 /// The roles of a cluster. Their names are unique.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl Role {
             return Err(Error::TooLong(self.max_seconds));
         }
         // Approvers read the reason in a terminal, so it must be short and must not contain control characters.
-        if terms.reason.len() > MAX_REASON || !is_one_line(&terms.reason) {
+        if terms.reason.len() > MAX_REASON_LEN || !is_one_line(&terms.reason) {
             return Err(Error::InvalidReason);
         }
         match &self.reason {

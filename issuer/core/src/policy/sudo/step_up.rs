@@ -45,7 +45,7 @@ pub enum StepUpError {
         "the identity provider did not confirm the authentication level `{}` (it reported {}): use your second factor, or ask your \
          platform team",
         .required.join("` or `"),
-        listed(.reported)
+        format_acr_values(.reported)
     )]
     InsufficientAcr {
         required: Vec<String>,
@@ -62,7 +62,7 @@ pub enum StepUpError {
     TooOld(i64),
 }
 
-fn listed(values: &[String]) -> String {
+fn format_acr_values(values: &[String]) -> String {
     match values {
         [] => "no `acr`, `acrs` or `amr`".into(),
         _ => format!("`{}`", sanitize(&values.join("`, `"), MAX_DISPLAY_BYTES)),
@@ -86,8 +86,8 @@ impl StepUpRule {
             .max_age
             .filter(|age| *age < MIN_REQUESTED_AGE)
             .map(|_| ("prompt", "login".to_owned()));
-        let all = [acr, max_age, prompt].into_iter().flatten();
-        all.map(|(name, value)| (name.to_owned(), value)).collect()
+        let pairs = [acr, max_age, prompt].into_iter().flatten();
+        pairs.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
     /// The rule for an approver. If the role limits the age of a login, the approver must authenticate again. Otherwise, opening a crafted
@@ -118,7 +118,7 @@ impl StepUpRule {
 
     /// Whether the login recorded for a user in a request meets this rule.
     pub(super) fn was_met_by(&self, user: &UserSession) -> bool {
-        match AuthnContext::recorded(user) {
+        match AuthnContext::stored_in(user) {
             Some(login) => self.check(&login).is_ok(),
             // Older releases do not record the login. Assume that it was recent enough, because nearly every role limits the age and all
             // requests would otherwise fail during an upgrade. Never assume that it used a second factor.

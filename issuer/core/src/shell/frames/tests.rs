@@ -7,7 +7,7 @@ use tungstenite::protocol::frame::coding::Control;
 use super::*;
 
 /// A frame, with payload lengths that cover all three WebSocket length encodings.
-fn frame() -> impl Strategy<Value = (FrameHeader, Vec<u8>)> {
+fn arbitrary_frame() -> impl Strategy<Value = (FrameHeader, Vec<u8>)> {
     let opcodes = vec![
         OpCode::Data(Data::Binary),
         OpCode::Data(Data::Text),
@@ -37,7 +37,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn decodes_frames_split_anywhere(frames in vec(frame(), 0..8), cuts in vec((any::<Index>(), 0..16_usize), 0..24)) {
+    fn decodes_frames_split_anywhere(frames in vec(arbitrary_frame(), 0..8), cuts in vec((any::<Index>(), 0..16_usize), 0..24)) {
         let (mut wire, mut boundaries, mut expected) = (Vec::new(), vec![0], Vec::new());
         for (header, payload) in frames {
             if let (OpCode::Data(_), [channel @ 0..5, data @ ..]) = (header.opcode, &payload[..]) {
@@ -48,7 +48,7 @@ proptest! {
         }
         // Split the stream at random positions, and also just after the start of frames, because random positions rarely fall inside a
         // header.
-        let cuts = cuts.iter().flat_map(|(at, offset)| [at.index(wire.len() + 1), wire.len().min(at.get(&boundaries) + offset)]);
+        let cuts = cuts.iter().flat_map(|(index, offset)| [index.index(wire.len() + 1), wire.len().min(index.get(&boundaries) + offset)]);
         let mut cuts: Vec<_> = cuts.chain([0, wire.len()]).collect();
         cuts.sort_unstable();
 
@@ -56,8 +56,8 @@ proptest! {
         for cut in cuts.windows(2) {
             let receive = |channel, data: &[u8]| decoded.extend(data.iter().map(|byte| (channel as u8, *byte)));
             decoder.decode(&wire[cut[0]..cut[1]], receive).unwrap();
-            let to_boundary = boundaries.iter().find_map(|at| at.checked_sub(cut[1])).unwrap();
-            prop_assert!((to_boundary.min(1)..=to_boundary).contains(&decoder.missing()));
+            let left_in_frame = boundaries.iter().find_map(|boundary| boundary.checked_sub(cut[1])).unwrap();
+            prop_assert!((left_in_frame.min(1)..=left_in_frame).contains(&decoder.missing()));
         }
         prop_assert!(decoded == expected);
     }

@@ -40,7 +40,7 @@ fn session_expires_exactly_at_its_end() {
         NOW,
     )
     .unwrap();
-    let text = login.proof("u", "c", b"", NOW);
+    let proof_jwt = login.proof("u", "c", b"", NOW);
     let expected = ExpectedRequest {
         method: "POST",
         issuer: "u",
@@ -49,10 +49,10 @@ fn session_expires_exactly_at_its_end() {
         body: b"",
         now: NOW,
     };
-    let proof = UnverifiedProof::parse(&text).unwrap().verify(&expected).unwrap();
-    let bound = |now| bind(&claims, None, &proof, Duration::from_secs(3600), now);
-    let binding = bound(NOW + 3599).unwrap();
+    let proof = UnverifiedProof::parse(&proof_jwt).unwrap().verify(&expected).unwrap();
+    let bind_at = |now| bind(&claims, None, &proof, Duration::from_secs(3600), now);
+    let binding = bind_at(NOW + 3599).unwrap();
     assert_eq!((binding.login_time(), binding.session_end()), (NOW, NOW + 3600));
-    assert_eq!(bound(NOW + 3600).unwrap_err(), Error::SessionExpired(0));
-    assert_eq!(bound(NOW + 3601).unwrap_err(), Error::SessionExpired(1));
+    assert_eq!(bind_at(NOW + 3600).unwrap_err(), Error::SessionExpired(0));
+    assert_eq!(bind_at(NOW + 3601).unwrap_err(), Error::SessionExpired(1));
 }

@@ -13,15 +13,15 @@ fn verify(pem: &str) -> Result<VerifiedCsr, Error> {
     VerifiedCsr::verify(pem, &[])
 }
 
-fn error(der: &[u8]) -> Option<Error> {
+fn error_for(der: &[u8]) -> Option<Error> {
     verify(&pem(der)).err()
 }
 
 /// The error for a valid CSR after `change` has modified it.
-fn changed(change: impl FnOnce(&mut CertReq)) -> Option<Error> {
+fn error_after(change: impl FnOnce(&mut CertReq)) -> Option<Error> {
     let mut request = CertReq::from_der(&csr_der(&CsrKey::P256.generate())).unwrap();
     change(&mut request);
-    error(&request.to_der().unwrap())
+    error_for(&request.to_der().unwrap())
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn rejects_keys_other_than_p256() {
 #[test]
 fn rejects_compressed_or_wrong_length_points() {
     for point in [&[2; 33][..], &[4; 64], &[4; 66], &[6; 65], &[0]] {
-        let error = changed(|request| {
+        let error = error_after(|request| {
             request.info.public_key.subject_public_key = BitString::from_bytes(point).unwrap();
         });
         assert!(matches!(error, Some(Error::Malformed(_))), "{point:?}");
@@ -59,25 +59,25 @@ fn rejects_compressed_or_wrong_length_points() {
 #[test]
 fn rejects_valid_signature_with_other_hash() {
     let key = CsrKey::P256.generate();
-    let signing = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &key.serialize_der()).unwrap();
+    let signing_key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &key.serialize_der()).unwrap();
     let mut request = CertReq::from_der(&csr_der(&key)).unwrap();
     // Truncate the SHA-384 digest to the length of SHA-256, because the library does not sign P-256 with SHA-384.
-    let number = digest(&SHA384, &request.info.to_der().unwrap());
-    let number = Digest::import_less_safe(&number.as_ref()[..32], &SHA256).unwrap();
-    let signature = signing.sign_digest(&number).unwrap();
+    let hash = digest(&SHA384, &request.info.to_der().unwrap());
+    let hash = Digest::import_less_safe(&hash.as_ref()[..32], &SHA256).unwrap();
+    let signature = signing_key.sign_digest(&hash).unwrap();
     request.signature = BitString::from_bytes(signature.as_ref()).unwrap();
     request.algorithm.oid = ECDSA_WITH_SHA384;
     let der = request.to_der().unwrap();
     let (_, parsed) = X509CertificationRequest::from_der(&der).unwrap();
-    assert!(parsed.verify_signature().is_ok(), "it is a valid signature");
-    assert_eq!(error(&der), Some(Error::BadSignature));
+    assert!(parsed.verify_signature().is_ok(), "the signature itself should be valid");
+    assert_eq!(error_for(&der), Some(Error::BadSignature));
 }
 
 #[test]
 fn rejects_signature_algorithm_parameters() {
-    assert_eq!(changed(|_| {}), None);
+    assert_eq!(error_after(|_| {}), None);
     // The signature does not cover its own algorithm, so this request is still signed by its key.
-    let error = changed(|request| request.algorithm.parameters = Some(Any::from(Null)));
+    let error = error_after(|request| request.algorithm.parameters = Some(Any::from(Null)));
     assert_eq!(error, Some(Error::BadSignature));
 }
 
@@ -94,21 +94,21 @@ fn rejects_session_key() {
 
 #[test]
 fn rejects_malformed_der() {
-    let good = csr_der(&CsrKey::P256.generate());
+    let valid_der = csr_der(&CsrKey::P256.generate());
     for der in [
         vec![],
         vec![0x30],
-        good[..good.len() - 1].to_vec(),
-        [&good[..], &[0]].concat(),
+        valid_der[..valid_der.len() - 1].to_vec(),
+        [&valid_der[..], &[0]].concat(),
     ] {
-        assert!(matches!(error(&der), Some(Error::Malformed(_))));
+        assert!(matches!(error_for(&der), Some(Error::Malformed(_))));
     }
     // A longer encoding of the same length, which is valid BER but not DER.
-    let mut ber = good.clone();
-    assert_eq!(ber[1], 0x82, "a length in two bytes");
+    let mut ber = valid_der.clone();
+    assert_eq!(ber[1], 0x82, "the length should be encoded in two bytes");
     ber[1] = 0x83;
     ber.insert(2, 0);
-    assert!(matches!(error(&ber), Some(Error::Malformed(_))));
+    assert!(matches!(error_for(&ber), Some(Error::Malformed(_))));
 }
 
 proptest! {
@@ -118,16 +118,16 @@ proptest! {
     #[test]
     fn rejects_arbitrary_input(text in ".{0,200}", der in proptest::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(verify(&text).is_err());
-        prop_assert!(error(&der).is_some());
+        prop_assert!(error_for(&der).is_some());
     }
 
     #[test]
-    fn rejects_any_changed_byte(at: prop::sample::Index, by in 1u8..) {
-        static GOOD: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| csr_der(&CsrKey::P256.generate()));
-        let mut der = GOOD.clone();
-        let at = at.index(der.len());
-        der[at] ^= by;
-        prop_assert!(error(&der).is_some(), "byte {at}");
+    fn rejects_any_changed_byte(position: prop::sample::Index, mask in 1u8..) {
+        static VALID_DER: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| csr_der(&CsrKey::P256.generate()));
+        let mut der = VALID_DER.clone();
+        let position = position.index(der.len());
+        der[position] ^= mask;
+        prop_assert!(error_for(&der).is_some(), "byte {position}");
     }
 }
 

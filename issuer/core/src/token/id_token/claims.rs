@@ -25,21 +25,21 @@ pub struct Claims {
 
 impl Claims {
     /// Reads the claims of a payload whose signature has been verified.
-    pub(super) fn from_signed(all: Map<String, Value>, idp: &IdentityProvider) -> Result<Self, Error> {
+    pub(super) fn from_signed(payload: Map<String, Value>, idp: &IdentityProvider) -> Result<Self, Error> {
         // Logout tokens have `events` (OpenID Connect Back-Channel Logout section 2.4), ID tokens do not.
-        if all.contains_key("events") {
+        if payload.contains_key("events") {
             return Err(Error::NotAnIdToken("claim `events`"));
         }
         // Some providers put the kind of token into the payload: "ID", "Bearer", "Refresh".
-        if all.get("typ").is_some_and(|typ| typ != "ID") {
+        if payload.get("typ").is_some_and(|typ| typ != "ID") {
             return Err(Error::NotAnIdToken("claim `typ`"));
         }
-        let audiences = audiences(&all)?;
-        let party = string_claim(&all, "azp")?;
+        let audiences = audiences(&payload)?;
+        let authorized_party = string_claim(&payload, "azp")?;
         if !audiences.iter().any(|audience| idp.audience(audience).is_some()) {
             return Err(Error::WrongAudience);
         }
-        let audience = match (party, audiences.as_slice()) {
+        let audience = match (authorized_party, audiences.as_slice()) {
             (None, [only]) => *only,
             // Ignore `azp` for workloads, because some platforms put the workload's own identity there.
             (_, [only])
@@ -49,26 +49,26 @@ impl Claims {
             {
                 *only
             }
-            (Some(party), _) => party,
+            (Some(authorized_party), _) => authorized_party,
             (None, _) => return Err(Error::WrongParty),
         };
         let (client, nonce) = idp
             .audience(audience)
             .filter(|_| audiences.contains(&audience))
             .ok_or(Error::WrongParty)?;
-        let subject = string_claim(&all, "sub")?
+        let subject = string_claim(&payload, "sub")?
             .filter(|subject| !subject.is_empty())
             .ok_or(Error::Claim("sub"))?;
         Ok(Self {
             issuer: idp.issuer.clone(),
             subject: subject.to_owned(),
             client_id: client.id.clone(),
-            expires_at: numeric_date(&all, "exp", f64::floor)?.ok_or(Error::Claim("exp"))?,
-            issued_at: numeric_date(&all, "iat", f64::floor)?.ok_or(Error::Claim("iat"))?,
-            not_before: numeric_date(&all, "nbf", f64::ceil)?,
-            nonce: nonce.or(string_claim(&all, "nonce")?).map(str::to_owned),
+            expires_at: numeric_date(&payload, "exp", f64::floor)?.ok_or(Error::Claim("exp"))?,
+            issued_at: numeric_date(&payload, "iat", f64::floor)?.ok_or(Error::Claim("iat"))?,
+            not_before: numeric_date(&payload, "nbf", f64::ceil)?,
+            nonce: nonce.or(string_claim(&payload, "nonce")?).map(str::to_owned),
             may_be_unbound: client.binding == Binding::Off,
-            all,
+            all: payload,
         })
     }
 
@@ -142,10 +142,10 @@ impl fmt::Debug for Claims {
 }
 
 pub(crate) fn string_claim<'a>(
-    all: &'a Map<String, Value>,
+    claims: &'a Map<String, Value>,
     name: &'static str,
 ) -> Result<Option<&'a str>, Error> {
-    match all.get(name) {
+    match claims.get(name) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
         // A claim of the wrong type is an error rather than absent, because `nonce` and `azp` control access.
@@ -153,9 +153,9 @@ pub(crate) fn string_claim<'a>(
     }
 }
 
-pub(crate) fn audiences(all: &Map<String, Value>) -> Result<Vec<&str>, Error> {
-    match all.get("aud") {
-        Some(Value::String(one)) => Ok(vec![one]),
+pub(crate) fn audiences(claims: &Map<String, Value>) -> Result<Vec<&str>, Error> {
+    match claims.get("aud") {
+        Some(Value::String(audience)) => Ok(vec![audience]),
         Some(Value::Array(list)) => list
             .iter()
             .map(|audience| audience.as_str().ok_or(Error::Claim("aud")))
@@ -167,11 +167,11 @@ pub(crate) fn audiences(all: &Map<String, Value>) -> Result<Vec<&str>, Error> {
 /// Reads a NumericDate (RFC 7519 section 2), which may have a fraction. Callers choose `round` so that the token is valid for less
 /// time, never for more.
 pub(crate) fn numeric_date(
-    all: &Map<String, Value>,
+    claims: &Map<String, Value>,
     name: &'static str,
     round: fn(f64) -> f64,
 ) -> Result<Option<i64>, Error> {
-    let Some(value) = all.get(name) else {
+    let Some(value) = claims.get(name) else {
         return Ok(None);
     };
     let number = round(value.as_f64().ok_or(Error::Claim(name))?);

@@ -10,7 +10,7 @@ use crate::encoding::strict_json;
 use crate::token::jws;
 
 /// The maximum number of keys tried for one token. It limits the CPU time that an unauthenticated request can consume.
-const MAX_TRIED: usize = 16;
+const MAX_CANDIDATES: usize = 16;
 
 /// The accepted signature algorithms of ID tokens: the algorithms that the Kubernetes API server accepts, and EdDSA. All are asymmetric;
 /// `none` is not among them.
@@ -47,7 +47,7 @@ impl Algorithm {
     }
 }
 
-const RSA: [(Algorithm, &RsaParameters); 6] = [
+const RSA_ALGORITHMS: [(Algorithm, &RsaParameters); 6] = [
     (Algorithm::Rs256, &signature::RSA_PKCS1_2048_8192_SHA256),
     (Algorithm::Rs384, &signature::RSA_PKCS1_2048_8192_SHA384),
     (Algorithm::Rs512, &signature::RSA_PKCS1_2048_8192_SHA512),
@@ -60,12 +60,12 @@ const RSA: [(Algorithm, &RsaParameters); 6] = [
 pub(crate) struct Key {
     kid: Option<String>,
     algorithm: Algorithm,
-    public: ParsedPublicKey,
+    public_key: ParsedPublicKey,
 }
 
 impl Key {
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
-        self.public.verify_sig(message, signature).is_ok()
+        self.public_key.verify_sig(message, signature).is_ok()
     }
 }
 
@@ -105,8 +105,8 @@ impl KeySet {
     /// The keys that may have signed a token with this algorithm and `kid`. If the token has no `kid`, as is the case with ADFS, every key
     /// for the algorithm is a candidate.
     pub(crate) fn candidates(&self, algorithm: Algorithm, kid: Option<&str>) -> Vec<&Key> {
-        let fits = |key: &&Key| key.algorithm == algorithm && (kid.is_none() || key.kid.as_deref() == kid);
-        self.keys.iter().filter(fits).take(MAX_TRIED).collect()
+        let is_candidate = |key: &&Key| key.algorithm == algorithm && (kid.is_none() || key.kid.as_deref() == kid);
+        self.keys.iter().filter(is_candidate).take(MAX_CANDIDATES).collect()
     }
 }
 
@@ -128,10 +128,10 @@ pub enum KeySetError {
 }
 
 fn signing_keys(jwk: &Map<String, Value>) -> Vec<Key> {
-    usable(jwk).unwrap_or_default()
+    try_signing_keys(jwk).unwrap_or_default()
 }
 
-fn usable(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
+fn try_signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
     let member = |name: &str| jwk.get(name).and_then(Value::as_str);
     if jwk.get("use").is_some_and(|usage| usage != "sig") {
         return None;
@@ -175,7 +175,7 @@ fn usable(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
         }
         _ => return None,
     };
-    let own_algorithm = match jwk.get("alg") {
+    let declared_algorithm = match jwk.get("alg") {
         None => None,
         Some(alg) => Some(Algorithm::from_name(alg.as_str()?)?),
     };
@@ -185,11 +185,11 @@ fn usable(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
     };
     let keys = parsed
         .into_iter()
-        .filter(|(algorithm, _)| own_algorithm.is_none_or(|own| own == *algorithm))
-        .map(|(algorithm, public)| Key {
+        .filter(|(algorithm, _)| declared_algorithm.is_none_or(|declared| declared == *algorithm))
+        .map(|(algorithm, public_key)| Key {
             kid: kid.clone(),
             algorithm,
-            public,
+            public_key,
         });
     Some(keys.collect())
 }
@@ -206,7 +206,7 @@ fn rsa_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicKey)
         return None;
     }
     let key = RsaPublicKeyComponents { n, e };
-    RSA.iter()
+    RSA_ALGORITHMS.iter()
         .map(|(algorithm, rsa)| Some((*algorithm, key.to_parsed_public_key(rsa).ok()?)))
         .collect()
 }

@@ -86,12 +86,12 @@ proptest! {
     #[test]
     fn arbitrary_token_never_verifies(text in ".{0,200}", header in ".{0,60}", payload in ".{0,60}", alg in "(ES256|RS256|EdDSA|none)") {
         let keys = KeySet::parse(br#"{"keys":[]}"#).unwrap();
-        let honest = json!({"alg": alg}).to_string();
-        let issuer = json!({"iss": "i", "sub": payload}).to_string();
+        let valid_header = json!({"alg": alg}).to_string();
+        let valid_payload = json!({"iss": "i", "sub": payload}).to_string();
         for text in [
             text,
             format!("{}.{}.", b64(&header), b64(&payload)),
-            format!("{}.{}.AAAA", b64(&honest), b64(&issuer)),
+            format!("{}.{}.AAAA", b64(&valid_header), b64(&valid_payload)),
         ] {
             if let Ok(token) = UnverifiedToken::parse(&text) {
                 prop_assert!(verify(token, &provider("i"), Some(&keys), TokenUse::Fresh, NOW).is_err());
@@ -101,7 +101,7 @@ proptest! {
 }
 
 #[test]
-fn exposes_claims_only_explicitly() {
+fn claims_are_readable_but_hidden_from_debug() {
     let idp = Idp::new("https://idp.test");
     let claims = json!({"iss": idp.issuer(), "aud": "gatepass", "sub": "alice", "iat": NOW, "exp": NOW + 60});
     assert_eq!(

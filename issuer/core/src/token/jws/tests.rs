@@ -3,7 +3,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn error(text: &str) -> Option<Error> {
+fn parse_error(text: &str) -> Option<Error> {
     UnverifiedJws::parse(text).err()
 }
 
@@ -29,54 +29,54 @@ fn parses_compact_jws() {
 
 #[test]
 fn reports_each_jws_error() {
-    let good = jws(r#"{"alg":"x"}"#, "{}");
-    assert_eq!(error(&good), None);
+    let valid_jws = jws(r#"{"alg":"x"}"#, "{}");
+    assert_eq!(parse_error(&valid_jws), None);
     for text in ["", "a", "a.b", "e30.e30.e30.e30", "...."] {
-        assert_eq!(error(text), Some(Error::Parts), "{text}");
+        assert_eq!(parse_error(text), Some(Error::Parts), "{text}");
     }
     for text in [
-        format!("{good}="),
-        format!("{good}\n"),
-        format!(" {good}"),
-        good.replace('.', "+."),
-        format!("{good}A"),
+        format!("{valid_jws}="),
+        format!("{valid_jws}\n"),
+        format!(" {valid_jws}"),
+        valid_jws.replace('.', "+."),
+        format!("{valid_jws}A"),
     ] {
-        assert_eq!(error(&text), Some(Error::Base64), "{text}");
+        assert_eq!(parse_error(&text), Some(Error::Base64), "{text}");
     }
     // "e30" is "{}"; its last character has two unused bits.
     assert_eq!(
-        error(&format!("{}.e31.", b64(r#"{"alg":"x"}"#))),
+        parse_error(&format!("{}.e31.", b64(r#"{"alg":"x"}"#))),
         Some(Error::Base64)
     );
     assert_eq!(
-        error(&jws("[]", "{}")),
+        parse_error(&jws("[]", "{}")),
         Some(Error::Header(strict_json::Error::NotAnObject))
     );
     assert_eq!(
-        error(&jws(r#"{"alg":"x"}"#, "1")),
+        parse_error(&jws(r#"{"alg":"x"}"#, "1")),
         Some(Error::Payload(strict_json::Error::NotAnObject))
     );
-    assert_eq!(error(&jws("{}", "{}")), Some(Error::Member("alg")));
-    assert_eq!(error(&jws(r#"{"alg":["x"]}"#, "{}")), Some(Error::Member("alg")));
+    assert_eq!(parse_error(&jws("{}", "{}")), Some(Error::Member("alg")));
+    assert_eq!(parse_error(&jws(r#"{"alg":["x"]}"#, "{}")), Some(Error::Member("alg")));
     assert_eq!(
-        error(&jws(r#"{"alg":"x","kid":1}"#, "{}")),
+        parse_error(&jws(r#"{"alg":"x","kid":1}"#, "{}")),
         Some(Error::Member("kid"))
     );
     assert_eq!(
-        error(&jws(r#"{"alg":"x","typ":null}"#, "{}")),
+        parse_error(&jws(r#"{"alg":"x","typ":null}"#, "{}")),
         Some(Error::Member("typ"))
     );
     assert_eq!(
-        error(&jws(r#"{"alg":"x","crit":[]}"#, "{}")),
+        parse_error(&jws(r#"{"alg":"x","crit":[]}"#, "{}")),
         Some(Error::Critical)
     );
     for member in PRIVATE_MEMBERS {
         assert_eq!(
-            error(&jws(&format!(r#"{{"alg":"x","{member}":""}}"#), "{}")),
+            parse_error(&jws(&format!(r#"{{"alg":"x","{member}":""}}"#), "{}")),
             Some(Error::PrivateKey)
         );
         assert_eq!(
-            error(&jws(&format!(r#"{{"alg":"x","jwk":{{"{member}":""}}}}"#), "{}")),
+            parse_error(&jws(&format!(r#"{{"alg":"x","jwk":{{"{member}":""}}}}"#), "{}")),
             Some(Error::PrivateKey)
         );
     }
@@ -87,8 +87,8 @@ proptest! {
 
     #[test]
     fn arbitrary_text_does_not_panic(text in "[A-Za-z0-9_.=-]{0,200}", header in ".{0,60}", payload in ".{0,60}") {
-        let _either = UnverifiedJws::parse(&text).is_ok();
-        let _either = UnverifiedJws::parse(&jws(&header, &payload)).is_ok();
+        let _is_parsed = UnverifiedJws::parse(&text).is_ok();
+        let _is_parsed = UnverifiedJws::parse(&jws(&header, &payload)).is_ok();
     }
 
     #[test]

@@ -34,7 +34,7 @@ fn marker_without_groups_matches_vector() {
 }
 
 #[test]
-fn key_is_length_checked_and_redacted() {
+fn key_needs_32_bytes_and_is_hidden_from_debug() {
     assert!(MarkerKey::new(&[7; 31]).is_none());
     assert_eq!(
         format!("{:?}", MarkerKey::new(&[7; 32]).unwrap()),
@@ -43,24 +43,24 @@ fn key_is_length_checked_and_redacted() {
 }
 
 #[test]
-fn any_key_verifies_only_the_same_identity() {
+fn marker_verifies_only_with_original_key_and_fields() {
     let key: Vec<u8> = (0..32).collect();
     let text = marker(&["sre", "dev"]);
     let marker = Marker::parse(&text).unwrap();
     let verify = |keys: &MarkerKeys, cluster: &str, name: &str, groups: &[&str]| {
         keys.verify(cluster, name, groups.iter().copied(), &marker)
     };
-    let ours = keys(&[&[9; 32], &key]);
-    assert!(verify(&ours, "cluster-1", "idp:alice", &["dev", "sre"]));
-    assert!(!verify(&ours, "cluster-2", "idp:alice", &["dev", "sre"]));
-    assert!(!verify(&ours, "cluster-1", "idp:bob", &["dev", "sre"]));
+    let rotated_keys = keys(&[&[9; 32], &key]);
+    assert!(verify(&rotated_keys, "cluster-1", "idp:alice", &["dev", "sre"]));
+    assert!(!verify(&rotated_keys, "cluster-2", "idp:alice", &["dev", "sre"]));
+    assert!(!verify(&rotated_keys, "cluster-1", "idp:bob", &["dev", "sre"]));
     for groups in [
         &["dev"][..],
         &["dev", "sre", "ops"],
         &["dev", "sre", "sre"],
         &["devs", "re"],
     ] {
-        assert!(!verify(&ours, "cluster-1", "idp:alice", groups), "{groups:?}");
+        assert!(!verify(&rotated_keys, "cluster-1", "idp:alice", groups), "{groups:?}");
     }
     assert!(!verify(
         &keys(&[&[9; 32]]),
@@ -68,9 +68,9 @@ fn any_key_verifies_only_the_same_identity() {
         "idp:alice",
         &["dev", "sre"]
     ));
-    let later = Marker {
+    let extended_marker = Marker {
         not_after: marker.not_after + 1,
         ..marker
     };
-    assert!(!ours.verify("cluster-1", "idp:alice", ["dev", "sre"].into_iter(), &later));
+    assert!(!rotated_keys.verify("cluster-1", "idp:alice", ["dev", "sre"].into_iter(), &extended_marker));
 }

@@ -14,7 +14,7 @@ fn commitment_matches_test_vector() {
     let point = [vec![4], unb64(x), unb64(y)].concat();
     let thumbprint = thumbprint(&point);
     assert_eq!(thumbprint, "cn-I_WNMClehiVp51i_0VpOENW1upEerA8sEam5hn-s");
-    let random: [u8; 24] = std::array::from_fn(|at| u8::try_from(at).unwrap());
+    let random: [u8; 24] = std::array::from_fn(|i| u8::try_from(i).unwrap());
     let proof = Proof {
         thumbprint,
         point,
@@ -44,7 +44,7 @@ fn commitment_matches_second_implementation() {
 }
 
 /// Fuzz target: arbitrary input never panics and never verifies.
-fn any_proof(text: &str) {
+fn assert_never_verifies(text: &str) {
     if let Ok(proof) = UnverifiedProof::parse(text) {
         let expected = ExpectedRequest {
             method: "POST",
@@ -58,7 +58,7 @@ fn any_proof(text: &str) {
     }
 }
 
-fn signed(header: &str, payload: &str) -> String {
+fn with_zero_signature(header: &str, payload: &str) -> String {
     format!("{}.{}.{}", b64(header), b64(payload), b64([0; 64]))
 }
 
@@ -67,8 +67,8 @@ proptest! {
 
     #[test]
     fn arbitrary_text_never_verifies(text in ".{0,200}", header in ".{0,100}", payload in ".{0,100}") {
-        any_proof(&text);
-        any_proof(&signed(&header, &payload));
+        assert_never_verifies(&text);
+        assert_never_verifies(&with_zero_signature(&header, &payload));
     }
 
     #[test]
@@ -78,7 +78,7 @@ proptest! {
         let point = b64([3; 32]);
         let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": point, "y": point}});
         let claims = json!({"htm": "POST", "htu": "u", "cluster": "c", "salt": salt, "body": body, "iat": iat, "jti": jti});
-        any_proof(&signed(&header.to_string(), &claims.to_string()));
+        assert_never_verifies(&with_zero_signature(&header.to_string(), &claims.to_string()));
     }
 }
 

@@ -7,22 +7,22 @@ use crate::kubernetes::store::fake::FakeApiServer;
 const NOW: i64 = 1_790_000_000;
 
 /// A cluster where the chart has just been installed.
-fn installed() -> FakeApiServer {
-    let objects = FakeApiServer::default();
+fn fresh_cluster() -> FakeApiServer {
+    let api_server = FakeApiServer::default();
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "keys"}});
-    objects.state().insert("keys", secret);
-    objects
+    api_server.state().insert("keys", secret);
+    api_server
 }
 
-fn data(objects: &FakeApiServer) -> Value {
-    objects.state().by_name["keys"]["data"].clone()
+fn secret_data(api_server: &FakeApiServer) -> Value {
+    api_server.state().by_name["keys"]["data"].clone()
 }
 
 /// A replica with its own empty directory.
-fn replica(objects: &FakeApiServer) -> (KeySecret, tempfile::TempDir) {
+fn replica(api_server: &FakeApiServer) -> (KeySecret, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let keys = KeySecret {
-        secrets: Api::default_namespaced(objects.client()),
+        secrets: Api::default_namespaced(api_server.client()),
         name: "keys".into(),
         directory: directory.path().to_owned(),
     };
@@ -30,41 +30,41 @@ fn replica(objects: &FakeApiServer) -> (KeySecret, tempfile::TempDir) {
 }
 
 async fn start((replica, _): &(KeySecret, tempfile::TempDir)) -> Files {
-    replica.fetch(NOW, &SystemRandom::new()).await.unwrap();
-    replica.read().unwrap()
+    replica.load_or_generate(NOW, &SystemRandom::new()).await.unwrap();
+    replica.read_local().unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_replicas_agree_on_keys() {
-    let objects = installed();
-    let replicas = [(); 3].map(|()| replica(&objects));
+    let api_server = fresh_cluster();
+    let replicas = [(); 3].map(|()| replica(&api_server));
     let [first, second, third] = &replicas;
-    let (one, two, three) = tokio::join!(start(first), start(second), start(third));
-    assert!(one == two && two == three && one.len() > 8);
-    let before = data(&objects);
-    assert!(start(&replica(&objects)).await == one);
-    assert_eq!(data(&objects), before);
+    let (first_keys, second_keys, third_keys) = tokio::join!(start(first), start(second), start(third));
+    assert!(first_keys == second_keys && second_keys == third_keys && first_keys.len() > 8);
+    let data_before = secret_data(&api_server);
+    assert!(start(&replica(&api_server)).await == first_keys);
+    assert_eq!(secret_data(&api_server), data_before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn running_replica_restores_emptied_secret() {
-    let objects = installed();
-    let running = replica(&objects);
+    let api_server = fresh_cluster();
+    let running = replica(&api_server);
     let keys = start(&running).await;
     let (running, _directory) = running;
     tokio::spawn(running.sync_forever());
-    let reset = json!({"metadata": {"name": "keys"}});
-    objects.state().insert("keys", reset);
-    assert!(start(&replica(&objects)).await == keys);
+    let empty_secret = json!({"metadata": {"name": "keys"}});
+    api_server.state().insert("keys", empty_secret);
+    assert!(start(&replica(&api_server)).await == keys);
 }
 
 #[tokio::test(start_paused = true)]
 async fn copies_changed_keys() {
-    let objects = installed();
-    let replica = replica(&objects);
+    let api_server = fresh_cluster();
+    let replica = replica(&api_server);
     start(&replica).await;
-    let mut secret = objects.state().by_name["keys"].clone();
+    let mut secret = api_server.state().by_name["keys"].clone();
     secret["data"] = json!({"marker.key": "bmV3"});
-    objects.state().insert("keys", secret);
+    api_server.state().insert("keys", secret);
     assert!(start(&replica).await == Files::from([("marker.key".into(), ByteString(b"new".into()))]));
 }

@@ -16,7 +16,7 @@ const VALUE_COST: usize = 30;
 /// The cost of each byte that is matched against a pattern.
 const MATCH_COST_PER_BYTE: usize = 100;
 /// The maximum size of a compiled pattern, in bytes.
-const MAX_PATTERN: usize = 50_000;
+const MAX_PATTERN_SIZE: usize = 50_000;
 
 pub(super) const ADD: &str = "@add";
 pub(super) const HAS: &str = "@has";
@@ -94,19 +94,19 @@ fn charge_value(value: &dyn Val) -> Result<()> {
 }
 
 /// Looks up a member of a value. A lookup on a list is an error; on any other type, an unknown member is absent.
-fn member<'v>(of: &(dyn Val + 'v), name: &CelString<'v>) -> Result<Option<Box<dyn Val + 'v>>> {
-    match of.as_builtin() {
+fn member<'v>(parent: &(dyn Val + 'v), name: &CelString<'v>) -> Result<Option<Box<dyn Val + 'v>>> {
+    match parent.as_builtin() {
         BuiltinRef::Map(map) => match map.inner().get(&CelMapKey::String(name.clone())) {
             Some(value) => charge_value(value.as_ref()).map(|()| Some(value.clone_as_boxed())),
             None => Ok(None),
         },
         BuiltinRef::List(_) => Err(error("a list has no named fields")),
-        BuiltinRef::Optional(optional) => optional.option().map_or(Ok(None), |of| member(of, name)),
+        BuiltinRef::Optional(optional) => optional.option().map_or(Ok(None), |inner| member(inner, name)),
         _ => Ok(None),
     }
 }
 
-fn named<'a, 'b, 'v>(args: &'a [CowVal<'b, 'v>]) -> Result<Option<Box<dyn Val + 'v>>> {
+fn member_from_args<'a, 'b, 'v>(args: &'a [CowVal<'b, 'v>]) -> Result<Option<Box<dyn Val + 'v>>> {
     let name = args[1]
         .downcast_ref::<CelString>()
         .ok_or_else(|| error("a field name must be a string"))?;
@@ -115,12 +115,12 @@ fn named<'a, 'b, 'v>(args: &'a [CowVal<'b, 'v>]) -> Result<Option<Box<dyn Val + 
 
 /// `has(x.name)`.
 fn has<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    Ok(CowVal::owned(CelBool::from(named(&args)?.is_some())))
+    Ok(CowVal::owned(CelBool::from(member_from_args(&args)?.is_some())))
 }
 
 /// `x.?name`, and `x.name` where `x` is optional.
 fn optional<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let value = named(&args)?;
+    let value = member_from_args(&args)?;
     Ok(CowVal::owned(
         value.map_or_else(CelOptional::none, CelOptional::of),
     ))
@@ -128,23 +128,23 @@ fn optional<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 
 /// `x + y`. The crate's version would also append a map's keys to a list.
 fn sum<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (one, other) = (args[0].as_ref(), args[1].as_ref());
-    let adder = one.as_adder().filter(|_| one.get_type() == other.get_type());
+    let (left, right) = (args[0].as_ref(), args[1].as_ref());
+    let adder = left.as_adder().filter(|_| left.get_type() == right.get_type());
     let adder = adder.ok_or_else(|| error("only two strings, two lists or two numbers can be added"))?;
-    Ok(CowVal::Owned(adder.add(other)?.into_owned()))
+    Ok(CowVal::Owned(adder.add(right)?.into_owned()))
 }
 
 /// `x in y`. The crate's version fails if `y` is a map and `x` cannot be a key.
 fn is_in<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (one, all) = (args[0].as_ref(), args[1].as_ref());
-    let is_key = !matches!(one.as_builtin(), BuiltinRef::List(_) | BuiltinRef::Map(_)) && !is_null(one);
-    if matches!(all.as_builtin(), BuiltinRef::Map(_)) && !is_key {
+    let (element, container) = (args[0].as_ref(), args[1].as_ref());
+    let can_be_key = !matches!(element.as_builtin(), BuiltinRef::List(_) | BuiltinRef::Map(_)) && !is_null(element);
+    if matches!(container.as_builtin(), BuiltinRef::Map(_)) && !can_be_key {
         return Ok(CowVal::owned(CelBool::from(false)));
     }
-    let all = all
+    let container = container
         .as_container()
         .ok_or_else(|| error("`in` needs a list or a map"))?;
-    Ok(CowVal::owned(CelBool::from(all.contains(one)?)))
+    Ok(CowVal::owned(CelBool::from(container.contains(element)?)))
 }
 
 fn is_null(value: &dyn Val) -> bool {
@@ -178,23 +178,23 @@ fn format_like_go(number: f64) -> String {
 
 /// Compiles a pattern for `matches`. As in Go, classes such as `\d` match only ASCII.
 pub(super) fn pattern(text: &str) -> std::result::Result<Regex, String> {
-    let regex = RegexBuilder::new(text).size_limit(MAX_PATTERN).build();
+    let regex = RegexBuilder::new(text).size_limit(MAX_PATTERN_SIZE).build();
     regex.map_err(|error| format!("the pattern {text:?} is invalid: {error}"))
 }
 
-fn text<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {
+fn string_arg<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {
     arg.downcast_ref::<CelString>().map_or("", |text| text.inner())
 }
 
 /// `x.replace(from, to)`. The cost is charged before the replacement, because the result could be gigabytes long.
 fn replace<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (input, from, to) = (text(&args[0]), text(&args[1]), text(&args[2]));
+    let (input, from, to) = (string_arg(&args[0]), string_arg(&args[1]), string_arg(&args[2]));
     charge(input.len().saturating_mul(to.len()))?;
     Ok(CowVal::owned(CelString::from(input.replace(from, to))))
 }
 
 fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (text, regex) = (text(&args[0]), text(&args[1]));
+    let (text, regex) = (string_arg(&args[0]), string_arg(&args[1]));
     charge(text.len().saturating_mul(MATCH_COST_PER_BYTE))?;
     let (regex, text) = case::fold_like_go(regex, text).ok_or_else(|| {
         error("case-insensitive matching is not supported for this pattern and non-ASCII text")

@@ -128,21 +128,21 @@ fn patterns_match_non_ascii_strings_as_in_go() {
 #[test]
 fn rejects_incompatible_expressions() {
     use CompileError as E;
-    let error = |text: &str| Expression::new(text, "claims").unwrap_err();
+    let compile_error = |text: &str| Expression::new(text, "claims").unwrap_err();
     let variable = "claims";
-    let unknown = |name: &str| E::UnknownVariable {
+    let unknown_variable = |name: &str| E::UnknownVariable {
         name: name.into(),
         variable,
     };
-    let unsupported = |name: &str| E::UnsupportedFunction {
+    let unsupported_function = |name: &str| E::UnsupportedFunction {
         name: name.into(),
         count: 2,
     };
     for (text, expected) in [
-        ("user.username", unknown("user")),
-        ("size(claims)", unknown("claims")),
+        ("user.username", unknown_variable("user")),
+        ("size(claims)", unknown_variable("claims")),
         ("claims.a__dot__b", E::EscapedName("a__dot__b".into())),
-        ("claims.exp / 2", unsupported("_/_")),
+        ("claims.exp / 2", unsupported_function("_/_")),
         (
             "now()",
             E::UnsupportedFunction {
@@ -150,7 +150,7 @@ fn rejects_incompatible_expressions() {
                 count: 0,
             },
         ),
-        ("claims.sub.startswith('a')", unsupported("startswith")),
+        ("claims.sub.startswith('a')", unsupported_function("startswith")),
         (
             "claims.sub.orValue('x')",
             E::NotOptional {
@@ -162,19 +162,19 @@ fn rejects_incompatible_expressions() {
         (&"[".repeat(200), E::TooDeep),
         ("b'a'", E::UnsupportedLiteral),
     ] {
-        assert_eq!(error(text), expected, "{text}");
+        assert_eq!(compile_error(text), expected, "{text}");
     }
     assert!(matches!(
-        error("claims.sub +"),
+        compile_error("claims.sub +"),
         E::Syntax {
             line: 1,
             column: 13,
             ..
         }
     ));
-    assert!(matches!(error(""), E::Syntax { .. }));
+    assert!(matches!(compile_error(""), E::Syntax { .. }));
     for text in ["claims.sub.matches('[')", "claims.sub.matches('(a{99}){99}{99}')"] {
-        assert!(matches!(error(text), E::InvalidPattern(_)), "{text}");
+        assert!(matches!(compile_error(text), E::InvalidPattern(_)), "{text}");
     }
 }
 
@@ -199,25 +199,25 @@ fn stops_expensive_expressions() {
         );
     }
     // The accumulated list is not charged again at each step.
-    let each = "claims.groups.map(g, 'idp:' + g).size() == 3000";
-    assert_eq!(evaluate(each, &claims), Ok(Value::Bool(true)));
-    let few = "claims.groups.filter(g, g.endsWith('7')).exists(a, claims.groups.exists(b, a == b))";
-    assert_eq!(evaluate(few, &claims), Ok(Value::Bool(true)));
+    let single_pass = "claims.groups.map(g, 'idp:' + g).size() == 3000";
+    assert_eq!(evaluate(single_pass, &claims), Ok(Value::Bool(true)));
+    let small_nested_loop = "claims.groups.filter(g, g.endsWith('7')).exists(a, claims.groups.exists(b, a == b))";
+    assert_eq!(evaluate(small_nested_loop, &claims), Ok(Value::Bool(true)));
 }
 
 /// `map` and `filter` must not use Gatepass's implementation of `+`. It would copy the whole list for each element, and the cost budget
 /// does not account for that.
 #[test]
 fn list_macros_append_in_place() {
-    let copies =
+    let uses_copying_add =
         |text| format!("{:?}", compile::compile(text, "claims").unwrap().tree).contains(functions::ADD);
-    assert!(copies("claims.groups + ['a']"));
-    assert!(!copies("claims.groups.map(g, g).filter(g, true)"));
+    assert!(uses_copying_add("claims.groups + ['a']"));
+    assert!(!uses_copying_add("claims.groups.map(g, g).filter(g, true)"));
 }
 
 #[test]
 fn deep_expressions_do_not_overflow_stack() {
-    for (text, is_short) in [
+    for (text, is_accepted) in [
         (
             format!("{}claims.sub{}", "(".repeat(2000), ")".repeat(2000)),
             false,
@@ -231,7 +231,7 @@ fn deep_expressions_do_not_overflow_stack() {
         (vec!["claims.sub"; 64].join(" + "), false),
         (format!("{}claims.sub{}", "(".repeat(40), ")".repeat(40)), true),
     ] {
-        assert_eq!(value_of(&text, &claims()).is_some(), is_short, "{}", &text[..60]);
+        assert_eq!(value_of(&text, &claims()).is_some(), is_accepted, "{}", &text[..60]);
     }
 }
 
@@ -276,7 +276,7 @@ fn derives_static_prefix() {
 
 #[test]
 fn compares_expressions_by_source() {
-    let [one, same, other] =
+    let [original, same, different] =
         ["claims.a", "claims.a", "claims.b"].map(|text| Expression::new(text, "claims").unwrap());
-    assert!(one == same && one != other);
+    assert!(original == same && original != different);
 }

@@ -4,16 +4,15 @@ use serde_json::json;
 
 use super::*;
 
-fn set(keys: &[Value]) -> KeySet {
+fn key_set(keys: &[Value]) -> KeySet {
     KeySet::parse(json!({"keys": keys}).to_string().as_bytes()).unwrap()
 }
 
-/// The number of candidate keys.
-fn fitting(keys: &KeySet, algorithm: Algorithm, kid: Option<&str>) -> usize {
+fn count_candidates(keys: &KeySet, algorithm: Algorithm, kid: Option<&str>) -> usize {
     keys.candidates(algorithm, kid).len()
 }
 
-fn with(mut jwk: Value, member: &str, value: Value) -> Value {
+fn with_member(mut jwk: Value, member: &str, value: Value) -> Value {
     jwk[member] = value;
     jwk
 }
@@ -31,36 +30,36 @@ fn matches_keys_to_algorithms_by_type() {
         ("EdDSA", "ed25519"),
     ] {
         let algorithm = Algorithm::from_name(alg).unwrap();
-        assert_eq!(fitting(&keys, algorithm, Some(kid)), 1, "{alg}");
-        assert_eq!(fitting(&keys, algorithm, None), 1, "{alg}");
-        assert_eq!(fitting(&keys, algorithm, Some("other")), 0, "{alg}");
+        assert_eq!(count_candidates(&keys, algorithm, Some(kid)), 1, "{alg}");
+        assert_eq!(count_candidates(&keys, algorithm, None), 1, "{alg}");
+        assert_eq!(count_candidates(&keys, algorithm, Some("other")), 0, "{alg}");
     }
-    assert_eq!(fitting(&keys, Algorithm::Es256, Some("p384")), 0);
-    assert_eq!(fitting(&keys, Algorithm::Rs256, Some("p256")), 0);
+    assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("p384")), 0);
+    assert_eq!(count_candidates(&keys, Algorithm::Rs256, Some("p256")), 0);
 }
 
 #[test]
 fn key_alg_restricts_algorithm() {
-    let keys = set(&[with(SigningKey::rsa().public_jwk(), "alg", json!("PS256"))]);
-    assert_eq!(fitting(&keys, Algorithm::Ps256, None), 1);
-    assert_eq!(fitting(&keys, Algorithm::Rs256, None), 0);
+    let keys = key_set(&[with_member(SigningKey::rsa().public_jwk(), "alg", json!("PS256"))]);
+    assert_eq!(count_candidates(&keys, Algorithm::Ps256, None), 1);
+    assert_eq!(count_candidates(&keys, Algorithm::Rs256, None), 0);
     assert_eq!(keys.len(), 1);
 }
 
 #[test]
 fn tries_limited_number_of_keys_without_kid() {
-    let key = |kid: usize| with(SigningKey::p256().public_jwk(), "kid", json!(kid.to_string()));
-    let keys = set(&[key(1), key(2), SigningKey::p384().public_jwk()]);
-    assert_eq!(fitting(&keys, Algorithm::Es256, None), 2);
-    assert_eq!(fitting(&keys, Algorithm::Es256, Some("1")), 1);
-    let many: Vec<_> = (0..100).map(key).collect();
-    assert_eq!(fitting(&set(&many), Algorithm::Es256, None), MAX_TRIED);
+    let key = |kid: usize| with_member(SigningKey::p256().public_jwk(), "kid", json!(kid.to_string()));
+    let keys = key_set(&[key(1), key(2), SigningKey::p384().public_jwk()]);
+    assert_eq!(count_candidates(&keys, Algorithm::Es256, None), 2);
+    assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("1")), 1);
+    let many_keys: Vec<_> = (0..100).map(key).collect();
+    assert_eq!(count_candidates(&key_set(&many_keys), Algorithm::Es256, None), MAX_CANDIDATES);
 }
 
 #[test]
 fn key_without_kid_does_not_match_token_kid() {
-    let keys = set(&[SigningKey::p256().public_jwk()]);
-    assert_eq!(fitting(&keys, Algorithm::Es256, Some("1")), 0);
+    let keys = key_set(&[SigningKey::p256().public_jwk()]);
+    assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("1")), 0);
 }
 
 #[test]
@@ -68,23 +67,23 @@ fn skips_unusable_keys() {
     let (p256, rsa) = (SigningKey::p256().public_jwk(), SigningKey::rsa().public_jwk());
     let short_modulus = b64(&unb64(rsa["n"].as_str().unwrap())[..255]);
     for unusable in [
-        with(rsa.clone(), "use", json!("enc")),
-        with(rsa.clone(), "use", json!(1)),
-        with(rsa.clone(), "alg", json!("RSA-OAEP")),
-        with(rsa.clone(), "alg", json!(256)),
-        with(rsa.clone(), "key_ops", json!(["encrypt"])),
-        with(rsa.clone(), "n", json!(short_modulus)),
-        with(rsa.clone(), "n", json!("")),
-        with(rsa.clone(), "n", json!("AA==")),
-        with(rsa.clone(), "e", json!("AQ")),
-        with(rsa.clone(), "e", json!(null)),
-        with(rsa.clone(), "d", json!("AQAB")),
-        with(rsa.clone(), "kid", json!(1)),
-        with(p256.clone(), "crv", json!("P-521")),
-        with(p256.clone(), "crv", json!("secp256k1")),
-        with(p256.clone(), "crv", json!("P-384")),
-        with(p256.clone(), "x", json!(b64([1; 32]))),
-        with(p256.clone(), "kty", json!("RSA")),
+        with_member(rsa.clone(), "use", json!("enc")),
+        with_member(rsa.clone(), "use", json!(1)),
+        with_member(rsa.clone(), "alg", json!("RSA-OAEP")),
+        with_member(rsa.clone(), "alg", json!(256)),
+        with_member(rsa.clone(), "key_ops", json!(["encrypt"])),
+        with_member(rsa.clone(), "n", json!(short_modulus)),
+        with_member(rsa.clone(), "n", json!("")),
+        with_member(rsa.clone(), "n", json!("AA==")),
+        with_member(rsa.clone(), "e", json!("AQ")),
+        with_member(rsa.clone(), "e", json!(null)),
+        with_member(rsa.clone(), "d", json!("AQAB")),
+        with_member(rsa.clone(), "kid", json!(1)),
+        with_member(p256.clone(), "crv", json!("P-521")),
+        with_member(p256.clone(), "crv", json!("secp256k1")),
+        with_member(p256.clone(), "crv", json!("P-384")),
+        with_member(p256.clone(), "x", json!(b64([1; 32]))),
+        with_member(p256.clone(), "kty", json!("RSA")),
         json!({"kty": "oct", "k": "c2VjcmV0"}),
         json!({"kty": "OKP", "crv": "X25519", "x": b64([1; 32])}),
         json!({"kty": "OKP", "crv": "Ed25519", "x": b64([1; 31])}),
@@ -93,9 +92,9 @@ fn skips_unusable_keys() {
         json!("key"),
         json!(null),
     ] {
-        let keys = set(&[unusable.clone(), with(p256.clone(), "kid", json!("good"))]);
+        let keys = key_set(&[unusable.clone(), with_member(p256.clone(), "kid", json!("good"))]);
         assert_eq!(keys.len(), 1, "{unusable}");
-        assert_eq!(fitting(&keys, Algorithm::Es256, Some("good")), 1);
+        assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("good")), 1);
     }
 }
 
@@ -103,7 +102,7 @@ fn skips_unusable_keys() {
 fn ignores_leading_zeros_in_modulus() {
     let rsa = SigningKey::rsa().public_jwk();
     let padded = [vec![0], unb64(rsa["n"].as_str().unwrap())].concat();
-    assert_eq!(set(&[with(rsa, "n", json!(b64(padded)))]).len(), 6);
+    assert_eq!(key_set(&[with_member(rsa, "n", json!(b64(padded)))]).len(), 6);
 }
 
 #[test]
@@ -118,9 +117,9 @@ fn rejects_malformed_key_set() {
 }
 
 /// Fuzz target: arbitrary bytes are parsed or rejected without a panic.
-fn any_key_set(bytes: &[u8]) {
+fn fuzz_key_set(bytes: &[u8]) {
     if let Ok(keys) = KeySet::parse(bytes) {
-        let _either = keys
+        let _is_verified = keys
             .candidates(Algorithm::Rs256, None)
             .iter()
             .any(|key| key.verifies(b"message", b"signature"));
@@ -132,7 +131,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        any_key_set(&bytes);
+        fuzz_key_set(&bytes);
     }
 
     #[test]
@@ -140,13 +139,13 @@ proptest! {
         kty in "(RSA|EC|OKP|oct|x)", crv in "(P-256|P-384|Ed25519|x)", x in "[A-Za-z0-9_-]{0,70}", e in "[A-Za-z0-9_-]{0,6}",
     ) {
         let jwk = json!({"kty": kty, "crv": crv, "x": x, "y": x, "n": x.repeat(8), "e": e});
-        any_key_set(json!({"keys": [jwk]}).to_string().as_bytes());
+        fuzz_key_set(json!({"keys": [jwk]}).to_string().as_bytes());
     }
 }
 
 #[test]
 fn skips_2047_bit_modulus() {
-    let of =
-        |first| set(&[json!({"kty": "RSA", "e": "AQAB", "n": b64([&[first][..], &[255; 255]].concat())})]);
-    assert_eq!([127, 128].map(|first| of(first).is_empty()), [true, false]);
+    let key_set_for =
+        |first_byte| key_set(&[json!({"kty": "RSA", "e": "AQAB", "n": b64([&[first_byte][..], &[255; 255]].concat())})]);
+    assert_eq!([127, 128].map(|first_byte| key_set_for(first_byte).is_empty()), [true, false]);
 }
