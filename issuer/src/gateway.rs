@@ -56,7 +56,7 @@ use crate::server::{Connection, RemoteAddr};
 use access::authorize;
 pub(crate) use credential_source::CredentialSource;
 use impersonation::Impersonation;
-use open_request::{OpenRequest, RequestFacts};
+use open_request::{OpenRequest, RequestAttributes};
 pub(crate) use rejection::Rejection;
 use streams::Streams;
 
@@ -64,7 +64,7 @@ use streams::Streams;
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of short (not long-running) requests that each have a dedicated connection to the API server. Further reads share HTTP/2
 /// connections, because each dedicated connection uses an outbound port.
-const MAX_DEDICATED: usize = 64;
+const MAX_DEDICATED_CONNECTIONS: usize = 64;
 /// How often open requests are reauthorized.
 const REAUTHORIZE_INTERVAL: Duration = Duration::from_millis(250);
 /// How often idle sessions are removed from the activity tracker.
@@ -76,8 +76,8 @@ pub struct Gateway {
     api_server: ApiServer,
     streams: Streams,
     /// Permits for authenticated connections. These have a separate limit, so that they cannot use up the connections that logins need.
-    slots: Arc<Semaphore>,
-    /// The first [`MAX_DEDICATED`] short requests each hold a permit until their response is complete.
+    connection_slots: Arc<Semaphore>,
+    /// The first [`MAX_DEDICATED_CONNECTIONS`] short requests each hold a permit until their response is complete.
     pub(crate) dedicated_slots: Arc<Semaphore>,
     /// Limits the memory that recorded shells use.
     pub(crate) recording_budget: recording::Budget,
@@ -96,8 +96,8 @@ impl Gateway {
             app,
             api_server: ApiServer::new(config)?,
             streams: Streams::new(max_age),
-            slots: Arc::new(Semaphore::new(max_connections)),
-            dedicated_slots: Arc::new(Semaphore::new(MAX_DEDICATED)),
+            connection_slots: Arc::new(Semaphore::new(max_connections)),
+            dedicated_slots: Arc::new(Semaphore::new(MAX_DEDICATED_CONNECTIONS)),
             recording_budget: recording::Budget::default(),
         })
     }
@@ -106,11 +106,11 @@ impl Gateway {
     /// also serves a landing page at `/` if the request has no credential.
     pub(crate) fn is_for_api_server(request: &Request) -> bool {
         let path = request.uri().path();
-        let is_own = path.starts_with("/v1/")
+        let is_for_issuer = path.starts_with("/v1/")
             || path.starts_with("/ui/")
             || path == "/ui"
             || path == "/" && !CredentialSource::has_credential(request.headers(), request.extensions());
-        !is_own
+        !is_for_issuer
     }
 
     /// Proxies a request, and converts a rejection into a response.
@@ -135,16 +135,16 @@ impl Gateway {
         let credential = self.authenticate(request.headers(), request.extensions(), source)?;
         // Register the request before anything reaches the API server, so that access reviews also count against the user's limit and are
         // cancelled by a revocation.
-        let facts = RequestFacts::new(&request, remote);
+        let attributes = RequestAttributes::new(&request, remote);
         let cancel_handle = connection.cancel_handle().clone();
-        let (stream, refused) =
+        let (stream, pending_rejection) =
             self.streams
-                .add(Arc::clone(&credential), cancel_handle, facts.stream_path(), now)?;
-        let open = OpenRequest::new(Arc::clone(&self), stream, facts);
+                .add(Arc::clone(&credential), cancel_handle, attributes.stream_path(), now)?;
+        let open_request = OpenRequest::new(Arc::clone(&self), stream, attributes);
         tokio::select! {
             biased;
-            rejection = refused.rejection() => Err(rejection),
-            response = self.serve(request, source, &credential, open) => response,
+            rejection = pending_rejection.rejection() => Err(rejection),
+            response = self.serve(request, source, &credential, open_request) => response,
         }
     }
 
@@ -154,7 +154,7 @@ impl Gateway {
         mut request: Request,
         source: CredentialSource,
         credential: &GatewayCredential,
-        mut open: OpenRequest,
+        mut open_request: OpenRequest,
     ) -> Result<Response, Rejection> {
         let (connection, remote) = peer(request.extensions())?;
         if let Some(delegation) = credential.delegation() {
@@ -174,28 +174,28 @@ impl Gateway {
         headers::check_upgrade(request.headers())?;
         let (identity, acting_as) = match Impersonation::from_headers(request.headers())? {
             None => (headers::for_user(credential)?, None),
-            Some(other) => {
+            Some(impersonation) => {
                 let (method, url) = (request.method().as_str(), request.uri());
                 let request_info = RequestInfo::parse(method, url.path(), url.query().unwrap_or_default());
-                let is_review = other.is_service_account_review(&request)?;
-                let identity = match is_review || other.is_service_account_discovery(&request_info) {
+                let is_review = impersonation.is_service_account_review(&request)?;
+                let identity = match is_review || impersonation.is_service_account_discovery(&request_info) {
                     true => headers::for_user(credential)?,
-                    false => headers::for_impersonation(&other.user, &other.uid, &other.groups, credential)?,
+                    false => headers::for_impersonation(&impersonation.user, &impersonation.uid, &impersonation.groups, credential)?,
                 };
-                with_review_timeout(other.authorize(&self.api_server, credential, &request_info)).await?;
+                with_review_timeout(impersonation.authorize(&self.api_server, credential, &request_info)).await?;
                 // The access reviews, one for each impersonated name, take time. Authenticate again in case the user was revoked during
                 // them.
                 self.authenticate(request.headers(), request.extensions(), source)?;
                 if is_review {
                     self.app.metrics.gateway_response(None);
-                    return with_review_timeout(other.review_service_account(
+                    return with_review_timeout(impersonation.review_service_account(
                         &self.api_server,
                         credential,
                         request,
                     ))
                     .await;
                 }
-                (identity, Some(other.user))
+                (identity, Some(impersonation.user))
             }
         };
         let caller = recording::Caller {
@@ -204,11 +204,11 @@ impl Gateway {
             acting_as: acting_as.as_deref(),
             remote: remote.0,
         };
-        let recording = recording::start(self, caller, &mut open, &mut request).await?;
-        let is_own_name = acting_as.is_none();
-        open.mark_forwarded(acting_as);
+        let recording = recording::start(self, caller, &mut open_request, &mut request).await?;
+        let acts_as_self = acting_as.is_none();
+        open_request.mark_forwarded(acting_as);
         let permit = Arc::clone(&self.dedicated_slots).try_acquire_owned().ok();
-        let permit = permit.filter(|_| !open.is_stream());
+        let permit = permit.filter(|_| !open_request.is_stream());
         if permit.is_none() {
             request.extensions_mut().insert(AllowMultiplexing);
         }
@@ -221,7 +221,7 @@ impl Gateway {
             request.headers_mut().remove(COOKIE);
         }
         headers::rewrite(request.headers_mut(), &path, identity, remote.0);
-        open.set_audit_id(request.headers_mut());
+        open_request.set_audit_id(request.headers_mut());
         *request.version_mut() = Version::HTTP_11;
         let result = self.api_server.send(request).await;
         let mut response = result.map_err(|error| upstream_failure(&*error, is_safe))?;
@@ -234,20 +234,20 @@ impl Gateway {
             );
             return Err(Rejection::issuer_unauthorized());
         }
-        if response.status() == StatusCode::FORBIDDEN && is_own_name {
-            headers::offer_sudo(
+        if response.status() == StatusCode::FORBIDDEN && acts_as_self {
+            headers::add_sudo_hint(
                 response.headers_mut(),
                 credential,
                 &self.app.config.load().cluster.roles,
             );
         }
-        open.record_response(&response);
+        open_request.record_response(&response);
         if let Some(recording) = recording {
-            recording.respond(response, client_io, &connection, open)
+            recording.respond(response, client_io, &connection, open_request)
         } else if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            Ok(upgrade(response, client_io, &connection, open))
+            Ok(tunnel_upgrade(response, client_io, &connection, open_request))
         } else {
-            Ok(stream_response(response, (open, permit)))
+            Ok(stream_response(response, (open_request, permit)))
         }
     }
 
@@ -259,10 +259,10 @@ impl Gateway {
         source: CredentialSource,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
         let (cluster, now) = (Arc::clone(&self.app.config.load().cluster), (self.app.clock)());
-        let (connection, RemoteAddr(from)) = peer(extensions)?;
+        let (connection, RemoteAddr(remote)) = peer(extensions)?;
         let credential = source.credential(headers, &connection, &cluster, now)?;
         if credential.emergency.is_some() {
-            break_glass::report_use(&self.app, &credential, headers, from, now);
+            break_glass::report_use(&self.app, &credential, headers, remote, now);
         }
         // Reject requests while revocations cannot be listed, because the cache could be missing one. An API server that has just started
         // may store new revocations and serve users before it can list revocations.
@@ -270,15 +270,15 @@ impl Gateway {
             return Err(Rejection::revocations_unknown(reason));
         }
         authorize(&credential, &cluster, &self.app.revocations, now)
-            .inspect_err(|rejection| self.record_denial(&credential, from, rejection))?;
+            .inspect_err(|rejection| self.record_denial(&credential, remote, rejection))?;
         if source == CredentialSource::Cookie {
             // Check expiry after revocation, so that a revoked user sees the reason instead of being sent to log in again.
             credential.check_expiry(now).map_err(Rejection::unauthorized)?;
         }
-        self.app.activity.record_request(&credential, from.ip(), now);
+        self.app.activity.record_request(&credential, remote.ip(), now);
         if !connection.cancel_handle().is_authenticated() {
             let user_slot = self.streams.connect(&credential)?;
-            let slot = Arc::clone(&self.slots).try_acquire_owned();
+            let slot = Arc::clone(&self.connection_slots).try_acquire_owned();
             connection.mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
         } else if connection.is_shared() {
             connection.reassign(|| self.streams.connect(&credential))?;
@@ -287,11 +287,11 @@ impl Gateway {
         Ok(credential)
     }
 
-    fn record_denial(&self, credential: &GatewayCredential, from: SocketAddr, rejection: &Rejection) {
+    fn record_denial(&self, credential: &GatewayCredential, remote: SocketAddr, rejection: &Rejection) {
         if rejection.is_denial {
             self.app.activity.record_refusal(
                 &credential.username,
-                from.ip(),
+                remote.ip(),
                 &rejection.message,
                 (self.app.clock)(),
             );
@@ -300,11 +300,11 @@ impl Gateway {
 
     /// Returns the active sessions and recent refusals on this replica.
     pub(crate) fn activity(&self) -> People {
-        let (active, now) = (self.app.config.load(), (self.app.clock)());
-        let open = self.streams.open_paths();
-        self.app.activity.forget_idle(&open, now);
-        self.app.activity.snapshot(open, |credential| {
-            authorize(credential, &active.cluster, &self.app.revocations, now).is_ok()
+        let (config, now) = (self.app.config.load(), (self.app.clock)());
+        let open_paths = self.streams.open_paths();
+        self.app.activity.forget_idle(&open_paths, now);
+        self.app.activity.snapshot(open_paths, |credential| {
+            authorize(credential, &config.cluster, &self.app.revocations, now).is_ok()
         })
     }
 
@@ -349,30 +349,30 @@ fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
 }
 
 /// Completes a protocol upgrade by copying bytes in both directions, which works for both WebSocket and SPDY.
-fn upgrade(
+fn tunnel_upgrade(
     mut response: Response,
     client_io: OnUpgrade,
     connection: &Connection,
-    mut open: OpenRequest,
+    mut open_request: OpenRequest,
 ) -> Response {
     let upstream_io = hyper::upgrade::on(&mut response);
     connection.set_tunnel(Box::pin(async move {
         if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
             let mut client_io = TokioIo::new(client_io);
             let mut upstream_io =
-                InspectReader::new(TokioIo::new(upstream_io), |bytes| open.inspect_output(bytes));
+                InspectReader::new(TokioIo::new(upstream_io), |bytes| open_request.inspect_output(bytes));
             let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
         }
     }));
     response.map(|_| Body::empty())
 }
 
-/// Streams the response to the client without buffering it. `held` is dropped when the body ends.
-fn stream_response(mut response: Response, held: impl Send + 'static) -> Response {
-    headers::clean_response(response.headers_mut());
+/// Streams the response to the client without buffering it. `guard` is dropped when the body ends.
+fn stream_response(mut response: Response, guard: impl Send + 'static) -> Response {
+    headers::filter_response(response.headers_mut());
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            let _guard = &held;
+            let _guard = &guard;
             frame
         }))
     })
@@ -416,23 +416,23 @@ mod tests {
             authorize_login(NOW - 12 * 3600),
             Err(Rejection::unauthorized("your session has expired; log in again"))
         );
-        let mut lent = credential(NOW);
+        let mut delegated = credential(NOW);
         let purpose = json!({"by": "claude", "until": NOW + 60});
-        let purpose = json!({"purpose": purpose, "session": "a-b"});
-        lent.scope = Some(serde_json::from_value(purpose).unwrap());
-        assert_eq!(authorize(&lent, &cluster, &app.revocations, NOW + 1), Ok(()));
+        let scope = json!({"purpose": purpose, "session": "a-b"});
+        delegated.scope = Some(serde_json::from_value(scope).unwrap());
+        assert_eq!(authorize(&delegated, &cluster, &app.revocations, NOW + 1), Ok(()));
         let expired =
             Rejection::unauthorized(gatepass_core::flows::credential::CredentialError::ScopeExpired);
         app.revocations.mark_synced(NOW + 60);
         assert_eq!(
-            authorize(&lent, &cluster, &app.revocations, NOW + 60),
+            authorize(&delegated, &cluster, &app.revocations, NOW + 60),
             Err(expired)
         );
         app.revocations.mark_synced(NOW);
-        let mut elsewhere = credential(NOW);
-        elsewhere.provider = "https://removed.test".into();
+        let mut from_removed_provider = credential(NOW);
+        from_removed_provider.provider = "https://removed.test".into();
         assert_eq!(
-            authorize(&elsewhere, &cluster, &app.revocations, NOW),
+            authorize(&from_removed_provider, &cluster, &app.revocations, NOW),
             Err(Rejection::unauthorized(
                 "the identity provider that you logged in with is no longer trusted; log in again"
             ))
@@ -446,7 +446,7 @@ mod tests {
             Arc::new(credential(NOW)),
         );
         let connection = Connection::new(None, None, CancelHandle::default());
-        let add = || {
+        let add_request = || {
             streams.add(
                 Arc::clone(&credential),
                 connection.cancel_handle().clone(),
@@ -454,16 +454,16 @@ mod tests {
                 NOW,
             )
         };
-        let (_stream, refused) = add().ok().unwrap();
+        let (_stream, pending_rejection) = add_request().ok().unwrap();
         streams.reauthorize(NOW + 60, |_| Ok(()));
         let expected = Rejection::unauthorized(
             "the request was open for longer than gateway.streams.maxAge allows; retry it",
         );
-        assert_eq!(refused.rejection().now_or_never(), Some(expected));
+        assert_eq!(pending_rejection.rejection().now_or_never(), Some(expected));
         for _ in 1..1000 {
-            assert!(add().is_ok());
+            assert!(add_request().is_ok());
         }
-        assert_eq!(add().err(), Some(Rejection::user_limit()));
+        assert_eq!(add_request().err(), Some(Rejection::user_limit()));
 
         let connections: Vec<_> = (0..1000).map(|_| streams.connect(&credential)).collect();
         assert!(connections.iter().all(Result::is_ok));

@@ -34,9 +34,9 @@ pub(crate) fn proxy() -> Proxy {
 /// Returns a builder for a client that trusts the system's CAs.
 pub(crate) fn builder() -> reqwest::ClientBuilder {
     let proxy = proxy();
-    let by_proxy = move |url: &reqwest::Url| proxy.to(url.host_str()?, url.port_or_known_default()?);
+    let proxy_for_url = move |url: &reqwest::Url| proxy.to(url.host_str()?, url.port_or_known_default()?);
     reqwest::Client::builder()
-        .proxy(reqwest::Proxy::custom(by_proxy))
+        .proxy(reqwest::Proxy::custom(proxy_for_url))
         .https_only(true)
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
@@ -57,11 +57,11 @@ pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientE
 /// Returns the innermost cause. reqwest's own message, "error sending request", does not give the reason.
 pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     // The `source` of an `io::Error` skips the error that it wraps.
-    let next = |&error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
+    let cause_of = |&error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
         Some(wrapped) => Some(wrapped as _),
         None => error.source(),
     };
-    successors(Some(error), next).last().unwrap_or(error)
+    successors(Some(error), cause_of).last().unwrap_or(error)
 }
 
 /// Formats an error with all of its causes.

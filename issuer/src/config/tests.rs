@@ -66,7 +66,7 @@ impl Fixture {
     /// The key that is reported as invalid after replacing `old` with `new`.
     #[track_caller]
     fn invalid_key(&self, old: &str, new: &str) -> String {
-        assert!(self.yaml.contains(old), "{old:?} is in the file");
+        assert!(self.yaml.contains(old), "{old:?} is not in the file");
         let file = self.dir.path().join("issuer.yaml");
         std::fs::write(&file, self.yaml.replacen(old, new, 1)).unwrap();
         RuntimeConfig::load(&file, NOW).unwrap_err().problem.key.unwrap()
@@ -75,7 +75,7 @@ impl Fixture {
     /// The error message after replacing `old` with `new`.
     #[track_caller]
     fn problem(&self, old: &str, new: &str) -> String {
-        assert!(self.yaml.contains(old), "{old:?} is in the file");
+        assert!(self.yaml.contains(old), "{old:?} is not in the file");
         self.parse(&self.yaml.replacen(old, new, 1)).unwrap_err()
     }
 }
@@ -83,11 +83,11 @@ impl Fixture {
 #[test]
 fn loads_init_output() {
     let fixture = Fixture::new();
-    let read = fixture.read(&fixture.yaml).unwrap();
-    assert_eq!(read.listen.address.to_string(), "127.0.0.1:8443");
-    assert_eq!(read.listen.health_address.to_string(), "127.0.0.1:8081");
-    assert_eq!(read.audit.file.to_str(), Some("-"));
-    let config = RuntimeConfig::new(&read, NOW).unwrap();
+    let configuration = fixture.read(&fixture.yaml).unwrap();
+    assert_eq!(configuration.listen.address.to_string(), "127.0.0.1:8443");
+    assert_eq!(configuration.listen.health_address.to_string(), "127.0.0.1:8081");
+    assert_eq!(configuration.audit.file.to_str(), Some("-"));
+    let config = RuntimeConfig::new(&configuration, NOW).unwrap();
     assert_eq!(config.cluster.url, "https://localhost:8443");
     let idp = &config.cluster.authenticators[0].idp;
     assert_eq!(idp.issuer, "https://idp.test");
@@ -98,7 +98,7 @@ fn loads_init_output() {
 #[test]
 fn loads_first_release_configs() {
     let fixture = Fixture::new();
-    let first = include_str!("tests/first.yaml");
+    let first_release_yaml = include_str!("tests/first.yaml");
     for (old, new) in [
         ("", ""),
         ("minVersion: \"1.3\"", "minVersion: \"1.2\""),
@@ -111,14 +111,14 @@ fn loads_first_release_configs() {
         ("name: \"demo\"", "name: \"demo \u{fe0f}\""),
         ("prefix: \"idp:\"", "prefix: \"idp\u{34f}:\""),
     ] {
-        assert!(first.contains(old), "{old}");
-        let loaded = fixture.parse(&first.replacen(old, new, 1));
+        assert!(first_release_yaml.contains(old), "{old}");
+        let loaded = fixture.parse(&first_release_yaml.replacen(old, new, 1));
         assert!(loaded.is_ok(), "{new}: {:?}", loaded.err());
     }
 }
 
 #[test]
-fn optional_parts_have_defaults() {
+fn optional_sections_have_defaults() {
     let fixture = Fixture::new();
     let start = fixture.yaml.rfind("  clients:\n").unwrap();
     let end = fixture.yaml.find("# Signs client").unwrap();
@@ -400,7 +400,7 @@ fn rejects_invalid_urls() {
 #[test]
 fn normalizes_cluster_url() {
     let fixture = Fixture::new();
-    for (written, url) in [
+    for (input, expected) in [
         (
             "https://Gatepass.Example.com:443/",
             "https://gatepass.example.com",
@@ -408,8 +408,8 @@ fn normalizes_cluster_url() {
         ("HTTPS://localhost:8443", "https://localhost:8443"),
         ("https://bücher.example", "https://xn--bcher-kva.example"),
     ] {
-        let yaml = fixture.yaml.replacen("https://localhost:8443", written, 1);
-        assert_eq!(fixture.parse(&yaml).unwrap().cluster.url, url, "{written}");
+        let yaml = fixture.yaml.replacen("https://localhost:8443", input, 1);
+        assert_eq!(fixture.parse(&yaml).unwrap().cluster.url, expected, "{input}");
     }
 }
 
@@ -460,7 +460,7 @@ fn rejects_unsupported_settings() {
 }
 
 #[test]
-fn names_missing_file_unless_secret() {
+fn missing_file_error_omits_secret_path() {
     let fixture = Fixture::new();
     let not_found = "cannot be read: No such file or directory (os error 2)";
     let path = fixture.dir.path().join("none.crt");
@@ -473,17 +473,17 @@ fn names_missing_file_unless_secret() {
 }
 
 /// Validates a value against a JSON schema. Supports only the keywords below.
-fn validates(root: &Value, schema: &Value, value: &Value) -> bool {
+fn matches_schema(root: &Value, schema: &Value, value: &Value) -> bool {
     let Some(schema) = schema.as_object() else {
         return schema == &Value::Bool(true);
     };
-    let any = |list: &Value| {
-        list.as_array()
+    let matches_any = |schemas: &Value| {
+        schemas.as_array()
             .unwrap()
             .iter()
-            .any(|one| validates(root, one, value))
+            .any(|schema| matches_schema(root, schema, value))
     };
-    let is = |name: &Value| match name.as_str().unwrap() {
+    let has_type = |name: &Value| match name.as_str().unwrap() {
         "object" => value.is_object(),
         "array" => value.is_array(),
         "string" => value.is_string(),
@@ -494,16 +494,16 @@ fn validates(root: &Value, schema: &Value, value: &Value) -> bool {
     };
     schema.iter().all(|(keyword, rule)| match keyword.as_str() {
         "$schema" | "$defs" | "title" | "description" | "default" | "format" | "minimum" => true,
-        "$ref" => validates(root, root.pointer(&rule.as_str().unwrap()[1..]).unwrap(), value),
+        "$ref" => matches_schema(root, root.pointer(&rule.as_str().unwrap()[1..]).unwrap(), value),
         "type" => rule
             .as_array()
-            .map_or_else(|| is(rule), |types| types.iter().any(is)),
+            .map_or_else(|| has_type(rule), |types| types.iter().any(has_type)),
         "enum" => rule.as_array().unwrap().contains(value),
         "const" => rule == value,
-        "anyOf" | "oneOf" => any(rule),
+        "anyOf" | "oneOf" => matches_any(rule),
         "items" => value
             .as_array()
-            .is_none_or(|list| list.iter().all(|one| validates(root, rule, one))),
+            .is_none_or(|items| items.iter().all(|item| matches_schema(root, rule, item))),
         "required" => rule
             .as_array()
             .unwrap()
@@ -511,16 +511,16 @@ fn validates(root: &Value, schema: &Value, value: &Value) -> bool {
             .all(|key| !value[key.as_str().unwrap()].is_null()),
         "properties" => value.as_object().is_none_or(|members| {
             let is_allowed = |(key, value): (&String, &Value)| {
-                rule.get(key).is_none_or(|rule| validates(root, rule, value))
+                rule.get(key).is_none_or(|rule| matches_schema(root, rule, value))
             };
             members.iter().all(is_allowed)
         }),
         "additionalProperties" => {
             assert_eq!(rule, &Value::Bool(false));
-            let known = schema["properties"].as_object().unwrap();
+            let properties = schema["properties"].as_object().unwrap();
             value
                 .as_object()
-                .is_none_or(|members| members.keys().all(|key| known.contains_key(key)))
+                .is_none_or(|members| members.keys().all(|key| properties.contains_key(key)))
         }
         other => panic!("{other}"),
     })
@@ -566,12 +566,12 @@ fn shipped_schema_matches_types() {
         ("flows: [browser]", "flows: browser", false),
     ] {
         let value = serde_saphyr::from_str(&fixture.yaml.replacen(old, new, 1)).unwrap();
-        assert_eq!(validates(&schema, &schema, &value), is_valid, "{new}");
+        assert_eq!(matches_schema(&schema, &schema, &value), is_valid, "{new}");
     }
     let schema = format!("{schema:#}\n");
-    let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/config.schema.json");
-    if std::fs::read_to_string(shipped).unwrap_or_default() != schema {
-        std::fs::write(shipped, schema).unwrap();
+    let schema_path = concat!(env!("CARGO_MANIFEST_DIR"), "/config.schema.json");
+    if std::fs::read_to_string(schema_path).unwrap_or_default() != schema {
+        std::fs::write(schema_path, schema).unwrap();
         panic!("issuer/config.schema.json was out of date and has been regenerated: review it and commit it");
     }
 }
@@ -600,21 +600,21 @@ fn rejects_reserved_prefixes() {
     );
 }
 
-fn with_second(fixture: &Fixture, url: &str, prefix: &str) -> Result<RuntimeConfig, String> {
-    let second = format!(
+fn with_second_provider(fixture: &Fixture, url: &str, prefix: &str) -> Result<RuntimeConfig, String> {
+    let provider = format!(
         "  - issuer: {{url: {url}, audiences: [gatepass]}}\n    claimMappings:\n      username: {{claim: sub, prefix: \"{prefix}\"}}\n\n# Signs client"
     );
-    fixture.parse(&fixture.yaml.replacen("\n# Signs client", &second, 1))
+    fixture.parse(&fixture.yaml.replacen("\n# Signs client", &provider, 1))
 }
 
 #[test]
 fn requires_distinct_username_prefixes() {
     let fixture = Fixture::new();
     for prefix in ["other:", "", "idp:x"] {
-        let config = with_second(&fixture, "https://other.test", prefix).unwrap();
+        let config = with_second_provider(&fixture, "https://other.test", prefix).unwrap();
         assert_eq!(config.cluster.authenticators.len(), 2);
     }
-    let problem = with_second(&fixture, "https://other.test", "idp:").unwrap_err();
+    let problem = with_second_provider(&fixture, "https://other.test", "idp:").unwrap_err();
     assert!(
         problem.starts_with("authentication.jwt[1].claimMappings.username.prefix: "),
         "{problem}"
@@ -624,21 +624,22 @@ fn requires_distinct_username_prefixes() {
 #[test]
 fn shared_group_prefix_needs_mutual_opt_in() {
     let fixture = Fixture::new();
-    let mixed = |own: &str, second: &str, prefix: &str| {
-        let second = format!(
+    let prefix_conflict = |first_opt_in: &str, second_opt_in: &str, prefix: &str| {
+        let provider = format!(
             "  - issuer: {{url: https://other.test, audiences: [gatepass]}}\n    claimMappings:\n      \
-             username: {{claim: sub, prefix: \"other:\"}}\n      groups: {{claim: groups, prefix: \"{prefix}\"}}\n{second}\n# Signs client"
+             username: {{claim: sub, prefix: \"other:\"}}\n      groups: {{claim: groups, prefix: \"{prefix}\"}}\n\
+             {second_opt_in}\n# Signs client"
         );
-        let yaml = fixture.yaml.replacen("\n# Signs client", &second, 1);
-        let yaml = yaml.replacen("    claimMappings:", &format!("{own}    claimMappings:"), 1);
+        let yaml = fixture.yaml.replacen("\n# Signs client", &provider, 1);
+        let yaml = yaml.replacen("    claimMappings:", &format!("{first_opt_in}    claimMappings:"), 1);
         fixture.parse(&yaml).unwrap();
         fixture.read(&yaml).unwrap().group_prefix_conflict()
     };
     const SHARED_GROUPS: &str = "    sharedGroups: true\n";
-    assert_eq!(mixed("", "", "other:"), None);
-    assert_eq!(mixed(SHARED_GROUPS, SHARED_GROUPS, ""), None);
-    for (own, second) in [("", ""), (SHARED_GROUPS, ""), ("", SHARED_GROUPS)] {
-        let problem = mixed(own, second, "").unwrap().to_string();
+    assert_eq!(prefix_conflict("", "", "other:"), None);
+    assert_eq!(prefix_conflict(SHARED_GROUPS, SHARED_GROUPS, ""), None);
+    for (first_opt_in, second_opt_in) in [("", ""), (SHARED_GROUPS, ""), ("", SHARED_GROUPS)] {
+        let problem = prefix_conflict(first_opt_in, second_opt_in, "").unwrap().to_string();
         assert!(
             problem.starts_with(
                 "authentication.jwt[1].claimMappings.groups.prefix: \"\" is already used by jwt[0]"
@@ -651,8 +652,8 @@ fn shared_group_prefix_needs_mutual_opt_in() {
 #[test]
 fn workload_flow_requires_validation_rule() {
     let fixture = Fixture::new();
-    let workloads = fixture.yaml.replace("flows: [browser]", "flows: [workload]");
-    let problem = fixture.parse(&workloads).unwrap_err();
+    let workload_yaml = fixture.yaml.replace("flows: [browser]", "flows: [workload]");
+    let problem = fixture.parse(&workload_yaml).unwrap_err();
     assert!(
         problem.starts_with(
             "authentication.jwt[0].claimValidationRules: client \"gatepass\" has the flow `workload`, so at least one rule"
@@ -661,7 +662,7 @@ fn workload_flow_requires_validation_rule() {
     );
     let with_rules = |rules: &str| {
         let rules = format!("  claimValidationRules: [{rules}]\n    claimMappings:");
-        fixture.parse(&workloads.replace("  claimMappings:", &rules))
+        fixture.parse(&workload_yaml.replace("  claimMappings:", &rules))
     };
     let rule = "{claim: owner, requiredValue: example}";
     assert!(with_rules(rule).is_ok());
@@ -695,7 +696,7 @@ fn rejects_workload_settings_on_user_clients() {
 #[test]
 fn rejects_duplicate_provider_or_client() {
     let fixture = Fixture::new();
-    let problem = with_second(&fixture, "https://idp.test", "other:").unwrap_err();
+    let problem = with_second_provider(&fixture, "https://idp.test", "other:").unwrap_err();
     assert!(
         problem.starts_with("authentication.jwt[1].issuer.url: duplicate of jwt[0]"),
         "{problem}"
@@ -723,14 +724,14 @@ fn rejects_malformed_documents() {
 #[test]
 fn rejects_expired_certificates() {
     let fixture = Fixture::new();
-    let years = |n: i64| NOW + n * 365 * 24 * 3600;
-    let older = Fixture::created_at(years(-5));
+    let years_from_now = |n: i64| NOW + n * 365 * 24 * 3600;
+    let older_fixture = Fixture::created_at(years_from_now(-5));
     for name in ["serving-ca.crt", "serving-ca.key"] {
-        std::fs::copy(older.dir.path().join(name), fixture.dir.path().join(name)).unwrap();
+        std::fs::copy(older_fixture.dir.path().join(name), fixture.dir.path().join(name)).unwrap();
     }
     for (now, expected) in [
-        (years(6), "listen.tls.certificate: the certificate expired at "),
-        (years(11), "signer.file: the certificate has expired"),
+        (years_from_now(6), "listen.tls.certificate: the certificate expired at "),
+        (years_from_now(11), "signer.file: the certificate has expired"),
     ] {
         let problem = fixture.parse_at(&fixture.yaml, now).unwrap_err();
         assert!(problem.starts_with(expected), "{problem}");
@@ -796,24 +797,24 @@ fn webhooks_are_optional_but_mode_is_validated() {
 #[test]
 fn validates_revocation_kubeconfig() {
     let fixture = Fixture::new();
-    let line = "  # kubeconfig: FILE";
+    let placeholder = "  # kubeconfig: FILE";
     assert_eq!(fixture.read(&fixture.yaml).unwrap().revocation.kubeconfig, None);
-    let named = |name: &str, text: &str, mode| {
+    let write_file = |name: &str, text: &str, mode| {
         let file = fixture.dir.path().join(name);
         std::fs::write(&file, text).unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
         file
     };
-    let file = named(
+    let file = write_file(
         "api.kubeconfig",
         "apiVersion: v1\nkind: Config\nclusters: []\n",
         0o640,
     );
     let yaml = "  kubeconfig: api.kubeconfig #";
-    let read = fixture.read(&fixture.yaml.replacen(line, yaml, 1)).unwrap();
-    assert_eq!(read.revocation.kubeconfig.unwrap().path, file);
-    named("secret.txt", "a: [secret", 0o640);
-    named(
+    let configuration = fixture.read(&fixture.yaml.replacen(placeholder, yaml, 1)).unwrap();
+    assert_eq!(configuration.revocation.kubeconfig.unwrap().path, file);
+    write_file("secret.txt", "a: [secret", 0o640);
+    write_file(
         "open.kubeconfig",
         "apiVersion: v1\nkind: Config\nclusters: []\n",
         0o644,
@@ -836,28 +837,28 @@ fn validates_revocation_kubeconfig() {
             "revocation.directory: unknown field `directory`, expected `mode` or `kubeconfig`",
         ),
     ] {
-        assert_eq!(fixture.problem(line, new), expected);
+        assert_eq!(fixture.problem(placeholder, new), expected);
     }
 }
 
 #[test]
 fn validates_detection_rules() {
     let fixture = Fixture::new();
-    let after = |more: &str| format!("{}{more}", fixture.yaml);
-    let problem = |more: &str| fixture.parse(&after(more)).unwrap_err();
-    let open = ["audit.expected.usernames", "audit.expected.groups"];
-    assert_eq!(fixture.parse(&fixture.yaml).unwrap().rules.unset_keys(), open);
+    let with_appended = |extra_yaml: &str| format!("{}{extra_yaml}", fixture.yaml);
+    let problem = |extra_yaml: &str| fixture.parse(&with_appended(extra_yaml)).unwrap_err();
+    let unset = ["audit.expected.usernames", "audit.expected.groups"];
+    assert_eq!(fixture.parse(&fixture.yaml).unwrap().rules.unset_keys(), unset);
 
     // The settings that `init` suggests, uncommented.
-    let suggested = fixture
+    let suggested_yaml = fixture
         .yaml
         .replace("  # expected:", "  expected:")
         .replace("  #   usernames:", "    usernames:")
         .replace("  #   groups:", "    groups:");
-    assert_eq!(fixture.parse(&suggested).unwrap().rules.unset_keys(), [""; 0]);
-    assert!(suggested.contains(r#"usernames: ["idp:.*"]"#));
+    assert_eq!(fixture.parse(&suggested_yaml).unwrap().rules.unset_keys(), [""; 0]);
+    assert!(suggested_yaml.contains(r#"usernames: ["idp:.*"]"#));
 
-    for (more, expected) in [
+    for (extra_yaml, expected) in [
         (
             "  expected: {usernames: [\"(\"]}\n",
             "audit.expected.usernames: \"(\": ",
@@ -879,11 +880,11 @@ fn validates_detection_rules() {
             "audit.allowed[0].groups: \"[\": ",
         ),
     ] {
-        let problem = problem(more);
+        let problem = problem(extra_yaml);
         assert!(problem.starts_with(expected), "{problem}");
     }
     fixture
-        .parse(&after(
+        .parse(&with_appended(
             "  allowed:\n  - {username: kube-admin}\n  - {username: x.*, groups: [\"system:masters\"]}\n",
         ))
         .unwrap();

@@ -21,19 +21,19 @@ use zeroize::Zeroizing;
 use crate::ca::pki;
 
 /// The maximum file size in bytes, far above any realistic file.
-const MAX_FILE: u64 = 1024 * 1024;
+const MAX_FILE_LEN: u64 = 1024 * 1024;
 /// The maximum number of bytes of an invalid value that an error message quotes.
 const MAX_QUOTED_LEN: usize = 120;
 
-/// Parses a string. `form` describes the allowed format, and follows the word "expected" in error messages.
-pub(super) fn read<'de, D: Deserializer<'de>, T>(
+/// Parses a string. `expected` describes the allowed format, and follows the word "expected" in error messages.
+pub(super) fn parse_string<'de, D: Deserializer<'de>, T>(
     deserializer: D,
-    form: &str,
+    expected: &str,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<T, D::Error> {
-    struct Form<'a, P>(&'a str, P);
+    struct StringVisitor<'a, P>(&'a str, P);
 
-    impl<P: Fn(&str) -> Option<T>, T> Visitor<'_> for Form<'_, P> {
+    impl<P: Fn(&str) -> Option<T>, T> Visitor<'_> for StringVisitor<'_, P> {
         type Value = T;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -41,20 +41,20 @@ pub(super) fn read<'de, D: Deserializer<'de>, T>(
         }
 
         fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {
-            let shown = &text[..text.floor_char_boundary(MAX_QUOTED_LEN)];
-            (self.1)(text).ok_or_else(|| E::invalid_value(Unexpected::Str(shown), &self))
+            let excerpt = &text[..text.floor_char_boundary(MAX_QUOTED_LEN)];
+            (self.1)(text).ok_or_else(|| E::invalid_value(Unexpected::Str(excerpt), &self))
         }
     }
 
-    deserializer.deserialize_str(Form(form, parse))
+    deserializer.deserialize_str(StringVisitor(expected, parse))
 }
 
-fn text<'de, D: Deserializer<'de>>(
+fn validated_string<'de, D: Deserializer<'de>>(
     deserializer: D,
-    form: &str,
+    expected: &str,
     is_allowed: impl Fn(&str) -> bool,
 ) -> Result<String, D::Error> {
-    read(deserializer, form, |text| {
+    parse_string(deserializer, expected, |text| {
         is_allowed(text).then(|| text.to_owned())
     })
 }
@@ -67,8 +67,8 @@ impl<'de, const MIN: i64, const MAX: i64> Deserialize<'de> for BoundedDuration<M
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let range = SignedDuration::from_secs(MIN)..=SignedDuration::from_secs(MAX);
         let (min, max) = (range.start(), range.end());
-        let form = format!("a duration such as 90s, 10m or 1h30m, from {min:#} to {max:#}");
-        read(deserializer, &form, |text| {
+        let expected = format!("a duration such as 90s, 10m or 1h30m, from {min:#} to {max:#}");
+        parse_string(deserializer, &expected, |text| {
             let span: Span = text.parse().ok()?;
             let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
             let duration = Some(duration).filter(|duration| range.contains(duration))?;
@@ -78,52 +78,52 @@ impl<'de, const MIN: i64, const MAX: i64> Deserialize<'de> for BoundedDuration<M
 }
 
 pub(super) fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
-    let form = "an IP address and port such as 127.0.0.1:8443 or [::]:8443";
-    read(deserializer, form, |text| text.parse().ok())
+    let expected = "an IP address and port such as 127.0.0.1:8443 or [::]:8443";
+    parse_string(deserializer, expected, |text| text.parse().ok())
 }
 
 pub(super) fn cluster_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "1 to 128 of the characters A-Z a-z 0-9 . _ -";
-    text(deserializer, form, |id| {
+    let expected = "1 to 128 of the characters A-Z a-z 0-9 . _ -";
+    validated_string(deserializer, expected, |id| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         (1..=128).contains(&id.len()) && id.bytes().all(is_allowed)
     })
 }
 
 pub(super) fn cluster_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "1 to 128 bytes without control or format characters";
-    text(deserializer, form, |name| {
+    let expected = "1 to 128 bytes without control or format characters";
+    validated_string(deserializer, expected, |name| {
         (1..=128).contains(&name.len()) && !name.chars().any(is_control)
     })
 }
 
-fn https(text: &str) -> Option<Url> {
+fn parse_https_url(text: &str) -> Option<Url> {
     Url::parse(text).ok().filter(|url| url.scheme() == "https")
 }
 
 /// Parses and normalizes `cluster.url`, because clients compare it byte for byte.
 pub(super) fn origin<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "an https URL with only a host and an optional port, such as https://gatepass.example.com";
-    read(deserializer, form, |text| {
-        let url = https(text)?;
+    let expected = "an https URL with only a host and an optional port, such as https://gatepass.example.com";
+    parse_string(deserializer, expected, |text| {
+        let url = parse_https_url(text)?;
         let origin = url.origin().ascii_serialization();
         (url.as_str() == format!("{origin}/")).then_some(origin)
     })
 }
 
 pub(super) fn api_server<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "the API server's https URL, as in a kubeconfig";
-    text(deserializer, form, |text| https(text).is_some())
+    let expected = "the API server's https URL, as in a kubeconfig";
+    validated_string(deserializer, expected, |text| parse_https_url(text).is_some())
 }
 
 pub(super) fn download<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    read(deserializer, "an https URL", https).map(|url| Some(url.into()))
+    parse_string(deserializer, "an https URL", parse_https_url).map(|url| Some(url.into()))
 }
 
 pub(super) fn issuer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "the provider's https URL, exactly as in the `iss` claim of its tokens, without a query, fragment or username";
-    text(deserializer, form, |text| {
-        https(text).is_some_and(|url| {
+    let expected = "the provider's https URL, exactly as in the `iss` claim of its tokens, without a query, fragment or username";
+    validated_string(deserializer, expected, |text| {
+        parse_https_url(text).is_some_and(|url| {
             let extra_parts = [url.query(), url.fragment(), url.password()];
             url.username().is_empty() && extra_parts == [None; 3]
         })
@@ -131,16 +131,16 @@ pub(super) fn issuer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<S
 }
 
 pub(super) fn certificates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let form = "inline PEM certificates";
-    read(deserializer, form, |text| {
+    let expected = "inline PEM certificates";
+    parse_string(deserializer, expected, |text| {
         pki::extract_certificates(text.as_bytes())
     })
     .map(Some)
 }
 
 pub(super) fn claim<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let form = "the name of a top-level claim";
-    text(deserializer, form, |name| !name.is_empty()).map(Some)
+    let expected = "the name of a top-level claim";
+    validated_string(deserializer, expected, |name| !name.is_empty()).map(Some)
 }
 
 /// For [`CelExpression`]: the claims of an ID token.
@@ -156,9 +156,9 @@ impl<'de, const INPUT: bool> Deserialize<'de> for CelExpression<INPUT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let expression = Expression::new(&text, if INPUT == USER { "user" } else { "claims" });
-        let shown = &text[..text.floor_char_boundary(MAX_QUOTED_LEN)];
+        let excerpt = &text[..text.floor_char_boundary(MAX_QUOTED_LEN)];
         let expression = expression.map_err(|problem| {
-            D::Error::custom(format!("{shown:?} is not a valid expression here: {problem}"))
+            D::Error::custom(format!("{excerpt:?} is not a valid expression here: {problem}"))
         });
         expression.map(Self)
     }
@@ -166,16 +166,16 @@ impl<'de, const INPUT: bool> Deserialize<'de> for CelExpression<INPUT> {
 
 /// Validates a `claimMappings.extra` key against the format that the API server requires.
 pub(super) fn extra_key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let form = "a lowercase, domain-prefixed key such as example.com/tenant; k8s.io, kubernetes.io and gatepass.dev are \
-                reserved";
-    text(deserializer, form, |key| {
+    let expected = "a lowercase, domain-prefixed key such as example.com/tenant; k8s.io, kubernetes.io and gatepass.dev are \
+                    reserved";
+    validated_string(deserializer, expected, |key| {
         let is_allowed =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-._".contains(&byte);
         let is_reserved = |domain: &str| {
             let reserved = ["k8s.io", "kubernetes.io", "gatepass.dev"];
-            reserved.iter().any(|one| {
+            reserved.iter().any(|suffix| {
                 domain
-                    .strip_suffix(one)
+                    .strip_suffix(suffix)
                     .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
             })
         };
@@ -191,9 +191,9 @@ pub(super) fn extra_key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<St
 }
 
 pub(super) fn prefix<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let form = "a prefix (\"\" for none) that has no control or format characters and does not begin with whitespace, system:, kubeadm:, \
-     gatepass: or break-glass:";
-    text(deserializer, form, |prefix| {
+    let expected = "a prefix (\"\" for none) that has no control or format characters and does not begin with whitespace, system:, \
+                    kubeadm:, gatepass: or break-glass:";
+    validated_string(deserializer, expected, |prefix| {
         reserved_prefix(prefix).is_none()
             && !prefix.starts_with(char::is_whitespace)
             && !prefix.chars().any(is_control)
@@ -247,32 +247,32 @@ pub(super) fn port<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 
 /// Deserializes an enum that has an `off` value. Accepts `false` too, because YAML and Helm convert an unquoted `off` to `false`.
 pub(super) fn or_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D) -> Result<T, D::Error> {
-    let word = match Value::deserialize(deserializer)? {
+    let value = match Value::deserialize(deserializer)? {
         Value::Bool(false) => "off".into(),
-        word => word,
+        value => value,
     };
-    T::deserialize(word).map_err(D::Error::custom)
+    T::deserialize(value).map_err(D::Error::custom)
 }
 
 /// Deserializes `off` as `None`, and any other value as `Some`.
-pub(super) fn unless_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+pub(super) fn none_if_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
     match or_off::<D, Value>(deserializer)? {
-        word if word == "off" => Ok(None),
+        value if value == "off" => Ok(None),
         value => T::deserialize(value).map(Some).map_err(D::Error::custom),
     }
 }
 
 /// A key that may be omitted, but must not be null.
-pub(super) fn not_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(super) fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
 }
 
-pub(super) fn role<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    text(deserializer, "1 to 63 of the characters a-z 0-9 -", |name| {
+pub(super) fn role_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    validated_string(deserializer, "1 to 63 of the characters a-z 0-9 -", |name| {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
     })
@@ -280,16 +280,16 @@ pub(super) fn role<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String,
 
 /// Deserializes one `acr` value or a non-empty list of them. Numbers are accepted, because Keycloak's authentication levels are numeric.
 pub(super) fn acr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    let name = |value| match value {
+    let to_acr = |value| match value {
         Value::Number(level) => Some(level.to_string()),
-        Value::String(word) if !word.is_empty() && !word.contains(char::is_whitespace) => Some(word),
+        Value::String(text) if !text.is_empty() && !text.contains(char::is_whitespace) => Some(text),
         _ => None,
     };
-    let names = match Value::deserialize(deserializer)? {
-        Value::Array(list) if !list.is_empty() => list.into_iter().map(name).collect(),
-        one => name(one).map(|name| vec![name]),
+    let values = match Value::deserialize(deserializer)? {
+        Value::Array(list) if !list.is_empty() => list.into_iter().map(to_acr).collect(),
+        value => to_acr(value).map(|acr| vec![acr]),
     };
-    names.ok_or_else(|| {
+    values.ok_or_else(|| {
         D::Error::custom(
             "must be an `acr` value without spaces, such as `phr`, or a non-empty list of such values",
         )
@@ -354,10 +354,10 @@ impl fmt::Display for FileError {
 
 impl File {
     /// Reads the file, resolving its path relative to `directory`.
-    pub(super) fn read(&mut self, directory: &Path, expected: FileKind) -> Result<(), FileError> {
+    pub(super) fn read(&mut self, directory: &Path, file_kind: FileKind) -> Result<(), FileError> {
         self.path = directory.join(&self.path);
         // Never print the path of a secret file: the operator may have pasted the key itself in place of the path.
-        let name = match expected {
+        let name = match file_kind {
             FileKind::Secret => "the file".to_owned(),
             _ => self.path.display().to_string(),
         };
@@ -365,24 +365,24 @@ impl File {
             name: name.clone(),
             kind,
         };
-        let failed = |cause| error(FileErrorKind::Io(cause));
-        let metadata = fs::metadata(&self.path).map_err(failed)?;
-        if metadata.len() > MAX_FILE {
+        let io_error = |cause| error(FileErrorKind::Io(cause));
+        let metadata = fs::metadata(&self.path).map_err(io_error)?;
+        if metadata.len() > MAX_FILE_LEN {
             return Err(error(FileErrorKind::TooLarge));
         }
-        if expected == FileKind::Secret && metadata.permissions().mode() & 0o007 != 0 {
+        if file_kind == FileKind::Secret && metadata.permissions().mode() & 0o007 != 0 {
             return Err(error(FileErrorKind::WorldAccessible));
         }
-        let certificates = match expected {
-            FileKind::Certificates => pki::extract_certificates(&fs::read(&self.path).map_err(failed)?),
+        let certificates = match file_kind {
+            FileKind::Certificates => pki::extract_certificates(&fs::read(&self.path).map_err(io_error)?),
             FileKind::SignerCertificates => {
-                pki::extract_with_key_headers(&fs::read(&self.path).map_err(failed)?)
+                pki::extract_with_key_headers(&fs::read(&self.path).map_err(io_error)?)
             }
             FileKind::Text | FileKind::Secret => None,
         };
         self.text = match certificates {
             Some(certificates) => certificates.into(),
-            None => fs::read_to_string(&self.path).map_err(failed)?.into(),
+            None => fs::read_to_string(&self.path).map_err(io_error)?.into(),
         };
         Ok(())
     }

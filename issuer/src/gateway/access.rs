@@ -17,14 +17,14 @@ pub(super) fn authorize(
     now: i64,
 ) -> Result<(), Rejection> {
     // Check the cache's age here, because in `best-effort` mode `query` would use a stale cache indefinitely.
-    let is_recent = revocations.age(now).is_some_and(|age| age <= MAX_CACHE_AGE);
-    let denied = revocations.query(now, |view| {
+    let is_cache_fresh = revocations.age(now).is_some_and(|age| age <= MAX_CACHE_AGE);
+    let denial = revocations.query(now, |view| {
         let reason = credential.deny_reason(view, now)?;
         Some(Rejection::revoked(&reason, credential.is_replaceable(view, now)))
     });
-    let unknown = || Rejection::revocations_unknown("no recent updates from the API server");
-    if let Some(revoked) = denied.ok().filter(|_| is_recent).ok_or_else(unknown)? {
-        return Err(revoked);
+    let cache_unavailable = || Rejection::revocations_unknown("no recent updates from the API server");
+    if let Some(rejection) = denial.ok().filter(|_| is_cache_fresh).ok_or_else(cache_unavailable)? {
+        return Err(rejection);
     }
     if let Some(session) = &credential.emergency {
         return session.check(cluster, now).map_err(Rejection::unauthorized);
@@ -60,7 +60,7 @@ pub(super) fn authorize(
     }
     let max_age = i64::try_from(cluster.lifetimes.session.as_secs()).unwrap_or(i64::MAX);
     match credential.parsed_marker() {
-        Some(session) if now < session.login_time.saturating_add(max_age) => Ok(()),
+        Some(marker) if now < marker.login_time.saturating_add(max_age) => Ok(()),
         _ => Err(Rejection::unauthorized("your session has expired; log in again")),
     }
 }

@@ -16,7 +16,7 @@ pub(super) fn report_use(
     app: &App,
     credential: &GatewayCredential,
     headers: &HeaderMap,
-    from: SocketAddr,
+    remote: SocketAddr,
     now: i64,
 ) {
     let mut findings = vec![Finding::BreakGlassUsed];
@@ -30,7 +30,7 @@ pub(super) fn report_use(
     let mut event = Event::default();
     event.user.username = credential.username.as_str().into();
     event.user.groups = credential.groups.iter().map(Into::into).collect();
-    event.source_ips = vec![from.ip().to_canonical().to_string().into()];
+    event.source_ips = vec![remote.ip().to_canonical().to_string().into()];
     event.user_agent = user_agent.unwrap_or_default().into();
     let analysis = Analysis {
         credential_id: &credential.credential_id,

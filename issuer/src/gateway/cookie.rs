@@ -23,9 +23,9 @@ pub(crate) fn get<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// Sets a cookie that expires after `seconds`, or when the browser is closed if `seconds` is `None`.
 pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, seconds: Option<i64>) {
-    let age = seconds.map_or(String::new(), |seconds| format!("; Max-Age={seconds}"));
+    let max_age = seconds.map_or(String::new(), |seconds| format!("; Max-Age={seconds}"));
     // With `SameSite=Strict`, the browser would omit the cookie after the identity provider's redirect.
-    let cookie = format!("{PREFIX}{name}={value}; Path=/; Secure; HttpOnly; SameSite=Lax{age}");
+    let cookie = format!("{PREFIX}{name}={value}; Path=/; Secure; HttpOnly; SameSite=Lax{max_age}");
     response.append(
         SET_COOKIE,
         HeaderValue::try_from(cookie).expect("names and values are base64"),

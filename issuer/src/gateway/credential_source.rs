@@ -44,7 +44,7 @@ impl CredentialSource {
         // An invalid token is refused even if the certificate is valid: the client may have meant another identity or a narrower scope.
         let header = headers.get(AUTHORIZATION);
         let header = header.map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let credential = connection.credential(cluster, header.as_deref().and_then(token));
+        let credential = connection.credential(cluster, header.as_deref().and_then(parse_bearer));
         let credential = credential.map_err(Rejection::unauthorized)?;
         credential
             .check(connection.key(), now)
@@ -54,7 +54,7 @@ impl CredentialSource {
 }
 
 /// The token in an `Authorization` header. Like the API server, this ignores other schemes and an empty token.
-fn token(header: &str) -> Option<&str> {
+fn parse_bearer(header: &str) -> Option<&str> {
     let (scheme, token) = header.trim().split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token)
 }

@@ -10,7 +10,7 @@ use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::delegation;
 use serde_json::json;
 
-use super::headers::IMPERSONATE;
+use super::headers::IMPERSONATE_PREFIX;
 use super::impersonation::{SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS, forward_review};
 use super::rejection::Rejection;
 use crate::kubernetes::api_server::ApiServer;
@@ -18,7 +18,7 @@ use crate::kubernetes::api_server::ApiServer;
 /// Rejects requests that the delegation does not allow.
 pub(super) fn authorize(delegation: &Loan, request: &Request) -> Result<(), Rejection> {
     let is_impersonating =
-        |headers: &HeaderMap| headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE));
+        |headers: &HeaderMap| headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX));
     // A GET can also open a shell, by upgrading to WebSocket or SPDY.
     let is_allowed = delegation::allows(delegation, request.method().as_str(), request.uri().path())
         && !request.headers().contains_key(UPGRADE)
@@ -45,10 +45,10 @@ pub(super) async fn review_access(
     credential: &GatewayCredential,
     request: Request,
 ) -> Result<Response, Rejection> {
-    let is_list = request.uri().path() == SELF_RULES_REVIEWS;
+    let is_rules_review = request.uri().path() == SELF_RULES_REVIEWS;
     let (status, mut review) = forward_review(api_server, credential, request).await?;
     let reason = format!("this access was lent to {}", delegation::describe(delegation));
-    if status.is_success() && is_list {
+    if status.is_success() && is_rules_review {
         review["status"]["incomplete"] = true.into();
         review["status"]["evaluationError"] =
             format!("{reason}, so some of the listed permissions do not apply").into();

@@ -22,16 +22,16 @@ pub(super) const USER: HeaderName = HeaderName::from_static("impersonate-user");
 pub(super) const GROUP: HeaderName = HeaderName::from_static("impersonate-group");
 pub(super) const UID: HeaderName = HeaderName::from_static("impersonate-uid");
 /// Prefix of all impersonation headers.
-pub(super) const IMPERSONATE: &str = "impersonate-";
+pub(super) const IMPERSONATE_PREFIX: &str = "impersonate-";
 /// Key in the user's `extra` that names the real user behind `--as`.
-const IMPERSONATOR: &str = "gatepass.dev/impersonator";
+const EXTRA_IMPERSONATOR: &str = "gatepass.dev/impersonator";
 /// Key in `extra` that names the program that received a delegation, and the delegation's scope. The chart's admission policy reads it.
-const LENT: &str = "gatepass.dev/lent";
+const EXTRA_DELEGATION: &str = "gatepass.dev/lent";
 /// Key in `extra` that records the user's sudo role and the reason for it.
-const SUDO: &str = "gatepass.dev/sudo";
+const EXTRA_SUDO: &str = "gatepass.dev/sudo";
 
 /// Hop-by-hop headers (RFC 9110 section 7.6.1).
-const HOP: [&str; 6] = [
+const HOP_BY_HOP: [&str; 6] = [
     "connection",
     "keep-alive",
     "te",
@@ -50,14 +50,14 @@ const DROPPED: [&str; 8] = [
     "host",
     "x-real-ip",
 ];
-const DROPPED_PREFIXES: [&str; 4] = [IMPERSONATE, "proxy-", "x-forwarded-", "x-remote-"];
+const DROPPED_PREFIXES: [&str; 4] = [IMPERSONATE_PREFIX, "proxy-", "x-forwarded-", "x-remote-"];
 /// A WebSocket client may send a bearer token as a subprotocol name (k8s.io/apiserver `websocket/protocol.go`).
-const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
+const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Removes the headers that must not be forwarded, and adds the impersonation headers and the client's address.
 pub(super) fn rewrite(headers: &mut HeaderMap, path: &str, identity: HeaderMap, remote: SocketAddr) {
-    let cookies = cookies(headers).filter(|_| is_web_page(path));
-    clean(headers);
+    let cookies = join_cookies(headers).filter(|_| is_web_page(path));
+    filter_request(headers);
     headers.extend(cookies.map(|cookies| (COOKIE, cookies)));
     // For the API server's audit log.
     let address = HeaderValue::from_str(&remote.ip().to_string());
@@ -100,7 +100,7 @@ fn is_web_page(path: &str) -> bool {
 }
 
 /// Joins all cookies into one header. HTTP/2 may split them, but HTTP/1.1 does not allow that.
-fn cookies(headers: &HeaderMap) -> Option<HeaderValue> {
+fn join_cookies(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookies: Vec<_> = headers
         .get_all(COOKIE)
         .iter()
@@ -108,18 +108,18 @@ fn cookies(headers: &HeaderMap) -> Option<HeaderValue> {
         .collect();
     HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
         .ok()
-        .filter(|all| !all.is_empty())
+        .filter(|header| !header.is_empty())
 }
 
-fn clean(headers: &mut HeaderMap) {
+fn filter_request(headers: &mut HeaderMap) {
     let upgrade = headers.get(UPGRADE).cloned();
     let connection = headers.get_all(CONNECTION).iter();
-    let named = connection.filter_map(|value| value.to_str().ok());
-    let named = named.flat_map(|value| value.split(','));
-    let named: Vec<HeaderName> = named.filter_map(|name| name.trim().parse().ok()).collect();
+    let connection_options = connection.filter_map(|value| value.to_str().ok());
+    let connection_options = connection_options.flat_map(|value| value.split(','));
+    let connection_options: Vec<HeaderName> = connection_options.filter_map(|name| name.trim().parse().ok()).collect();
     let is_dropped = |name: &HeaderName| {
-        named.contains(name)
-            || HOP.contains(&name.as_str())
+        connection_options.contains(name)
+            || HOP_BY_HOP.contains(&name.as_str())
             || DROPPED.contains(&name.as_str())
             || DROPPED_PREFIXES
                 .iter()
@@ -133,22 +133,22 @@ fn clean(headers: &mut HeaderMap) {
         headers.insert(UPGRADE, protocol.clone());
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    let offered = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
-    let offered = offered.filter_map(|value| value.to_str().ok());
-    let offered = offered.flat_map(|value| value.split(',')).map(str::trim);
-    let offered: Vec<&str> = offered.filter(|name| !name.starts_with(TOKEN_PROTOCOL)).collect();
-    if let Ok(offered) = HeaderValue::from_str(&offered.join(", "))
-        && !offered.is_empty()
+    let subprotocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
+    let subprotocols = subprotocols.filter_map(|value| value.to_str().ok());
+    let subprotocols = subprotocols.flat_map(|value| value.split(',')).map(str::trim);
+    let subprotocols: Vec<&str> = subprotocols.filter(|name| !name.starts_with(TOKEN_PROTOCOL_PREFIX)).collect();
+    if let Ok(subprotocols) = HeaderValue::from_str(&subprotocols.join(", "))
+        && !subprotocols.is_empty()
     {
-        headers.insert(SEC_WEBSOCKET_PROTOCOL, offered);
+        headers.insert(SEC_WEBSOCKET_PROTOCOL, subprotocols);
     } else {
         headers.remove(SEC_WEBSOCKET_PROTOCOL);
     }
 }
 
 /// Removes hop-by-hop headers from the API server's response.
-pub(super) fn clean_response(headers: &mut HeaderMap) {
-    for name in HOP {
+pub(super) fn filter_response(headers: &mut HeaderMap) {
+    for name in HOP_BY_HOP {
         headers.remove(name);
     }
 }
@@ -156,15 +156,15 @@ pub(super) fn clean_response(headers: &mut HeaderMap) {
 /// Returns the headers that impersonate the credential's user.
 pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
     if credential.emergency.is_some() {
-        return break_glass(credential);
+        return for_break_glass(credential);
     }
-    let mut headers = names(&credential.username, &credential.uid, &credential.groups)?;
+    let mut headers = identity_headers(&credential.username, &credential.uid, &credential.groups)?;
     headers.extend([
-        extra(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
-        extra(EXTRA_SESSION, &credential.marker)?,
+        extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
+        extra_header(EXTRA_SESSION, &credential.marker)?,
     ]);
     if let Some(delegation) = credential.delegation() {
-        headers.extend([extra(LENT, &delegation::describe(delegation))?]);
+        headers.extend([extra_header(EXTRA_DELEGATION, &delegation::describe(delegation))?]);
     }
     if let Some(elevation) = credential.elevation() {
         let group = HeaderValue::try_from(elevation.group());
@@ -172,25 +172,25 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
             GROUP,
             group.map_err(|_| Rejection::bad_request("a user attribute contains a control character"))?,
         );
-        headers.extend([sudo(elevation)?]);
+        headers.extend([sudo_header(elevation)?]);
     }
     for (key, values) in &credential.extra {
         for value in values {
-            let (name, value) = extra(key, value)?;
+            let (name, value) = extra_header(key, value)?;
             headers.append(name, value);
         }
     }
     Ok(headers)
 }
 
-/// Returns the headers that impersonate a break-glass user. This is the only function that allows a reserved username: [`names`] rejects
-/// reserved names for every other credential, and for `--as`.
-fn break_glass(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
+/// Returns the headers that impersonate a break-glass user. This is the only function that allows a reserved username: [`identity_headers`]
+/// rejects reserved names for every other credential, and for `--as`.
+fn for_break_glass(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
     let user = HeaderValue::try_from(&credential.username).expect("break-glass names are printable ASCII");
     Ok(HeaderMap::from_iter([
         (USER, user),
         (GROUP, HeaderValue::from_static(BREAK_GLASS_GROUP)),
-        extra(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
+        extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
     ]))
 }
 
@@ -201,27 +201,27 @@ pub(super) fn for_impersonation(
     groups: &[String],
     credential: &GatewayCredential,
 ) -> Result<HeaderMap, Rejection> {
-    let mut headers = names(user, uid, groups)?;
+    let mut headers = identity_headers(user, uid, groups)?;
     headers.extend([
-        extra(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
-        extra(IMPERSONATOR, &credential.username)?,
+        extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
+        extra_header(EXTRA_IMPERSONATOR, &credential.username)?,
     ]);
-    headers.extend(credential.elevation().map(sudo).transpose()?);
+    headers.extend(credential.elevation().map(sudo_header).transpose()?);
     Ok(headers)
 }
 
-fn sudo(elevation: &Elevation) -> Result<(HeaderName, HeaderValue), Rejection> {
+fn sudo_header(elevation: &Elevation) -> Result<(HeaderName, HeaderValue), Rejection> {
     let Elevation {
         role,
         request,
         reason,
         ..
     } = elevation;
-    extra(SUDO, &format!("{role}, request {request}: {reason}"))
+    extra_header(EXTRA_SUDO, &format!("{role}, request {request}: {reason}"))
 }
 
 /// Adds a sudo hint to a `Forbidden` response if the user may request a role. kubectl prints warnings with code 299.
-pub(super) fn offer_sudo(response: &mut HeaderMap, credential: &GatewayCredential, roles: &Roles) {
+pub(super) fn add_sudo_hint(response: &mut HeaderMap, credential: &GatewayCredential, roles: &Roles) {
     let roles: Vec<_> = roles
         .available_to(&credential.groups)
         .map(|role| &*role.name)
@@ -229,18 +229,18 @@ pub(super) fn offer_sudo(response: &mut HeaderMap, credential: &GatewayCredentia
     if roles.is_empty() || credential.scope.is_some() || credential.is_workload {
         return;
     }
-    let role = match roles.len() {
+    let role_flag = match roles.len() {
         1 => String::new(),
         _ => format!(" --role {}", roles.join("|")),
     };
     let warning = format!(
-        "299 - \"Gatepass: you can request more permissions: kubectl gatepass sudo{role} --reason WHY -- kubectl ... (upgrade the \
+        "299 - \"Gatepass: you can request more permissions: kubectl gatepass sudo{role_flag} --reason WHY -- kubectl ... (upgrade the \
          plugin if it has no sudo command)\""
     );
     response.append(WARNING, warning.try_into().expect("role names are ASCII"));
 }
 
-fn names(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMap, Rejection> {
+fn identity_headers(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMap, Rejection> {
     let mut headers = HeaderMap::new();
     headers.insert(USER, name(user)?);
     if !uid.is_empty() {
@@ -258,17 +258,17 @@ fn name(name: &str) -> Result<HeaderValue, Rejection> {
     if let Some(prefix) = reserved_prefix(name) {
         return Err(Rejection::reserved_name(prefix));
     }
-    let is_changed = name.is_empty() || name.trim() != name;
+    let is_invalid = name.is_empty() || name.trim() != name;
     let value = HeaderValue::from_bytes(name.as_bytes())
         .ok()
-        .filter(|_| !is_changed);
+        .filter(|_| !is_invalid);
     value.ok_or_else(|| {
         Rejection::bad_request("a username, UID or group is empty, has leading or trailing whitespace, or contains a control character")
     })
 }
 
-fn extra(key: &str, value: &str) -> Result<(HeaderName, HeaderValue), Rejection> {
-    let name = format!("{IMPERSONATE}extra-{}", key.replace('/', "%2f"));
+fn extra_header(key: &str, value: &str) -> Result<(HeaderName, HeaderValue), Rejection> {
+    let name = format!("{IMPERSONATE_PREFIX}extra-{}", key.replace('/', "%2f"));
     let name = HeaderName::try_from(name).expect("extra keys are valid header names");
     let value = HeaderValue::from_bytes(value.as_bytes());
     Ok((

@@ -10,14 +10,14 @@ use gatepass_core::policy::request_info::RequestInfo;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
-use super::headers::{self, GROUP, IMPERSONATE, UID, USER};
+use super::headers::{self, GROUP, IMPERSONATE_PREFIX, UID, USER};
 use super::rejection::Rejection;
 use crate::kubernetes::api_server::ApiServer;
 
 pub(super) const SELF_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 pub(super) const SELF_RULES_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
-const AUTHENTICATION: &str = "authentication.k8s.io";
+const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 
 /// The identity that a client requests in its impersonation headers.
 pub(super) struct Impersonation {
@@ -30,24 +30,24 @@ pub(super) struct Impersonation {
 impl Impersonation {
     /// Returns `None` if the request has no impersonation headers.
     pub(super) fn from_headers(headers: &HeaderMap) -> Result<Option<Self>, Rejection> {
-        if !headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE)) {
+        if !headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX)) {
             return Ok(None);
         }
-        let known = [USER, GROUP, UID];
-        let is_unknown = |name: &HeaderName| name.as_str().starts_with(IMPERSONATE) && !known.contains(name);
-        if headers.keys().any(is_unknown) {
+        let supported = [USER, GROUP, UID];
+        let is_unsupported = |name: &HeaderName| name.as_str().starts_with(IMPERSONATE_PREFIX) && !supported.contains(name);
+        if headers.keys().any(is_unsupported) {
             return Err(Rejection::bad_request(
                 "the gateway can impersonate only a user, a UID and groups; for other attributes, use the API server's own address",
             ));
         }
-        let strings = |name: HeaderName| -> Result<Vec<String>, Rejection> {
+        let header_values = |name: HeaderName| -> Result<Vec<String>, Rejection> {
             let values = headers.get_all(name).iter();
-            let strings = values.map(|value| String::from_utf8(value.as_bytes().to_vec()));
-            strings
+            let decoded = values.map(|value| String::from_utf8(value.as_bytes().to_vec()));
+            decoded
                 .collect::<Result<_, _>>()
                 .map_err(|_| Rejection::bad_request("an impersonation header is not valid UTF-8"))
         };
-        let (mut users, mut uids) = (strings(USER)?, strings(UID)?);
+        let (mut users, mut uids) = (header_values(USER)?, header_values(UID)?);
         let (Some(user), true) = (users.pop(), users.is_empty() && uids.len() < 2) else {
             return Err(Rejection::bad_request(
                 "impersonation requires exactly one user and at most one UID",
@@ -55,13 +55,13 @@ impl Impersonation {
         };
         Ok(Some(Self {
             user,
-            groups: strings(GROUP)?,
+            groups: header_values(GROUP)?,
             uid: uids.pop().unwrap_or_default(),
         }))
     }
 
     /// Returns the namespace and name if the impersonated user is a service account.
-    fn account(&self) -> Option<(&str, &str)> {
+    fn service_account(&self) -> Option<(&str, &str)> {
         let account = self.user.strip_prefix("system:serviceaccount:")?.split_once(':');
         account.filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains(':'))
     }
@@ -69,19 +69,19 @@ impl Impersonation {
     /// Whether the request is `kubectl auth can-i --as` for a service account. [`Impersonation::review_service_account`] handles such a
     /// request without impersonating the account.
     pub(super) fn is_service_account_review(&self, request: &Request) -> Result<bool, Rejection> {
-        let is_account = self.account().is_some() && request.method() == Method::POST;
+        let is_service_account_post = self.service_account().is_some() && request.method() == Method::POST;
         match request.uri().path() {
-            SELF_RULES_REVIEWS if is_account => Err(Rejection::bad_request(
+            SELF_RULES_REVIEWS if is_service_account_post => Err(Rejection::bad_request(
                 "the gateway does not support `can-i --list` for service accounts; check a single permission, as in `kubectl auth can-i \
                  list pods`, or use the API server's own address",
             )),
-            path => Ok(is_account && path == SELF_ACCESS_REVIEWS),
+            path => Ok(is_service_account_post && path == SELF_ACCESS_REVIEWS),
         }
     }
 
     /// Whether the request is API discovery as a service account, which kubectl runs before it checks that account's permissions.
     pub(super) fn is_service_account_discovery(&self, request_info: &RequestInfo) -> bool {
-        self.account().is_some() && request_info.is_discovery()
+        self.service_account().is_some() && request_info.is_discovery()
     }
 
     /// Checks with the API server that the user may impersonate each name, either with the `impersonate` verb or with the constrained verbs
@@ -93,53 +93,53 @@ impl Impersonation {
         request_info: &RequestInfo,
     ) -> Result<(), Rejection> {
         let identity = headers::for_user(credential)?;
-        let first_denied = async |queries: Vec<Value>| {
-            for query in queries {
-                let (_, review) = create_review(api_server, SELF_ACCESS_REVIEWS, &identity, &query).await?;
+        let first_denied = async |specs: Vec<Value>| {
+            for spec in specs {
+                let (_, review) = create_review(api_server, SELF_ACCESS_REVIEWS, &identity, &spec).await?;
                 if review["status"]["allowed"] != true {
-                    return Ok(Some(query));
+                    return Ok(Some(spec));
                 }
             }
             Ok::<_, Rejection>(None)
         };
-        let Some(denied) = first_denied(self.names("", "impersonate")).await? else {
+        let Some(denied_spec) = first_denied(self.review_specs("", "impersonate")).await? else {
             return Ok(());
         };
-        let (mode, is_supported) = match self.account() {
+        let (mode, is_supported) = match self.service_account() {
             None => ("user-info", true),
             // With constrained impersonation, the API server derives a service account's groups itself and accepts no others.
             Some(_) => ("serviceaccount", self.groups.is_empty() && self.uid.is_empty()),
         };
-        let mut queries = self.names(AUTHENTICATION, &format!("impersonate:{mode}"));
-        queries.push(request_info.impersonation_review(mode));
-        if is_supported && first_denied(queries).await?.is_none() {
+        let mut specs = self.review_specs(AUTHENTICATION_GROUP, &format!("impersonate:{mode}"));
+        specs.push(request_info.impersonation_review(mode));
+        if is_supported && first_denied(specs).await?.is_none() {
             return Ok(());
         }
-        let text = |key: &str| denied["resourceAttributes"][key].as_str().unwrap_or_default();
+        let attribute = |key: &str| denied_spec["resourceAttributes"][key].as_str().unwrap_or_default();
         Err(Rejection::forbidden(format!(
             "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \"{resource}\" in API group \"{}\"",
-            text("name"),
+            attribute("name"),
             credential.username,
-            text("group"),
-            resource = text("resource"),
+            attribute("group"),
+            resource = attribute("resource"),
         )))
     }
 
     /// Builds one access review spec for each impersonated name.
-    fn names(&self, group: &str, verb: &str) -> Vec<Value> {
-        let name = |group: &str, resource: &str, namespace: &str, name: &str| {
+    fn review_specs(&self, group: &str, verb: &str) -> Vec<Value> {
+        let spec = |group: &str, resource: &str, namespace: &str, name: &str| {
             let resource = json!({"verb": verb, "group": group, "resource": resource, "namespace": namespace, "name": name});
             json!({"resourceAttributes": resource})
         };
-        let mut names = vec![match self.account() {
-            None => name(group, "users", "", &self.user),
-            Some((namespace, account)) => name(group, "serviceaccounts", namespace, account),
+        let mut specs = vec![match self.service_account() {
+            None => spec(group, "users", "", &self.user),
+            Some((namespace, account)) => spec(group, "serviceaccounts", namespace, account),
         }];
-        names.extend(self.groups.iter().map(|one| name(group, "groups", "", one)));
+        specs.extend(self.groups.iter().map(|name| spec(group, "groups", "", name)));
         if !self.uid.is_empty() {
-            names.push(name(AUTHENTICATION, "uids", "", &self.uid));
+            specs.push(spec(AUTHENTICATION_GROUP, "uids", "", &self.uid));
         }
-        names
+        specs
     }
 
     /// Handles `kubectl auth can-i` for a service account by sending a SubjectAccessReview as the issuer's own account.
@@ -149,12 +149,12 @@ impl Impersonation {
         credential: &GatewayCredential,
         request: Request,
     ) -> Result<Response, Rejection> {
-        let (status, query) = forward_review(api_server, credential, request).await?;
+        let (status, self_review) = forward_review(api_server, credential, request).await?;
         if !status.is_success() {
-            return Ok((status, Json(query)).into_response());
+            return Ok((status, Json(self_review)).into_response());
         }
         let mut groups = self.groups.clone();
-        if let (true, Some((namespace, _))) = (groups.is_empty(), self.account()) {
+        if let (true, Some((namespace, _))) = (groups.is_empty(), self.service_account()) {
             groups = vec![
                 "system:serviceaccounts".into(),
                 format!("system:serviceaccounts:{namespace}"),
@@ -163,9 +163,9 @@ impl Impersonation {
         groups.push("system:authenticated".into());
         let mut spec = json!({"user": self.user, "uid": self.uid, "groups": groups});
         for key in ["resourceAttributes", "nonResourceAttributes"] {
-            spec[key] = query["spec"][key].clone();
+            spec[key] = self_review["spec"][key].clone();
         }
-        let (status, mut review) = create_review(api_server, REVIEWS, &HeaderMap::new(), &spec).await?;
+        let (status, mut review) = create_review(api_server, ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
         if status == StatusCode::FORBIDDEN {
             return Err(Rejection::forbidden(
                 "Gatepass: the issuer is not allowed to create SubjectAccessReviews, so it cannot check a service account's permissions. \
@@ -187,13 +187,13 @@ async fn create_review(
     spec: &Value,
 ) -> Result<(StatusCode, Value), Rejection> {
     let kind = match path {
-        REVIEWS => "SubjectAccessReview",
+        ACCESS_REVIEWS => "SubjectAccessReview",
         _ => "SelfSubjectAccessReview",
     };
     let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
     let mut headers = identity.clone();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    send(api_server, path, headers, Body::from(review.to_string())).await
+    send_review(api_server, path, headers, Body::from(review.to_string())).await
 }
 
 /// Forwards a client's access review, impersonating the client's user. kubectl sends protobuf, which the gateway does not need to decode,
@@ -206,11 +206,11 @@ pub(super) async fn forward_review(
     let (mut headers, (head, body)) = (headers::for_user(credential)?, request.into_parts());
     let media_type = head.headers.get(header::CONTENT_TYPE).cloned();
     headers.extend(media_type.map(|media_type| (header::CONTENT_TYPE, media_type)));
-    send(api_server, head.uri.path(), headers, body).await
+    send_review(api_server, head.uri.path(), headers, body).await
 }
 
 /// Sends an access review and parses the JSON response.
-async fn send(
+async fn send_review(
     api_server: &ApiServer,
     path: &str,
     headers: HeaderMap,

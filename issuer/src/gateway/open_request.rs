@@ -29,10 +29,10 @@ pub(super) const MAX_PATH_LEN: usize = 1024;
 const MAX_COMMAND_LEN: usize = 8 * 1024;
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// Requests to these API groups change nothing, whatever their method.
-const REVIEWS: [&str; 2] = ["/apis/authorization.k8s.io/", "/apis/authentication.k8s.io/"];
+const REVIEW_API_PREFIXES: [&str; 2] = ["/apis/authorization.k8s.io/", "/apis/authentication.k8s.io/"];
 
 /// The request attributes that go into the audit record.
-pub(super) struct RequestFacts {
+pub(super) struct RequestAttributes {
     started: Instant,
     method: Method,
     path: String,
@@ -42,10 +42,10 @@ pub(super) struct RequestFacts {
     target: Option<Box<Target>>,
 }
 
-impl RequestFacts {
+impl RequestAttributes {
     pub(super) fn new(request: &Request, remote: RemoteAddr) -> Self {
         let query = request.uri().query().unwrap_or_default();
-        let follows = |(name, value): (Cow<'_, str>, Cow<'_, str>)| {
+        let enables_streaming = |(name, value): (Cow<'_, str>, Cow<'_, str>)| {
             ["watch", "follow"].contains(&&*name) && !["0", "false"].contains(&&*value)
         };
         Self {
@@ -55,7 +55,7 @@ impl RequestFacts {
             remote,
             is_stream: request.headers().contains_key(UPGRADE)
                 || request.uri().path().starts_with("/api/v1/watch/")
-                || form_urlencoded::parse(query.as_bytes()).any(follows),
+                || form_urlencoded::parse(query.as_bytes()).any(enables_streaming),
             target: Target::parse(request.uri().path(), query).map(Box::new),
         }
     }
@@ -66,9 +66,9 @@ impl RequestFacts {
             .then(|| sanitize(&percent_decode_str(&self.path).decode_utf8_lossy(), MAX_PATH_LEN).into_owned())
     }
 
-    fn is_recorded(&self) -> bool {
-        let changes = !self.method.is_safe() && !REVIEWS.iter().any(|prefix| self.path.starts_with(prefix));
-        self.is_stream || changes
+    fn is_audited(&self) -> bool {
+        let is_mutating = !self.method.is_safe() && !REVIEW_API_PREFIXES.iter().any(|prefix| self.path.starts_with(prefix));
+        self.is_stream || is_mutating
     }
 }
 
@@ -76,8 +76,8 @@ impl RequestFacts {
 pub(super) struct OpenRequest {
     gateway: Arc<Gateway>,
     stream: Arc<Stream>,
-    facts: RequestFacts,
-    /// Whether the request was sent to the API server. Except under break-glass, other requests get no `gateway.passed` record.
+    attributes: RequestAttributes,
+    /// Whether the request was sent to the API server. If not, it gets no `gateway.passed` record, except under break-glass.
     is_forwarded: bool,
     /// The username from `--as`.
     acting_as: Option<String>,
@@ -86,29 +86,29 @@ pub(super) struct OpenRequest {
     /// The API server's response status, once it has responded.
     status: Option<StatusCode>,
     /// Extracts the exit code of an `exec` over WebSocket. `None` for `attach`, whose status message has no exit code.
-    exit: Option<Box<ExitStatus>>,
+    exit_status: Option<Box<ExitStatus>>,
     recording: Option<RecordingId>,
 }
 
 impl OpenRequest {
-    pub(super) fn new(gateway: Arc<Gateway>, stream: Arc<Stream>, facts: RequestFacts) -> Self {
+    pub(super) fn new(gateway: Arc<Gateway>, stream: Arc<Stream>, attributes: RequestAttributes) -> Self {
         gateway.app.metrics.add_in_flight(1);
         Self {
             gateway,
             stream,
-            facts,
+            attributes,
             is_forwarded: false,
             acting_as: None,
             audit_id: String::new(),
             status: None,
-            exit: None,
+            exit_status: None,
             recording: None,
         }
     }
 
     /// Whether the request is long-running.
     pub(super) fn is_stream(&self) -> bool {
-        self.facts.is_stream
+        self.attributes.is_stream
     }
 
     /// Call this just before the request is sent to the API server.
@@ -140,33 +140,33 @@ impl OpenRequest {
             id.unwrap_or_default().clone_into(&mut self.audit_id);
         }
         let status = *self.status.insert(response.status());
-        let seconds = (!self.facts.is_stream).then(|| self.facts.started.elapsed().as_secs_f64());
+        let seconds = (!self.attributes.is_stream).then(|| self.attributes.started.elapsed().as_secs_f64());
         self.gateway.app.metrics.gateway_response(seconds);
-        if self.facts.is_stream && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS) {
+        if self.attributes.is_stream && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS) {
             let stream = self.describe();
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }
         if matches!(self.target(), Some(Target::Shell(shell)) if shell.command.is_some())
             && is_websocket(response.headers())
         {
-            self.exit = Some(Box::default());
+            self.exit_status = Some(Box::default());
         }
     }
 
     /// Looks for the exit code in the next bytes that the API server sends after a protocol upgrade.
     pub(super) fn inspect_output(&mut self, bytes: &[u8]) {
-        if let Some(exit) = &mut self.exit {
-            exit.inspect(bytes);
+        if let Some(exit_status) = &mut self.exit_status {
+            exit_status.inspect(bytes);
         }
     }
 
     pub(super) fn exit_code(&self) -> Option<i32> {
-        self.exit.as_ref()?.code()
+        self.exit_status.as_ref()?.code()
     }
 
     /// The target of an `exec`, `attach` or `port-forward` request. `None` for other requests.
     pub(super) fn target(&self) -> Option<&Target> {
-        self.facts.target.as_deref()
+        self.attributes.target.as_deref()
     }
 
     fn describe(&self) -> GatewayRequest<'_> {
@@ -180,10 +180,10 @@ impl OpenRequest {
             credential_id: &credential.credential_id,
             bound: credential.bound,
             auth_method: credential.method,
-            method: self.facts.method.as_str(),
-            path: &self.facts.path,
+            method: self.attributes.method.as_str(),
+            path: &self.attributes.path,
             status: self.status.map(|status| status.as_u16()),
-            seconds: self.facts.started.elapsed().as_secs(),
+            seconds: self.attributes.started.elapsed().as_secs(),
             pod: self.describe_pod(),
         }
     }
@@ -194,11 +194,11 @@ impl OpenRequest {
             Target::PortForward(pod) => (pod, None),
             Target::IndirectShell => return None,
         };
-        let name = |name: &str| sanitize(name, MAX_PATH_LEN).into_owned();
+        let sanitize_name = |name: &str| sanitize(name, MAX_PATH_LEN).into_owned();
         Some(PodAccess {
-            namespace: name(&pod.namespace),
-            pod: name(&pod.name),
-            container: shell.and_then(|shell| shell.container.as_deref()).map(name),
+            namespace: sanitize_name(&pod.namespace),
+            pod: sanitize_name(&pod.name),
+            container: shell.and_then(|shell| shell.container.as_deref()).map(sanitize_name),
             command: shell
                 .and_then(|shell| shell.command.as_deref())
                 .map(sanitize_command),
@@ -213,7 +213,7 @@ impl OpenRequest {
             &self.gateway.app,
             event,
             &self.audit_id,
-            &self.facts.remote.0.to_string(),
+            &self.attributes.remote.0.to_string(),
             details,
         );
     }
@@ -225,10 +225,10 @@ impl Drop for OpenRequest {
         self.gateway.streams.remove(&self.stream);
         app.metrics.add_in_flight(-1);
         let credential = &self.stream.credential;
-        // Under sudo, reads are recorded too, because the role may allow reading Secrets.
-        let is_recorded = self.is_forwarded && (self.facts.is_recorded() || credential.elevation().is_some());
-        // Every break-glass request is recorded, even one that the gateway refused or handled itself.
-        if !is_recorded && credential.emergency.is_none() {
+        // Under sudo, reads are audited too, because the role may allow reading Secrets.
+        let is_audited = self.is_forwarded && (self.attributes.is_audited() || credential.elevation().is_some());
+        // Every break-glass request is audited, even one that the gateway refused or handled itself.
+        if !is_audited && credential.emergency.is_none() {
             return;
         }
         self.audit(Event::GatewayRequest, GatewayDetails::Passed(self.describe()));
@@ -258,17 +258,17 @@ pub(super) fn is_websocket(headers: &HeaderMap) -> bool {
 
 /// Escapes a command's arguments, and truncates the command after about [`MAX_COMMAND_LEN`] bytes.
 fn sanitize_command(command: &[String]) -> Vec<String> {
-    let (mut shown, mut room) = (Vec::new(), MAX_COMMAND_LEN);
+    let (mut arguments, mut remaining_len) = (Vec::new(), MAX_COMMAND_LEN);
     for argument in command {
-        if room == 0 {
-            shown.push("…".to_owned());
+        if remaining_len == 0 {
+            arguments.push("…".to_owned());
             break;
         }
-        let argument = sanitize(argument, room).into_owned();
-        room = room.saturating_sub(argument.len() + r#""","#.len());
-        shown.push(argument);
+        let argument = sanitize(argument, remaining_len).into_owned();
+        remaining_len = remaining_len.saturating_sub(argument.len() + r#""","#.len());
+        arguments.push(argument);
     }
-    shown
+    arguments
 }
 
 /// Returns a random version 4 UUID, the form of the API server's own audit IDs.

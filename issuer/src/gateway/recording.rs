@@ -65,17 +65,17 @@ pub(super) struct Session {
 pub(super) async fn start(
     gateway: &Gateway,
     caller: Caller<'_>,
-    open: &mut OpenRequest,
+    open_request: &mut OpenRequest,
     request: &mut Request,
 ) -> Result<Option<Session>, Rejection> {
-    let shell = match open.target() {
+    let shell = match open_request.target() {
         Some(Target::Shell(shell)) => Some(shell),
         Some(Target::IndirectShell) => None,
         Some(Target::PortForward(_)) | None => return Ok(None),
     };
     let settings = gateway.app.config.load().recording.clone();
     let namespace = shell.map(|shell| &*shell.pod.namespace);
-    let Some(settings) = settings.filter(|settings| settings.applies(caller.credential, namespace)) else {
+    let Some(settings) = settings.filter(|settings| settings.applies_to(caller.credential, namespace)) else {
         return Ok(None);
     };
     let reporter = Reporter::new(gateway.app.clone(), &caller, request.uri().path());
@@ -88,7 +88,7 @@ pub(super) async fn start(
     ))
     .await?;
     if let Some(session) = &session {
-        open.mark_recorded(session.recorder.id(), session.recorder.request_id());
+        open_request.mark_recorded(session.recorder.id(), session.recorder.request_id());
     }
     Ok(session)
 }
@@ -125,11 +125,11 @@ impl Session {
         if !handshake::restrict(request) {
             // kubectl retries with SPDY after any refusal, and shows only the second error. If a storage failure caused the first refusal,
             // report that failure again instead of the unsupported protocol.
-            let storage = match mode {
+            let probe_result = match mode {
                 RecordingMode::Required => settings.storage.probe(now).await,
                 RecordingMode::BestEffort => Ok(()),
             };
-            let failure = storage.map_or_else(|error| Failure::storage(&error), |()| Failure::Protocol);
+            let failure = probe_result.map_or_else(|error| Failure::storage(&error), |()| Failure::Protocol);
             return Err(reporter.refuse(failure));
         }
         let tty = match shell.command {
@@ -145,7 +145,7 @@ impl Session {
             // Do not record terminal input: it includes passwords, and everything else appears in the output as an echo. If the client did
             // not request stdout, the gateway sees no echo, so it records the input.
             input_recorded: !(tty && shell.stdout),
-            ..describe(caller, shell)
+            ..shell_metadata(caller, shell)
         };
         let header = Header::new(now, metadata);
         let notice = format!("Gatepass: this session is recorded ({id}).\r\n");
@@ -162,7 +162,7 @@ impl Session {
         mut response: Response,
         client_io: OnUpgrade,
         connection: &Connection,
-        mut open: OpenRequest,
+        mut open_request: OpenRequest,
     ) -> Result<Response, Rejection> {
         let Self {
             recorder,
@@ -172,10 +172,10 @@ impl Session {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             recorder.abandon(response.status());
             let Some(accept_key) = accept_key else {
-                return Ok(stream_response(response, open));
+                return Ok(stream_response(response, open_request));
             };
             connection.set_tunnel(Box::pin(async move {
-                let _guard = open;
+                let _guard = open_request;
                 if let (Ok(client_io), error) = tokio::join!(client_io, handshake::error_message(response)) {
                     relay::report_error(TokioIo::new(client_io), &error).await;
                 }
@@ -189,16 +189,16 @@ impl Session {
         connection.set_tunnel(Box::pin(async move {
             if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
                 let upstream_io =
-                    InspectReader::new(TokioIo::new(upstream_io), |bytes| open.inspect_output(bytes));
+                    InspectReader::new(TokioIo::new(upstream_io), |bytes| open_request.inspect_output(bytes));
                 relay::run(TokioIo::new(client_io), upstream_io, &recorder, notice).await;
             }
-            recorder.finish(open.exit_code());
+            recorder.finish(open_request.exit_code());
         }));
         Ok(response.map(|_| Body::empty()))
     }
 }
 
-fn describe(caller: &Caller<'_>, shell: &Shell) -> Metadata {
+fn shell_metadata(caller: &Caller<'_>, shell: &Shell) -> Metadata {
     let credential = caller.credential;
     Metadata {
         remote: caller.remote.to_string(),

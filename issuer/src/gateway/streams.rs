@@ -13,7 +13,7 @@ use crate::server::CancelHandle;
 use crate::telemetry::activity::OpenPaths;
 
 /// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE keeps about a hundred requests open.
-const MAX_OPEN: usize = 1000;
+const MAX_OPEN_PER_USER: usize = 1000;
 
 /// All open requests, by user.
 pub(super) struct Streams {
@@ -22,7 +22,7 @@ pub(super) struct Streams {
     /// Each user's requests are sorted by credential.
     by_user: Mutex<HashMap<String, Vec<Arc<Stream>>>>,
     /// All connections of a user share one `Arc`, whose reference count is the number of connections.
-    connected: Mutex<HashMap<String, Weak<()>>>,
+    connections_by_user: Mutex<HashMap<String, Weak<()>>>,
 }
 
 /// An open request.
@@ -32,9 +32,9 @@ pub(super) struct Stream {
     /// The path of a watch, log or shell.
     stream_path: Option<String>,
     /// When the request started, in Unix seconds.
-    opened: i64,
+    opened_at: i64,
     /// Sends a rejection to the request's handler. `None` once the API server has responded or a rejection has been sent.
-    waiting: Mutex<Option<oneshot::Sender<Rejection>>>,
+    rejection_sender: Mutex<Option<oneshot::Sender<Rejection>>>,
 }
 
 /// Receives the rejection of a request to which the API server has not yet responded.
@@ -47,19 +47,19 @@ impl Streams {
                 .and_then(|age| age.as_secs().try_into().ok())
                 .unwrap_or(i64::MAX),
             by_user: Mutex::default(),
-            connected: Mutex::default(),
+            connections_by_user: Mutex::default(),
         }
     }
 
     /// Counts a connection against the user's limit until the returned value is dropped. Idle connections count too.
     pub(super) fn connect(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
-        let mut connected = lock(&self.connected);
-        let user_slot = connected.get(&id(credential)).and_then(Weak::upgrade);
+        let mut connections_by_user = lock(&self.connections_by_user);
+        let user_slot = connections_by_user.get(&user_id(credential)).and_then(Weak::upgrade);
         let user_slot = user_slot.unwrap_or_default();
-        if Arc::strong_count(&user_slot) > MAX_OPEN {
+        if Arc::strong_count(&user_slot) > MAX_OPEN_PER_USER {
             return Err(Rejection::user_limit());
         }
-        connected.insert(id(credential), Arc::downgrade(&user_slot));
+        connections_by_user.insert(user_id(credential), Arc::downgrade(&user_slot));
         Ok(user_slot)
     }
 
@@ -71,49 +71,49 @@ impl Streams {
         stream_path: Option<String>,
         now: i64,
     ) -> Result<(Arc<Stream>, PendingRejection), Rejection> {
-        let (waiting, refused) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let stream = Arc::new(Stream {
             credential: Arc::clone(&credential),
             connection,
             stream_path,
-            opened: now,
-            waiting: Mutex::new(Some(waiting)),
+            opened_at: now,
+            rejection_sender: Mutex::new(Some(sender)),
         });
         let mut by_user = lock(&self.by_user);
-        let open = by_user.entry(id(&credential)).or_default();
-        if open.len() >= MAX_OPEN {
+        let streams = by_user.entry(user_id(&credential)).or_default();
+        if streams.len() >= MAX_OPEN_PER_USER {
             return Err(Rejection::user_limit());
         }
-        let outdated =
-            by_credential(open).filter(|old| has_lost_permissions(&old[0].credential, &credential));
-        for old in outdated.flatten() {
-            old.end(Rejection::unauthorized(
+        let outdated_streams =
+            by_credential(streams).filter(|chunk| has_lost_permissions(&chunk[0].credential, &credential));
+        for outdated in outdated_streams.flatten() {
+            outdated.end(Rejection::unauthorized(
                 "your groups or username have changed; retry the request",
             ));
         }
-        let place =
-            open.partition_point(|other| credential_key(&other.credential) <= credential_key(&credential));
-        open.insert(place, Arc::clone(&stream));
-        Ok((stream, PendingRejection(refused)))
+        let index =
+            streams.partition_point(|other| credential_key(&other.credential) <= credential_key(&credential));
+        streams.insert(index, Arc::clone(&stream));
+        Ok((stream, PendingRejection(receiver)))
     }
 
     pub(super) fn remove(&self, stream: &Arc<Stream>) {
-        let (id, mut by_user) = (id(&stream.credential), lock(&self.by_user));
-        let Some(open) = by_user.get_mut(&id) else { return };
-        open.retain(|other| !Arc::ptr_eq(other, stream));
-        if open.is_empty() {
+        let (id, mut by_user) = (user_id(&stream.credential), lock(&self.by_user));
+        let Some(streams) = by_user.get_mut(&id) else { return };
+        streams.retain(|other| !Arc::ptr_eq(other, stream));
+        if streams.is_empty() {
             by_user.remove(&id);
         }
     }
 
     pub(super) fn open_paths(&self) -> OpenPaths {
-        let mut open = OpenPaths::new();
+        let mut paths = OpenPaths::new();
         for stream in lock(&self.by_user).values().flatten() {
-            open.entry(stream.credential.session_id().to_owned())
+            paths.entry(stream.credential.session_id().to_owned())
                 .or_default()
                 .extend(stream.stream_path.clone());
         }
-        open
+        paths
     }
 
     /// Closes requests whose credential `authorize` rejects, and those that exceed the maximum age.
@@ -122,13 +122,13 @@ impl Streams {
         now: i64,
         authorize: impl Fn(&GatewayCredential) -> Result<(), Rejection>,
     ) {
-        lock(&self.connected).retain(|_, user_slot| user_slot.strong_count() > 0);
-        for streams in lock(&self.by_user).values().flat_map(|open| by_credential(open)) {
+        lock(&self.connections_by_user).retain(|_, user_slot| user_slot.strong_count() > 0);
+        for streams in lock(&self.by_user).values().flat_map(|streams| by_credential(streams)) {
             let outcome = authorize(&streams[0].credential);
             for stream in streams {
                 match &outcome {
                     Err(rejection) => stream.end(rejection.clone()),
-                    Ok(()) if now - stream.opened >= self.max_age => {
+                    Ok(()) if now - stream.opened_at >= self.max_age => {
                         let reason =
                             "the request was open for longer than gateway.streams.maxAge allows; retry it";
                         stream.end(Rejection::unauthorized(reason));
@@ -144,14 +144,14 @@ impl Stream {
     /// Records that the API server has responded. From now on, the request can be stopped only by closing its connection.
     pub(super) fn mark_responded(&self) {
         // If a rejection was sent just as the response arrived, the handler will not receive it, so close the connection instead.
-        if lock(&self.waiting).take().is_none() {
+        if lock(&self.rejection_sender).take().is_none() {
             self.connection.cancel();
         }
     }
 
     fn end(&self, rejection: Rejection) {
-        let waiting = lock(&self.waiting).take();
-        if waiting.is_none_or(|waiting| waiting.send(rejection).is_err()) {
+        let sender = lock(&self.rejection_sender).take();
+        if sender.is_none_or(|sender| sender.send(rejection).is_err()) {
             self.connection.cancel();
         }
     }
@@ -168,8 +168,8 @@ impl PendingRejection {
 
 /// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
 /// slow, and an IDE opens many watches with the same credential.
-fn by_credential(open: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
-    open.chunk_by(|one, next| credential_key(&one.credential) == credential_key(&next.credential))
+fn by_credential(streams: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
+    streams.chunk_by(|previous, next| credential_key(&previous.credential) == credential_key(&next.credential))
 }
 
 /// Identifies a credential by its ID and auth method. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow
@@ -179,7 +179,7 @@ fn credential_key(credential: &GatewayCredential) -> (&str, AuthMethod) {
 }
 
 /// Returns a user ID that is stable across logins. Each break-glass certificate counts as a separate user.
-fn id(credential: &GatewayCredential) -> String {
+fn user_id(credential: &GatewayCredential) -> String {
     credential
         .parsed_marker()
         .map_or(credential.session_id(), |marker| marker.subject_id())
@@ -189,23 +189,23 @@ fn id(credential: &GatewayCredential) -> String {
 /// Whether `new` was issued after `old` to the same user or CI job, and has lost a group or changed its username. CI jobs can share a
 /// subject and username but have different groups, so two workload credentials belong to the same job only if they have the same key.
 fn has_lost_permissions(old: &GatewayCredential, new: &GatewayCredential) -> bool {
-    let (Some(before), Some(now)) = (old.parsed_marker(), new.parsed_marker()) else {
+    let (Some(old_marker), Some(new_marker)) = (old.parsed_marker(), new.parsed_marker()) else {
         return false;
     };
     let lacks_a_group = || {
         let groups: HashSet<_> = new.groups.iter().collect();
         old.groups.iter().any(|group| !groups.contains(group))
     };
-    let is_same = match new.is_workload {
+    let is_same_user_or_job = match new.is_workload {
         true => old.has_same_key(new),
-        false => before.session == now.session || old.username == new.username,
+        false => old_marker.session == new_marker.session || old.username == new.username,
     };
     // Lifetimes vary, so the credential that expires later is not necessarily the newer one.
     let is_newer = match (old.issued, new.issued) {
         (Some(old), Some(new)) => old < new,
-        _ => before.not_after < now.not_after,
+        _ => old_marker.not_after < new_marker.not_after,
     };
-    is_same
+    is_same_user_or_job
         && is_newer
         // Compare browser credentials only with each other, because the identity provider may report different groups for the browser's
         // OIDC client.
@@ -250,14 +250,14 @@ mod tests {
 
     #[test]
     fn orders_credentials_by_issue_time() {
-        let issued = |ago: i64, expires_in, groups| {
+        let issued_credential = |seconds_ago: i64, expires_in, groups| {
             let mut credential = credential("b", expires_in, groups, false, "");
-            credential.issued = Some(NOW - ago);
+            credential.issued = Some(NOW - seconds_ago);
             credential
         };
-        let elevated = issued(60, 3600, &["dev"]);
-        assert!(has_lost_permissions(&elevated, &issued(0, 600, &[])));
-        assert!(!has_lost_permissions(&issued(0, 600, &["dev", "new"]), &elevated));
+        let long_lived = issued_credential(60, 3600, &["dev"]);
+        assert!(has_lost_permissions(&long_lived, &issued_credential(0, 600, &[])));
+        assert!(!has_lost_permissions(&issued_credential(0, 600, &["dev", "new"]), &long_lived));
     }
 
     #[test]
@@ -307,18 +307,18 @@ mod tests {
         let new = credential("b", 700, &[], false, "");
         assert!(
             !has_lost_permissions(&old, &new),
-            "kubectl's client may never get this group"
+            "the identity provider may report different groups for the plugin's OIDC client"
         );
         assert!(has_lost_permissions(&old, &in_browser(new)));
     }
 
     #[test]
     fn reauthorizes_each_credential_once() {
-        let (streams, outcome) = (
+        let (streams, checked_ids) = (
             Streams::new(Some(Duration::from_secs(60))),
             Mutex::new(Vec::new()),
         );
-        let open = ["a", "b", "a", "b"].map(|id| {
+        let pending_rejections = ["a", "b", "a", "b"].map(|id| {
             let mut credential = credential("b", 600, &[], false, "");
             credential.credential_id = id.into();
             streams
@@ -328,13 +328,13 @@ mod tests {
                 .1
         });
         streams.reauthorize(NOW + 59, |credential| {
-            lock(&outcome).push(credential.credential_id.clone());
+            lock(&checked_ids).push(credential.credential_id.clone());
             (credential.credential_id == "a")
                 .then_some(())
                 .ok_or_else(Rejection::connection_limit)
         });
-        assert_eq!(*lock(&outcome), ["a", "b"]);
-        let has_ended = open.map(|refused| refused.rejection().now_or_never().is_some());
+        assert_eq!(*lock(&checked_ids), ["a", "b"]);
+        let has_ended = pending_rejections.map(|pending_rejection| pending_rejection.rejection().now_or_never().is_some());
         assert_eq!(has_ended, [false, true, false, true]);
     }
 
@@ -343,23 +343,23 @@ mod tests {
         let (streams, alice) = (Streams::new(None), credential("b", 600, &[], false, ""));
         let mut bob = alice.clone();
         bob.marker = bob.marker.replacen("aaaa", "bbbb", 1);
-        let all: Vec<_> = (0..MAX_OPEN).map(|_| streams.connect(&alice)).collect();
+        let connections: Vec<_> = (0..MAX_OPEN_PER_USER).map(|_| streams.connect(&alice)).collect();
         streams.reauthorize(NOW, |_| Ok(()));
         assert!(streams.connect(&alice).is_err() && streams.connect(&bob).is_ok());
-        drop(all);
+        drop(connections);
         streams.reauthorize(NOW, |_| Ok(()));
-        assert!(lock(&streams.connected).is_empty());
+        assert!(lock(&streams.connections_by_user).is_empty());
     }
 
     #[test]
     fn sends_no_rejection_after_response() {
         let (streams, credential) = (Streams::new(None), Arc::new(credential("b", 600, &[], false, "")));
-        let (stream, refused) = streams
+        let (stream, pending_rejection) = streams
             .add(credential, CancelHandle::default(), None, NOW)
             .ok()
             .unwrap();
         stream.mark_responded();
         streams.reauthorize(NOW, |_| Err(Rejection::connection_limit()));
-        assert_eq!(refused.rejection().now_or_never(), None);
+        assert_eq!(pending_rejection.rejection().now_or_never(), None);
     }
 }

@@ -44,7 +44,7 @@ use read_ahead::ReadAhead;
 /// Shorter than the API server's idle timeout of 90 seconds, because a request sent on a closing connection can be lost.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of response bytes buffered for a slow reader. The response headers must fit.
-const MAX_BUFFER: usize = 64 * 1024;
+const MAX_BUFFER_LEN: usize = 64 * 1024;
 /// Maximum number of response headers. The API server sends one header per warning. It limits the total length of the warnings to 4,096
 /// characters, but not their number.
 const MAX_HEADERS: usize = 2000;
@@ -62,11 +62,11 @@ pub(crate) struct ApiServer(BoxCloneSyncService<Request<Body>, Response<Body>, B
 
 impl ApiServer {
     pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
-        let (tls, name) = (tls_config(config)?, server_name(config)?);
+        let (tls, tls_name) = (tls_config(config)?, server_name(config)?);
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls.clone())
             .https_or_http()
-            .with_server_name_resolver(FixedServerNameResolver::new(name.clone()))
+            .with_server_name_resolver(FixedServerNameResolver::new(tls_name.clone()))
             .enable_http1()
             .wrap_connector(tcp_connector(config));
         let mut connector = TimeoutConnector::new(connector);
@@ -77,15 +77,15 @@ impl ApiServer {
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .http1_max_buf_size(MAX_BUFFER)
+            .http1_max_buf_size(MAX_BUFFER_LEN)
             .http1_max_headers(MAX_HEADERS)
             .build::<_, Body>(connector);
-        let shared = Arc::new(Http2Pool::new(config, tls, name));
+        let http2_pool = Arc::new(Http2Pool::new(config, tls, tls_name));
         let client = service_fn(move |request: Request<Body>| {
-            let (client, shared) = (client.clone(), Arc::clone(&shared));
+            let (client, http2_pool) = (client.clone(), Arc::clone(&http2_pool));
             async move {
                 if let Some(head) = multiplex::replayable_head(&request)
-                    && let Some(response) = shared.send(head).await
+                    && let Some(response) = http2_pool.send(head).await
                 {
                     return Ok::<_, BoxError>(response);
                 }
@@ -102,7 +102,7 @@ impl ApiServer {
 
     /// Sends a request. The body of an object or list arrives in [batches](batch), and any other body as soon as possible.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        let is_batched = batch::is_suitable(&request);
+        let is_batched = batch::should_batch(&request);
         let response = self.0.clone().oneshot(request).await?;
         Ok(match is_batched {
             true => response.map(batch::batched),
@@ -118,13 +118,13 @@ impl ApiServer {
     }
 }
 
-/// Builds a client configuration without credentials. If `cas` (PEM) is `None`, the system's CAs are trusted.
-pub(crate) fn anonymous_config(url: &str, cas: Option<&str>) -> Result<Config, InvalidUri> {
+/// Builds a client configuration without credentials. If `ca_bundle` (PEM) is `None`, the system's CAs are trusted.
+pub(crate) fn anonymous_config(url: &str, ca_bundle: Option<&str>) -> Result<Config, InvalidUri> {
     let mut config = Config::new(url.parse()?);
-    config.root_cert = cas.map(|pem| {
+    config.root_cert = ca_bundle.map(|pem| {
         CertificateDer::pem_slice_iter(pem.as_bytes())
             .flatten()
-            .map(|one| one.to_vec())
+            .map(|certificate| certificate.to_vec())
             .collect()
     });
     Ok(config)
@@ -214,8 +214,8 @@ fn tcp_connector(config: &Config) -> TcpConnector {
         return BoxCloneSyncService::new(socks.map_err(BoxError::from));
     }
     let mut tunnel = Tunnel::new(url, connector);
-    if let Some(login) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(login.clone());
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
     }
     BoxCloneSyncService::new(tunnel.map_err(BoxError::from))
 }
@@ -223,9 +223,9 @@ fn tcp_connector(config: &Config) -> TcpConnector {
 /// The cluster of a kubeconfig's current context.
 pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&Cluster> {
     let name = kubeconfig.current_context.as_ref()?;
-    let context = kubeconfig.contexts.iter().find(|one| one.name == *name)?;
+    let context = kubeconfig.contexts.iter().find(|entry| entry.name == *name)?;
     let name = &context.context.as_ref()?.cluster;
-    let cluster = kubeconfig.clusters.iter().find(|one| one.name == *name)?;
+    let cluster = kubeconfig.clusters.iter().find(|entry| entry.name == *name)?;
     cluster.cluster.as_ref()
 }
 

@@ -15,8 +15,8 @@ use zeroize::Zeroizing;
 use crate::config::values::{self, File, FileKind};
 use crate::config::{InvalidSetting, at_key};
 
-const URL_KEY: &str = "notifications.urlFile";
-const SIGNING_KEY: &str = "notifications.signingKeyFile";
+const URL_SETTING: &str = "notifications.urlFile";
+const SIGNING_KEY_SETTING: &str = "notifications.signingKeyFile";
 /// The shortest signing key that the Standard Webhooks specification allows.
 const MIN_KEY_BYTES: usize = 24;
 
@@ -62,11 +62,11 @@ impl Notifications {
     pub(in crate::config) fn build(&self, directory: &Path) -> Result<Self, InvalidSetting> {
         match (self.format == NotificationFormat::Json, &self.signing_key_file) {
             (true, None) => Err(InvalidSetting::new(
-                SIGNING_KEY,
+                SIGNING_KEY_SETTING,
                 "is required for the format `json`",
             )),
             (false, Some(_)) => Err(InvalidSetting::new(
-                SIGNING_KEY,
+                SIGNING_KEY_SETTING,
                 "is allowed only with the format `json`, because messages in other formats are not signed",
             )),
             _ => {
@@ -82,12 +82,12 @@ impl Notifications {
 
     /// Reads the webhook's files. Errors quote neither their contents nor their paths.
     pub(crate) fn read_secrets(&self) -> Result<WebhookSecrets, InvalidSetting> {
-        let url = read_line(URL_KEY, &self.url_file)?;
+        let url = read_line(URL_SETTING, &self.url_file)?;
         let is_https = Url::parse(url.expose()).is_ok_and(|url| url.scheme() == "https");
         // Also reject whitespace, because the URL parser would silently join several lines.
         if !is_https || url.expose().contains(char::is_whitespace) {
             return Err(InvalidSetting::new(
-                URL_KEY,
+                URL_SETTING,
                 "the file must contain one https URL",
             ));
         }
@@ -96,21 +96,21 @@ impl Notifications {
     }
 }
 
-fn read_line(key: &str, file: &File) -> Result<Token, InvalidSetting> {
+fn read_line(setting: &str, file: &File) -> Result<Token, InvalidSetting> {
     let mut file = file.clone();
-    file.read(Path::new(""), FileKind::Secret).map_err(at_key(key))?;
+    file.read(Path::new(""), FileKind::Secret).map_err(at_key(setting))?;
     Ok(Token::new(
         file.text.trim_start_matches('\u{feff}').trim().to_owned(),
     ))
 }
 
 fn read_signing_key(file: &File) -> Result<hmac::Key, InvalidSetting> {
-    let line = read_line(SIGNING_KEY, file)?;
+    let line = read_line(SIGNING_KEY_SETTING, file)?;
     let encoded = line.expose().trim_start_matches("whsec_");
     match BASE64.decode(encoded.as_bytes()).map(Zeroizing::new) {
         Ok(key) if key.len() >= MIN_KEY_BYTES => Ok(hmac::Key::new(hmac::HMAC_SHA256, &key)),
         _ => Err(InvalidSetting::new(
-            SIGNING_KEY,
+            SIGNING_KEY_SETTING,
             format!(
                 "the file must contain one line of base64 that encodes at least {MIN_KEY_BYTES} bytes: `openssl rand -base64 32` \
                  generates one"
@@ -134,7 +134,7 @@ mod tests {
         from_value::<Notifications>(section).unwrap().build(directory)
     }
 
-    fn read(url: &str, key: &str, mode: u32) -> Result<WebhookSecrets, InvalidSetting> {
+    fn read_secrets(url: &str, key: &str, mode: u32) -> Result<WebhookSecrets, InvalidSetting> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [("url", url), ("key", key)] {
             fs::write(dir.path().join(name), text).unwrap();
@@ -152,7 +152,7 @@ mod tests {
         ] {
             assert_eq!(
                 build(section, Path::new("")).unwrap_err().key.unwrap(),
-                SIGNING_KEY
+                SIGNING_KEY_SETTING
             );
         }
     }
@@ -161,7 +161,7 @@ mod tests {
     fn ignores_bom_line_ending_and_key_prefix() {
         let key = BASE64.encode(&[7; MIN_KEY_BYTES]);
         for key in [format!("{key}\n"), format!("whsec_{key}")] {
-            let secrets = read(&format!("\u{feff}{URL}\r\n"), &key, 0o640).unwrap();
+            let secrets = read_secrets(&format!("\u{feff}{URL}\r\n"), &key, 0o640).unwrap();
             assert_eq!(secrets.url.expose(), URL);
         }
     }
@@ -169,16 +169,16 @@ mod tests {
     #[test]
     fn rejects_invalid_secrets_without_quoting_them() {
         let key = BASE64.encode(&[7; MIN_KEY_BYTES]);
-        let pasted = build(json!({"format": "slack", "urlFile": URL}), Path::new(""));
+        let url_as_path = build(json!({"format": "slack", "urlFile": URL}), Path::new(""));
         for (result, expected) in [
-            (pasted.unwrap().read_secrets(), URL_KEY),
-            (read("http://chat.test/s3cret", &key, 0o600), URL_KEY),
-            (read("chat.test/s3cret", &key, 0o600), URL_KEY),
-            (read(&format!("{URL}\n{URL}"), &key, 0o600), URL_KEY),
-            (read("", &key, 0o600), URL_KEY),
-            (read(URL, &key, 0o644), URL_KEY),
-            (read(URL, "s3cret!", 0o600), SIGNING_KEY),
-            (read(URL, "s3cretAA", 0o600), SIGNING_KEY),
+            (url_as_path.unwrap().read_secrets(), URL_SETTING),
+            (read_secrets("http://chat.test/s3cret", &key, 0o600), URL_SETTING),
+            (read_secrets("chat.test/s3cret", &key, 0o600), URL_SETTING),
+            (read_secrets(&format!("{URL}\n{URL}"), &key, 0o600), URL_SETTING),
+            (read_secrets("", &key, 0o600), URL_SETTING),
+            (read_secrets(URL, &key, 0o644), URL_SETTING),
+            (read_secrets(URL, "s3cret!", 0o600), SIGNING_KEY_SETTING),
+            (read_secrets(URL, "s3cretAA", 0o600), SIGNING_KEY_SETTING),
         ] {
             let error = result.err().unwrap();
             assert!(!error.reason.contains("s3cret"), "{error}");

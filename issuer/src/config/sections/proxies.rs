@@ -51,10 +51,10 @@ fn trusted_proxies<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Trusted
 }
 
 fn network<'de, D: Deserializer<'de>>(deserializer: D) -> Result<IpNet, D::Error> {
-    let form = "a proxy's IP address or a CIDR range such as 10.0.0.0/16, but not /0, which would let any client choose its address";
-    values::read(deserializer, form, |text| {
-        let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
-        let network = text.parse().ok().or_else(single)?;
+    let expected = "a proxy's IP address or a CIDR range such as 10.0.0.0/16, but not /0, which would let any client choose its address";
+    values::parse_string(deserializer, expected, |text| {
+        let single_address = || text.parse::<IpAddr>().ok().map(IpNet::from);
+        let network = text.parse().ok().or_else(single_address)?;
         // Reject IPv4-mapped IPv6 ranges. They would never match, because such peer addresses are converted to IPv4 before the comparison.
         let is_canonical = network.addr() == network.addr().to_canonical();
         (network.prefix_len() > 0 && is_canonical).then_some(network)

@@ -68,7 +68,7 @@ pub struct Recording {
 impl Recording {
     /// Whether this user's shells in `namespace` are recorded. If `namespace` is `None`, returns whether they are recorded in at least one
     /// namespace.
-    pub(crate) fn applies(&self, credential: &GatewayCredential, namespace: Option<&str>) -> bool {
+    pub(crate) fn applies_to(&self, credential: &GatewayCredential, namespace: Option<&str>) -> bool {
         self.only.as_ref().is_none_or(|only| {
             only.sudo && credential.elevation().is_some()
                 || only.break_glass && credential.emergency.is_some()
@@ -137,8 +137,8 @@ impl Only {
             ));
         }
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        let is_name = |name: &str| (1..=63).contains(&name.len()) && name.bytes().all(is_allowed);
-        match self.namespaces.iter().find(|name| !is_name(name)) {
+        let is_namespace_name = |name: &str| (1..=63).contains(&name.len()) && name.bytes().all(is_allowed);
+        match self.namespaces.iter().find(|name| !is_namespace_name(name)) {
             Some(name) => Err(InvalidSetting::new(
                 "recording.only.namespaces",
                 format!("{name:?} is not the name of a namespace"),
@@ -190,8 +190,8 @@ mod tests {
             assert!(error.starts_with(&format!("recording.{key}")), "{error}");
             assert!(!error.contains("AGE-SECRET-KEY"));
         }
-        let direct = build("maxSize", json!("1Gi"), false).unwrap_err();
-        assert_eq!(direct.key.unwrap(), "recording");
+        let without_gateway = build("maxSize", json!("1Gi"), false).unwrap_err();
+        assert_eq!(without_gateway.key.unwrap(), "recording");
         assert_eq!(build("maxSize", json!("1Gi"), true).unwrap().max_size, 1 << 30);
     }
 }

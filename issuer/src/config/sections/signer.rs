@@ -172,14 +172,14 @@ impl SignerConfig {
     /// Returns the certificate file's path, the PEM for each key in it, and the index of the signing key.
     pub(crate) fn certificates(&self) -> (&Path, Vec<String>, usize) {
         let File { path, text } = &self.certificates;
-        let parts: Vec<_> = text.split(KEY_HEADER_PREFIX).collect();
-        let own = self
+        let sections: Vec<_> = text.split(KEY_HEADER_PREFIX).collect();
+        let current_index = self
             .external_key()
-            .and_then(|(name, _)| parts.iter().rposition(|part| part.lines().next() == Some(&name)));
-        let pems = parts
+            .and_then(|(name, _)| sections.iter().rposition(|section| section.lines().next() == Some(&name)));
+        let pems = sections
             .iter()
-            .map(|part| pki::extract_certificates(part.as_bytes()).unwrap_or_default());
-        (path, pems.collect(), own.unwrap_or(0))
+            .map(|section| pki::extract_certificates(section.as_bytes()).unwrap_or_default());
+        (path, pems.collect(), current_index.unwrap_or(0))
     }
 
     pub(in crate::config) fn build(
@@ -188,20 +188,20 @@ impl SignerConfig {
         now: i64,
     ) -> Result<signer::Signer, InvalidSetting> {
         if let Key::File(key) = &self.key {
-            let own = self.certificates.text.split(KEY_HEADER_PREFIX).next();
-            return signer::Signer::from_pem(own.unwrap_or_default(), &key.text, now)
+            let ca_pem = self.certificates.text.split(KEY_HEADER_PREFIX).next();
+            return signer::Signer::from_pem(ca_pem.unwrap_or_default(), &key.text, now)
                 .map_err(at_key("signer.file"));
         }
         let service = self.service(directory)?.expect("the key is not in a file");
-        let (_, pems, own) = self.certificates();
-        let ca = CaCertificate::from_pem(&pems[own], now).map_err(at_key("signer"))?;
+        let (_, pems, current_index) = self.certificates();
+        let ca = CaCertificate::from_pem(&pems[current_index], now).map_err(at_key("signer"))?;
         Ok(signer::Signer::remote(ca, service))
     }
 
     /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
-    /// time after a switch. Tokens that only the marker key's MAC protects are accepted for as long as a file-based CA key is trusted.
+    /// time after a switch. Tokens that are protected only by an HMAC are accepted for as long as a file-based CA key is trusted.
     pub(in crate::config) fn trust(&self, ttl: Duration, now: i64) -> Result<TrustedKeys, InvalidSetting> {
-        let switched = self.switched_at.as_deref().map(|text| {
+        let switched_at = self.switched_at.as_deref().map(|text| {
             let time = parse_rfc3339(text).filter(|time| *time < now + 24 * 3600);
             time.ok_or_else(|| {
                 InvalidSetting::new(
@@ -210,34 +210,34 @@ impl SignerConfig {
                 )
             })
         });
-        let previous_until = switched.transpose()?.map_or(0, |time| {
+        let previous_until = switched_at.transpose()?.map_or(0, |time| {
             (time + ROLLOUT_TIMEOUT).saturating_add_unsigned(ttl.as_secs())
         });
-        let (_, pems, own) = self.certificates();
-        let trusted = pems
+        let (_, pems, current_index) = self.certificates();
+        let trusted_pems = pems
             .iter()
             .enumerate()
-            .skip(own.saturating_sub(1))
+            .skip(current_index.saturating_sub(1))
             .filter(|(_, pem)| !pem.is_empty());
-        let ca_keys = trusted.flat_map(|(position, pem)| {
+        let ca_keys = trusted_pems.flat_map(|(index, pem)| {
             let mut chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
             // The first section is for file-based keys, and lists several CAs during a rotation. In a key service's section, only the first
             // certificate belongs to that key.
-            if position > 0 {
+            if index > 0 {
                 chain.truncate(1);
             }
-            chain.into_iter().filter_map(move |one| {
-                let one = one.tbs_certificate();
-                let until = match position.cmp(&own) {
+            chain.into_iter().filter_map(move |certificate| {
+                let certificate = certificate.tbs_certificate();
+                let expiry = match index.cmp(&current_index) {
                     Ordering::Less => previous_until,
                     Ordering::Equal => TrustedKeys::ALWAYS,
                     Ordering::Greater => NEXT_KEY_MAX_AGE
-                        .saturating_add_unsigned(one.validity().not_before.to_unix_duration().as_secs()),
+                        .saturating_add_unsigned(certificate.validity().not_before.to_unix_duration().as_secs()),
                 };
-                Some((one.subject_public_key_info().to_der().ok()?, until))
+                Some((certificate.subject_public_key_info().to_der().ok()?, expiry))
             })
         });
-        let mac_until = match own {
+        let mac_until = match current_index {
             _ if matches!(self.key, Key::File(_)) => TrustedKeys::ALWAYS,
             0 | 1 => previous_until,
             _ => 0,
@@ -263,10 +263,10 @@ mod tests {
         let section =
             json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}, "switchedAt": switched_at});
         let mut signer: SignerConfig = serde_json::from_value(section).unwrap();
-        let parts = [String::new(), key_header("agent a"), key_header("agent b")];
-        let parts =
-            parts.map(|heading| format!("{heading}\r\n{}", pki::generate_ca("ca", &[], NOW).unwrap().pem()));
-        signer.files()[0].1.text = parts.concat().into();
+        let sections = [String::new(), key_header("agent a"), key_header("agent b")];
+        let sections =
+            sections.map(|header| format!("{header}\r\n{}", pki::generate_ca("ca", &[], NOW).unwrap().pem()));
+        signer.files()[0].1.text = sections.concat().into();
         let trust = signer.trust(Duration::from_mins(10), NOW)?;
         Ok((
             trust.mac_tokens_until,
@@ -276,11 +276,11 @@ mod tests {
 
     #[test]
     fn trusts_previous_key_briefly_after_switch() {
-        let (now, soon, always) = (Some("2026-09-21T14:13:20Z"), NOW + 900, TrustedKeys::ALWAYS);
+        let (now, grace_end, always) = (Some("2026-09-21T14:13:20Z"), NOW + 900, TrustedKeys::ALWAYS);
         let tomorrow = pki::ten_years(NOW).0 + NEXT_KEY_MAX_AGE;
         assert_eq!(trusted_until("a", None), Ok((0, vec![0, always, tomorrow])));
-        assert_eq!(trusted_until("a", now), Ok((soon, vec![soon, always, tomorrow])));
-        assert_eq!(trusted_until("b", now), Ok((0, vec![soon, always])));
+        assert_eq!(trusted_until("a", now), Ok((grace_end, vec![grace_end, always, tomorrow])));
+        assert_eq!(trusted_until("b", now), Ok((0, vec![grace_end, always])));
         assert_eq!(
             trusted_until("a", Some("2062-09-21T14:13:20Z"))
                 .unwrap_err()
@@ -308,13 +308,13 @@ mod tests {
 
     #[test]
     fn key_service_change_requires_restart() {
-        let file = |key: &str| parse(&json!({"file": {"certificate": "ca.crt", "key": key}})).unwrap();
-        let agent = |key: &str| {
+        let file_signer = |key: &str| parse(&json!({"file": {"certificate": "ca.crt", "key": key}})).unwrap();
+        let agent_signer = |key: &str| {
             parse(&json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}})).unwrap()
         };
-        assert!(file("a").has_same_service(&file("b")));
-        assert!(agent("a").has_same_service(&agent("a")));
-        assert!(!agent("a").has_same_service(&agent("b")));
-        assert!(!file("a").has_same_service(&agent("a")));
+        assert!(file_signer("a").has_same_service(&file_signer("b")));
+        assert!(agent_signer("a").has_same_service(&agent_signer("a")));
+        assert!(!agent_signer("a").has_same_service(&agent_signer("b")));
+        assert!(!file_signer("a").has_same_service(&agent_signer("a")));
     }
 }

@@ -16,7 +16,7 @@ const HOUR: i64 = 3600;
 #[serde(deny_unknown_fields)]
 pub struct SudoRole {
     /// The role's name: 1 to 63 of the characters a-z, 0-9 and `-`. It grants the group `gatepass:sudo:NAME`, which you bind to RBAC roles.
-    #[serde(deserialize_with = "values::role")]
+    #[serde(deserialize_with = "values::role_name")]
     role: String,
     /// The groups whose members may request the role, including any group prefix.
     #[serde(rename = "for", deserialize_with = "values::unique_strings")]
@@ -29,7 +29,7 @@ pub struct SudoRole {
     #[serde(default)]
     login: SudoLogin,
     /// The approvals that a request needs. By default, no approval is needed.
-    #[serde(default, deserialize_with = "values::not_empty")]
+    #[serde(default, deserialize_with = "values::not_null")]
     approval: Option<SudoApproval>,
 }
 
@@ -45,7 +45,7 @@ struct SudoLogin {
     /// The maximum time since the requester last authenticated at the provider, from 0s to 1h. Defaults to 5m. Approvers must authenticate
     /// again regardless of this duration. `off` is for providers that send no `auth_time`. It skips re-authentication for requesters and
     /// approvers, so single sign-on can complete their logins without any interaction.
-    #[serde(deserialize_with = "values::unless_off")]
+    #[serde(deserialize_with = "values::none_if_off")]
     max_age: Option<BoundedDuration<0, HOUR>>,
 }
 
@@ -94,8 +94,8 @@ pub(in crate::config) fn roles(sections: &[SudoRole], has_gateway: bool) -> Resu
 
 impl SudoRole {
     fn build(&self, key: &str) -> Result<Role, InvalidSetting> {
-        let seconds =
-            |time: Duration| u32::try_from(time.as_secs()).expect("the duration is at most an hour");
+        let to_seconds =
+            |duration: Duration| u32::try_from(duration.as_secs()).expect("the duration is at most an hour");
         let approval = self.approval.as_ref().map(|approval| Approval {
             by: approval.by.clone(),
             count: approval.count.unwrap_or(1),
@@ -113,11 +113,11 @@ impl SudoRole {
         Ok(Role {
             name: self.role.clone(),
             eligible_groups: self.eligible_groups.clone(),
-            max_seconds: seconds(self.longest.map_or(Duration::from_mins(30), |longest| longest.0)),
+            max_seconds: to_seconds(self.longest.map_or(Duration::from_mins(30), |longest| longest.0)),
             reason: reason.map_err(at_key(format!("{key}.reason")))?,
             login: StepUpRule {
                 acr: self.login.acr.clone(),
-                max_age: self.login.max_age.map(|age| seconds(age.0)),
+                max_age: self.login.max_age.map(|age| to_seconds(age.0)),
             },
             approval: approval.unwrap_or_default(),
         })
@@ -129,14 +129,14 @@ mod tests {
     use super::*;
     use crate::config::Configuration;
 
-    fn read(section: &str, has_gateway: bool) -> Result<Roles, InvalidSetting> {
+    fn parse_roles(section: &str, has_gateway: bool) -> Result<Roles, InvalidSetting> {
         let text = format!("{}\nsudo: [{section}]", include_str!("../tests/first.yaml"));
         roles(&Configuration::parse_without_files(&text)?.sudo, has_gateway)
     }
 
     #[test]
     fn rejects_invalid_role_settings() {
-        for (more, expected) in [
+        for (setting, expected) in [
             (
                 "approval: ",
                 "sudo[0].approval: invalid type: null, expected the approvers",
@@ -161,13 +161,13 @@ mod tests {
             ),
             ("}, {role: Admin, for: [ops]", "a-z 0-9 -"),
         ] {
-            let problem = read(&format!("{{role: admin, for: [dev], {more}}}"), true)
+            let problem = parse_roles(&format!("{{role: admin, for: [dev], {setting}}}"), true)
                 .unwrap_err()
                 .to_string();
             assert!(problem.contains(expected), "{problem}");
         }
         assert!(
-            read("{role: admin, for: [dev]}", false)
+            parse_roles("{role: admin, for: [dev]}", false)
                 .unwrap_err()
                 .to_string()
                 .contains("requires `gateway`")
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn requests_acr_through_claims_for_entra() {
-        let roles = read(
+        let roles = parse_roles(
             "{role: admin, for: [dev], login: {acr: [2, gold], maxAge: off}}",
             true,
         )

@@ -39,15 +39,15 @@ impl WebSection {
         authenticators: &[JwtAuthenticator],
         directory: &Path,
     ) -> Result<(BrowserAuth, Web), InvalidSetting> {
-        let is_named = |authenticator: &JwtAuthenticator| {
+        let is_selected = |authenticator: &JwtAuthenticator| {
             self.identity_provider
                 .as_ref()
                 .is_none_or(|url| *url == authenticator.idp.issuer)
         };
-        let found = authenticators
+        let browser_client = authenticators
             .iter()
             .enumerate()
-            .filter(|(_, authenticator)| is_named(authenticator))
+            .filter(|(_, authenticator)| is_selected(authenticator))
             .find_map(|(position, authenticator)| {
                 let client = authenticator
                     .idp
@@ -56,7 +56,7 @@ impl WebSection {
                     .find(|client| client.flows.contains(&Flow::Browser))?;
                 Some((position, authenticator.clone(), client.clone()))
             });
-        let (provider, mut authenticator, mut client) = found.ok_or_else(|| {
+        let (provider, mut authenticator, mut client) = browser_client.ok_or_else(|| {
             InvalidSetting::new(
                 "web.identityProvider",
                 "no matching identity provider in authentication.jwt has a client with the `browser` flow",

@@ -19,21 +19,21 @@ fn load(fixture: &Fixture, change: impl FnOnce(&mut Value)) -> Result<RuntimeCon
 fn clients_get_public_ca_and_replicas_backend_ca() {
     let fixture = Fixture::new();
     let path = |name| fixture.dir.path().join(name);
-    let backend = std::fs::read_to_string(path("serving-ca.crt")).unwrap();
-    let public = pki::generate_ca("public", &[], NOW).unwrap().pem();
-    std::fs::write(path("public.crt"), &public).unwrap();
-    for (file, expected) in [(None, None), (Some("public.crt"), Some(public))] {
+    let backend_ca = std::fs::read_to_string(path("serving-ca.crt")).unwrap();
+    let public_ca = pki::generate_ca("public", &[], NOW).unwrap().pem();
+    std::fs::write(path("public.crt"), &public_ca).unwrap();
+    for (file, expected) in [(None, None), (Some("public.crt"), Some(public_ca))] {
         let change =
             |config: &mut Value| config["listen"]["terminatingProxy"]["publicAuthority"] = json!(file);
         let cluster = load(&fixture, change).unwrap().cluster;
         assert_eq!(cluster.issuer_ca, expected);
         assert_eq!(cluster.api_server.unwrap().certificate_authority, expected);
-        assert_eq!(cluster.replicas.ca.as_ref(), Some(&backend));
+        assert_eq!(cluster.replicas.ca.as_ref(), Some(&backend_ca));
     }
 }
 
 #[test]
-fn replicas_use_a_name_of_the_backend_certificate() {
+fn replica_server_name_matches_backend_certificate() {
     let fixture = Fixture::new();
     for (names, expected) in [
         (&["other.test", "*.example.com"][..], "gatepass.example.com"),
@@ -54,7 +54,7 @@ fn replicas_use_a_name_of_the_backend_certificate() {
 }
 
 #[test]
-fn dashboard_needs_no_own_certificate_behind_proxy() {
+fn dashboard_behind_proxy_needs_no_tls_certificate() {
     let loaded = load(&Fixture::new(), |config| {
         assert!(config["listen"]["tls"]["certificate"].is_null());
         config["web"] = json!({});

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The memory, in bytes, that a shell with continuous output needs for its buffers.
-const SHELL_LEN: usize = 2 << 20;
+const BYTES_PER_SHELL: usize = 2 << 20;
 const MAX_SHELLS_PER_USER: usize = 32;
 /// This many shells use 400 MiB. The rest of the chart's default memory limit of 1 GiB is needed for connections.
 const MAX_SHELLS: usize = 200;
@@ -39,17 +39,17 @@ impl Budget {
     /// Reserves the maximum amount of memory that one shell can use for buffers.
     pub(crate) fn reserve(&self, username: &str) -> Result<Reservation, Limit> {
         let mut by_user = self.lock();
-        if by_user.get(username).copied().unwrap_or(0) + SHELL_LEN > MAX_SHELLS_PER_USER * SHELL_LEN {
+        if by_user.get(username).copied().unwrap_or(0) + BYTES_PER_SHELL > MAX_SHELLS_PER_USER * BYTES_PER_SHELL {
             return Err(Limit::User);
         }
-        if by_user.values().sum::<usize>() + SHELL_LEN > MAX_SHELLS * SHELL_LEN {
+        if by_user.values().sum::<usize>() + BYTES_PER_SHELL > MAX_SHELLS * BYTES_PER_SHELL {
             return Err(Limit::Replica);
         }
-        *by_user.entry(username.to_owned()).or_default() += SHELL_LEN;
+        *by_user.entry(username.to_owned()).or_default() += BYTES_PER_SHELL;
         Ok(Reservation {
             budget: self.clone(),
             username: username.to_owned(),
-            len: SHELL_LEN,
+            len: BYTES_PER_SHELL,
         })
     }
 
@@ -86,18 +86,18 @@ mod tests {
     #[test]
     fn limits_each_user_and_the_replica() {
         let budget = Budget::default();
-        let mut open: Vec<_> = (0..MAX_SHELLS_PER_USER)
+        let mut reservations: Vec<_> = (0..MAX_SHELLS_PER_USER)
             .map(|_| budget.reserve("alice").unwrap())
             .collect();
         assert_eq!(budget.reserve("alice").err(), Some(Limit::User));
-        open.extend((MAX_SHELLS_PER_USER..MAX_SHELLS).map(|user| budget.reserve(&user.to_string()).unwrap()));
+        reservations.extend((MAX_SHELLS_PER_USER..MAX_SHELLS).map(|user| budget.reserve(&user.to_string()).unwrap()));
         assert_eq!(budget.reserve("bob").err(), Some(Limit::Replica));
-        open[0].shrink_to(usize::MAX);
-        open[0].shrink_to(SHELL_LEN / 2);
+        reservations[0].shrink_to(usize::MAX);
+        reservations[0].shrink_to(BYTES_PER_SHELL / 2);
         assert!(budget.reserve("alice").is_err());
-        open[1].shrink_to(SHELL_LEN / 2);
+        reservations[1].shrink_to(BYTES_PER_SHELL / 2);
         assert!(budget.reserve("alice").is_ok());
-        drop(open);
+        drop(reservations);
         assert!(budget.lock().is_empty());
     }
 }

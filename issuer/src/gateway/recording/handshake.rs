@@ -20,7 +20,7 @@ use crate::gateway::{headers, upstream_failure};
 use crate::kubernetes::api_server::ApiServer;
 
 /// `v5.channel.k8s.io`, the WebSocket subprotocol that kubectl uses.
-const V5: &str = PROTOCOLS[0];
+const V5_PROTOCOL: &str = PROTOCOLS[0];
 /// The maximum size of an object in etcd, with room for its larger JSON form.
 const MAX_POD_LEN: usize = 4 << 20;
 const MAX_ERROR_LEN: usize = 16 << 10;
@@ -36,7 +36,7 @@ pub(super) async fn preflight(
     uri: Uri,
     caller: &Caller<'_>,
 ) -> Result<bool, Rejection> {
-    let status = send(api_server, method, uri, caller).await?.status();
+    let status = send_as_caller(api_server, method, uri, caller).await?.status();
     Ok(status.as_u16() <= StatusCode::BAD_REQUEST.as_u16())
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn has_tty(
     let Ok(uri) = format!("/api/v1/namespaces/{namespace}/pods/{name}").parse() else {
         return Ok(false);
     };
-    let response = send(api_server, Method::GET, uri, caller).await?;
+    let response = send_as_caller(api_server, Method::GET, uri, caller).await?;
     let pod = to_bytes(response.into_body(), MAX_POD_LEN)
         .await
         .unwrap_or_default();
@@ -59,11 +59,11 @@ pub(super) async fn has_tty(
     let lists =
         ["containers", "initContainers", "ephemeralContainers"].map(|list| pod["spec"][list].as_array());
     let mut containers = lists.into_iter().flatten().flatten();
-    let container = containers.find(|one| shell.container.as_ref().is_none_or(|name| one["name"] == *name));
+    let container = containers.find(|container| shell.container.as_ref().is_none_or(|name| container["name"] == *name));
     Ok(container.is_some_and(|container| container["tty"] == true))
 }
 
-async fn send(
+async fn send_as_caller(
     api_server: &ApiServer,
     method: Method,
     uri: Uri,
@@ -96,13 +96,13 @@ pub(super) fn restrict(request: &mut Request) -> bool {
     if !headers.contains_key(SEC_WEBSOCKET_PROTOCOL) {
         return true;
     }
-    let known: Vec<_> = protocols(headers)
+    let supported: Vec<_> = protocols(headers)
         .filter(|name| PROTOCOLS.contains(name))
         .collect();
-    let known = HeaderValue::try_from(known.join(", ")).expect("protocol names are ASCII");
-    let is_any_known = !known.is_empty();
-    headers.insert(SEC_WEBSOCKET_PROTOCOL, known);
-    is_any_known
+    let supported = HeaderValue::try_from(supported.join(", ")).expect("protocol names are ASCII");
+    let is_any_supported = !supported.is_empty();
+    headers.insert(SEC_WEBSOCKET_PROTOCOL, supported);
+    is_any_supported
 }
 
 /// Whether the server's response selects WebSocket without extensions, and with a subprotocol that the recorder can decode.
@@ -125,7 +125,7 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 /// accepts the handshake itself and reports the error on the status channel, as the API server does when it translates to SPDY. Otherwise
 /// kubectl would retry with SPDY, and show only the error that SPDY cannot be recorded.
 pub(super) fn accept_key(request: &HeaderMap) -> Option<HeaderValue> {
-    protocols(request).find(|name| *name == V5)?;
+    protocols(request).find(|name| *name == V5_PROTOCOL)?;
     headers::websocket_accept(request)
 }
 
@@ -133,7 +133,7 @@ pub(super) fn accept(key: HeaderValue) -> Response {
     let headers = [
         (CONNECTION, "upgrade"),
         (UPGRADE, "websocket"),
-        (SEC_WEBSOCKET_PROTOCOL, V5),
+        (SEC_WEBSOCKET_PROTOCOL, V5_PROTOCOL),
     ];
     (
         StatusCode::SWITCHING_PROTOCOLS,

@@ -32,12 +32,12 @@ const MIN_EVENT_LEN: usize = 32;
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 /// If a write takes longer than this, a `required` session is paused. A `bestEffort` session continues, and its recording has a gap while
 /// the buffer is full.
-const SLOW_WRITE_AGE: Duration = Duration::from_secs(3);
+const SLOW_WRITE_THRESHOLD: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long failed writes are retried after the shell has closed.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The memory, in bytes, that a closed session uses in addition to its header and events.
-const ENDED_SESSION_LEN: usize = 64 << 10;
+const ENDED_SESSION_OVERHEAD: usize = 64 << 10;
 /// The maximum memory use per byte of session data. Encoding turns one byte into at most eight, and the buffer may be half empty.
 const MAX_EXPANSION: usize = 16;
 
@@ -75,9 +75,9 @@ struct State {
     /// When the write of the current segment began, if one is in progress.
     writing_since: Option<Instant>,
     /// Why the shell must be closed.
-    stop: Option<Failure>,
+    stop_reason: Option<Failure>,
     /// The failures that were reported, so that each is reported once.
-    reported: Vec<Failure>,
+    reported_failures: Vec<Failure>,
     is_ended: bool,
     /// Held until the last segment is stored or discarded. `None` for break-glass sessions, which are exempt from the limits.
     reservation: Option<Reservation>,
@@ -122,12 +122,12 @@ impl Recorder {
         write_line(&mut buffers.plaintext, header);
         let header_len = buffers.plaintext.len();
         let refuse = |failure| shared.reporter.refuse(failure);
-        let mut unstored = Some(shared.encrypt(0, &mut buffers).await.map_err(refuse)?);
-        if let Some(segment) = unstored.take_if(|_| mode == RecordingMode::Required) {
+        let mut unstored_header = Some(shared.encrypt(0, &mut buffers).await.map_err(refuse)?);
+        if let Some(segment) = unstored_header.take_if(|_| mode == RecordingMode::Required) {
             shared.write(0, segment).await.map_err(refuse)?;
         }
-        shared.reporter.started();
-        tokio::spawn(Arc::clone(&shared).store_segments(unstored));
+        shared.reporter.report_start();
+        tokio::spawn(Arc::clone(&shared).store_segments(unstored_header));
         Ok(Self {
             shared,
             started: Instant::now(),
@@ -154,16 +154,16 @@ impl Recorder {
                 let is_slow = |state: &State| {
                     state
                         .writing_since
-                        .is_some_and(|since| since.elapsed() >= SLOW_WRITE_AGE)
+                        .is_some_and(|since| since.elapsed() >= SLOW_WRITE_THRESHOLD)
                 };
                 shared
-                    .until(|state| state.stop.is_some() || !state.is_full() && !is_slow(state))
+                    .wait_until(|state| state.stop_reason.is_some() || !state.is_full() && !is_slow(state))
                     .await;
             }
             RecordingMode::BestEffort => {
                 let since = shared.state.borrow().writing_since.unwrap_or_else(Instant::now);
-                let room = shared.until(|state| !state.is_full());
-                let _gap_follows = timeout_at(since + SLOW_WRITE_AGE, room).await;
+                let has_room = shared.wait_until(|state| !state.is_full());
+                let _timed_out = timeout_at(since + SLOW_WRITE_THRESHOLD, has_room).await;
             }
         }
     }
@@ -174,13 +174,13 @@ impl Recorder {
         let max_size = shared.settings.max_size;
         shared.state.send_if_modified(|state| {
             let was_empty = state.transcript.lines.is_empty();
-            let skips_because = match shared.mode {
+            let skip_reason = match shared.mode {
                 RecordingMode::BestEffort if state.size > max_size => Some(Failure::Size(max_size)),
                 RecordingMode::BestEffort if state.is_full() => Some(Failure::SlowStorage),
                 _ => None,
             };
             state.transcript.now = self.started.elapsed();
-            let decoded = decoder.decode(bytes, |channel, data| match skips_because {
+            let decoded = decoder.decode(bytes, |channel, data| match skip_reason {
                 _ if !self.is_recorded(side, channel) => {
                     if channel == Channel::Stdin {
                         state.transcript.unechoed_bytes += data.len() as u64;
@@ -204,7 +204,7 @@ impl Recorder {
                 Ok(()) => {}
             }
             // Wake waiting tasks only if one of their conditions may have changed, which is not the case for most keystrokes.
-            was_empty != state.transcript.lines.is_empty() || state.is_full() || state.stop.is_some()
+            was_empty != state.transcript.lines.is_empty() || state.is_full() || state.stop_reason.is_some()
         });
         result
     }
@@ -221,8 +221,8 @@ impl Recorder {
 
     /// Waits until the shell must be closed.
     pub(super) async fn stopped(&self) -> Failure {
-        self.shared.until(|state| state.stop.is_some()).await;
-        self.shared.state.borrow().stop.expect("a stop is final")
+        self.shared.wait_until(|state| state.stop_reason.is_some()).await;
+        self.shared.state.borrow().stop_reason.expect("the stop reason is never cleared")
     }
 
     pub(super) fn finish(mut self, exit_code: Option<i32>) {
@@ -246,7 +246,7 @@ impl Drop for Recorder {
             let error = self
                 .error
                 .take()
-                .or(state.stop.map(|failure| failure.to_string()));
+                .or(state.stop_reason.map(|failure| failure.to_string()));
             state.transcript.now = self.started.elapsed();
             state.transcript.end(self.exit_code, error);
             state.is_ended = true;
@@ -255,7 +255,7 @@ impl Drop for Recorder {
             let size = usize::try_from(state.size).unwrap_or(usize::MAX);
             let len = size
                 .saturating_mul(MAX_EXPANSION)
-                .saturating_add(ENDED_SESSION_LEN + self.header_len);
+                .saturating_add(ENDED_SESSION_OVERHEAD + self.header_len);
             if let Some(reservation) = &mut state.reservation {
                 reservation.shrink_to(len);
             }
@@ -264,25 +264,26 @@ impl Drop for Recorder {
 }
 
 impl Shared {
-    async fn until(&self, condition: impl FnMut(&State) -> bool) {
-        let _sender_is_alive = self.state.subscribe().wait_for(condition).await.is_ok();
+    async fn wait_until(&self, condition: impl FnMut(&State) -> bool) {
+        // The wait cannot fail, because `self` owns the sender.
+        let _is_ok = self.state.subscribe().wait_for(condition).await.is_ok();
     }
 
     /// Reports a failure once, and closes the shell in `required` mode. A stream that cannot be decoded is closed in both modes, because a
     /// client could otherwise send invalid frames to avoid being recorded.
     fn fail(&self, state: &mut State, failure: Failure) {
-        let closes = self.mode == RecordingMode::Required || matches!(failure, Failure::Frame(_));
-        if closes {
-            state.stop.get_or_insert(failure);
+        let closes_shell = self.mode == RecordingMode::Required || matches!(failure, Failure::Frame(_));
+        if closes_shell {
+            state.stop_reason.get_or_insert(failure);
         }
-        if !state.reported.contains(&failure) {
-            state.reported.push(failure);
-            let outcome = if closes {
+        if !state.reported_failures.contains(&failure) {
+            state.reported_failures.push(failure);
+            let outcome = if closes_shell {
                 Outcome::Closed
             } else {
                 Outcome::Continued
             };
-            self.reporter.failure(failure, outcome);
+            self.reporter.report_failure(failure, outcome);
         }
     }
 
@@ -309,7 +310,7 @@ impl Shared {
             }
         };
         let give_up = async {
-            self.until(|state| state.is_ended).await;
+            self.wait_until(|state| state.is_ended).await;
             sleep(RETRY_TIMEOUT).await;
             tracing::error!(
                 recording = %self.id,
@@ -324,17 +325,17 @@ impl Shared {
 
     /// Waits for the next segment and swaps it with `buffer`. Returns whether it is the last one.
     async fn next_segment(&self, buffer: &mut Vec<u8>) -> bool {
-        let mut waited = Duration::ZERO;
+        let mut buffered_for = Duration::ZERO;
         self.state.send_modify(|state| {
             // Shorten the flush interval if events were already buffered during the last write.
             let since = state.writing_since.take();
-            waited = since
+            buffered_for = since
                 .filter(|_| !state.transcript.lines.is_empty())
-                .map_or(waited, |since| since.elapsed());
+                .map_or(buffered_for, |since| since.elapsed());
         });
-        self.until(|state| !state.transcript.lines.is_empty()).await;
-        let is_due = self.until(|state| state.is_full() || state.is_ended);
-        let _is_due_either_way = timeout(FLUSH_INTERVAL.saturating_sub(waited), is_due).await;
+        self.wait_until(|state| !state.transcript.lines.is_empty()).await;
+        let segment_complete = self.wait_until(|state| state.is_full() || state.is_ended);
+        let _timed_out = timeout(FLUSH_INTERVAL.saturating_sub(buffered_for), segment_complete).await;
         let mut is_last = false;
         buffer.clear();
         self.state.send_modify(|state| {
@@ -367,7 +368,7 @@ impl Shared {
             .unwrap_or_else(|error| Err(error.into()));
         let (sha256, encrypted) = result.map_err(|error| Failure::storage(&error))?;
         *buffers = encrypted;
-        self.reporter.segment(&self.id, number, &sha256);
+        self.reporter.report_segment(&self.id, number, &sha256);
         Ok(buffers.ciphertext.clone())
     }
 

@@ -36,14 +36,14 @@ pub(super) async fn run(
             biased;
             _ = recorder.stopped() => {}
             // Ignore the result: whether the input was closed or failed, the server may still have output for the client.
-            _closed_or_failed = copy_input(&mut from_client, to_server, recorder, &client_has_sent) => {}
+            _result = copy_input(&mut from_client, to_server, recorder, &client_has_sent) => {}
         }
         drain(&mut from_client).await;
         Ok(())
     };
     let mut output = Output {
-        from: from_server,
-        to: to_client,
+        from_server,
+        to_client,
         recorder,
         decoder: Decoder::default(),
         buffer: vec![0; BUFFER_LEN],
@@ -51,51 +51,51 @@ pub(super) async fn run(
     let output = async {
         let mut result = Ok(());
         if let Some(notice) = notice {
-            let _is_shown_either_way = timeout(CLIENT_SETUP_TIMEOUT, client_has_sent.notified()).await;
-            result = output.notify(&notice).await;
+            let _timed_out = timeout(CLIENT_SETUP_TIMEOUT, client_has_sent.notified()).await;
+            result = output.show_notice(&notice).await;
         }
         if result.is_ok() {
             result = output.copy().await;
         }
         if result.is_err() {
-            let _ends_either_way = timeout(CLOSE_TIMEOUT, output.record_rest()).await;
+            let _timed_out = timeout(CLOSE_TIMEOUT, output.record_rest()).await;
         }
         result
     };
-    let _connection_is_gone = tokio::try_join!(input, output);
+    let _result = tokio::try_join!(input, output);
 }
 
 /// Reports why a shell could not be opened, on a connection that the gateway has accepted itself.
 pub(super) async fn report_error(client: impl AsyncRead + AsyncWrite, message: &str) {
     let (mut from_client, mut to_client) = split(client);
-    let _is_sent_either_way = timeout(CLIENT_SETUP_TIMEOUT, from_client.read_u8()).await;
-    if close(&mut to_client, message).await.is_ok() {
+    let _timed_out = timeout(CLIENT_SETUP_TIMEOUT, from_client.read_u8()).await;
+    if close_with_error(&mut to_client, message).await.is_ok() {
         drain(&mut from_client).await;
     }
 }
 
 async fn copy_input(
-    from: &mut (impl AsyncRead + Unpin),
-    mut to: impl AsyncWrite + Unpin,
+    from_client: &mut (impl AsyncRead + Unpin),
+    mut to_server: impl AsyncWrite + Unpin,
     recorder: &Recorder,
-    has_sent: &Notify,
+    client_has_sent: &Notify,
 ) -> io::Result<()> {
     let (mut decoder, mut buffer) = (Decoder::default(), vec![0; BUFFER_LEN]);
-    while let Ok(len @ 1..) = from.read(&mut buffer).await {
-        has_sent.notify_one();
+    while let Ok(len @ 1..) = from_client.read(&mut buffer).await {
+        client_has_sent.notify_one();
         recorder.ready().await;
         recorder
             .record(Side::Client, &mut decoder, &buffer[..len])
             .map_err(io::Error::other)?;
-        send(&mut to, &buffer[..len]).await?;
+        send(&mut to_server, &buffer[..len]).await?;
     }
-    to.shutdown().await
+    to_server.shutdown().await
 }
 
 /// Copies output from the server to the client.
 struct Output<'a, R, W> {
-    from: R,
-    to: W,
+    from_server: R,
+    to_client: W,
     recorder: &'a Recorder,
     decoder: Decoder,
     buffer: Vec<u8>,
@@ -103,7 +103,7 @@ struct Output<'a, R, W> {
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
     /// Shows a message in the user's terminal. The message is also recorded, so that the replay matches what the user saw.
-    async fn notify(&mut self, notice: &str) -> io::Result<()> {
+    async fn show_notice(&mut self, notice: &str) -> io::Result<()> {
         let frame = Channel::Stdout.frame(notice.as_bytes());
         self.buffer[..frame.len()].copy_from_slice(&frame);
         self.forward(frame.len()).await
@@ -114,10 +114,10 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
             let len = tokio::select! {
                 biased;
                 failure = self.recorder.stopped() => return timeout(CLOSE_TIMEOUT, self.stop(failure)).await?,
-                read = self.from.read(&mut self.buffer) => read?,
+                read = self.from_server.read(&mut self.buffer) => read?,
             };
             if len == 0 {
-                return self.to.shutdown().await;
+                return self.to_client.shutdown().await;
             }
             self.recorder.ready().await;
             self.forward(len).await?;
@@ -127,8 +127,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
     /// Records the remaining output after the client has disconnected. Otherwise, a user could keep a command's echo out of the recording
     /// by disconnecting right after typing it.
     async fn record_rest(&mut self) {
-        let rest = async {
-            while let Ok(len @ 1..) = self.from.read(&mut self.buffer).await {
+        let record_until_eof = async {
+            while let Ok(len @ 1..) = self.from_server.read(&mut self.buffer).await {
                 self.recorder.ready().await;
                 self.recorder
                     .record(Side::Server, &mut self.decoder, &self.buffer[..len])?;
@@ -138,7 +138,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
         tokio::select! {
             biased;
             _ = self.recorder.stopped() => {}
-            _ = rest => {}
+            _ = record_until_eof => {}
         }
     }
 
@@ -149,13 +149,13 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
                 return Err(io::Error::other(failure));
             }
             let len = self
-                .from
+                .from_server
                 .read_exact(&mut self.buffer[..missing.min(BUFFER_LEN)])
                 .await?;
             self.forward(len).await?;
         }
         let message = format!("Gatepass: the shell was closed because it must be recorded, but {failure}");
-        close(&mut self.to, &message).await
+        close_with_error(&mut self.to_client, &message).await
     }
 
     async fn forward(&mut self, len: usize) -> io::Result<()> {
@@ -163,17 +163,17 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
         self.recorder
             .record(Side::Server, &mut self.decoder, bytes)
             .map_err(io::Error::other)?;
-        send(&mut self.to, bytes).await
+        send(&mut self.to_client, bytes).await
     }
 }
 
-async fn send(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
-    to.write_all(bytes).await?;
-    to.flush().await
+async fn send(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    writer.write_all(bytes).await?;
+    writer.flush().await
 }
 
 /// Ends the stream with an error on the status channel, which clients display.
-async fn close(client: &mut (impl AsyncWrite + Unpin), message: &str) -> io::Result<()> {
+async fn close_with_error(client: &mut (impl AsyncWrite + Unpin), message: &str) -> io::Result<()> {
     let status = json!({"metadata": {}, "status": "Failure", "message": message});
     let status = Channel::Status.frame(status.to_string().as_bytes());
     send(client, &[&status[..], &CLOSE_FRAME].concat()).await?;
@@ -183,5 +183,5 @@ async fn close(client: &mut (impl AsyncWrite + Unpin), message: &str) -> io::Res
 /// Discards the client's remaining input. Closing a socket with unread data resets the connection, and the client could then miss the error
 /// message.
 async fn drain(client: &mut (impl AsyncRead + Unpin)) {
-    let _is_closed_either_way = timeout(CLOSE_TIMEOUT, copy(client, &mut sink())).await;
+    let _timed_out = timeout(CLOSE_TIMEOUT, copy(client, &mut sink())).await;
 }

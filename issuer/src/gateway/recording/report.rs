@@ -79,12 +79,12 @@ impl Reporter {
         (self.app.clock)()
     }
 
-    pub(super) fn started(&self) {
+    pub(super) fn report_start(&self) {
         self.app.metrics.recording_started();
     }
 
     /// Writes a segment's hash to the audit log. Call this before the segment is stored, so that every stored segment has a hash.
-    pub(super) fn segment(&self, id: &RecordingId, number: u32, sha256: &str) {
+    pub(super) fn report_segment(&self, id: &RecordingId, number: u32, sha256: &str) {
         let segment = RecordingSegment {
             recording: id.as_str(),
             number,
@@ -93,7 +93,7 @@ impl Reporter {
         self.audit(Event::RecordingSegment, GatewayDetails::Segment { segment });
     }
 
-    pub(super) fn failure(&self, failure: Failure, outcome: Outcome) {
+    pub(super) fn report_failure(&self, failure: Failure, outcome: Outcome) {
         let outcome = match outcome {
             Outcome::Refused => "refused",
             Outcome::Closed => "closed",
@@ -117,7 +117,7 @@ impl Reporter {
     }
 
     pub(super) fn refuse(&self, failure: Failure) -> Rejection {
-        self.failure(failure, Outcome::Refused);
+        self.report_failure(failure, Outcome::Refused);
         let message = format!("this shell must be recorded, but {failure}");
         match failure {
             Failure::Storage | Failure::Limit(Limit::Replica) => Rejection::unavailable(&message),

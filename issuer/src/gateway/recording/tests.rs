@@ -40,11 +40,11 @@ struct Fixture {
 
 impl Fixture {
     async fn new(mode: RecordingMode, max_size: &str, is_terminal: bool) -> Self {
-        Self::with(mode, max_size, is_terminal, None, None).await
+        Self::with_options(mode, max_size, is_terminal, None, None).await
     }
 
     /// If `storage` is given, the recorder writes to it instead of the fixture's in-memory `store`.
-    async fn with(
+    async fn with_options(
         mode: RecordingMode,
         max_size: &str,
         is_terminal: bool,
@@ -112,16 +112,16 @@ impl Fixture {
     }
 
     /// Sends a frame as the client, and checks that it arrives unchanged.
-    async fn send(&mut self, channel: Channel, data: &[u8]) {
-        pass(&mut self.client, &mut self.server, &channel.frame(data)).await;
+    async fn client_sends(&mut self, channel: Channel, data: &[u8]) {
+        assert_relayed(&mut self.client, &mut self.server, &channel.frame(data)).await;
     }
 
     /// Sends a frame as the server, and checks that it arrives unchanged.
-    async fn print(&mut self, channel: Channel, data: &[u8]) {
-        pass(&mut self.server, &mut self.client, &channel.frame(data)).await;
+    async fn server_sends(&mut self, channel: Channel, data: &[u8]) {
+        assert_relayed(&mut self.server, &mut self.client, &channel.frame(data)).await;
     }
 
-    async fn print_after_disconnect(&mut self, pieces: &[&str]) {
+    async fn disconnect_then_print(&mut self, pieces: &[&str]) {
         self.client = duplex(1).0;
         for piece in pieces {
             sleep(Duration::from_secs(1)).await;
@@ -135,16 +135,17 @@ impl Fixture {
     async fn run_to_end(&mut self, len: usize) -> (String, String) {
         let (frame, mut received) = (Channel::Stdout.frame(&[b'x'; 32 << 10]), Vec::new());
         let Self { client, server, .. } = self;
-        let print = async {
-            let _is_closed_early = server.write_all(&frame.repeat(len >> 15)).await;
-            let _is_closed_early = server.write_all(&CLOSE_FRAME).await;
+        let write = async {
+            // These writes fail if the gateway closes the shell early.
+            let _result = server.write_all(&frame.repeat(len >> 15)).await;
+            let _result = server.write_all(&CLOSE_FRAME).await;
             server.shutdown().await
         };
         let read = async {
             client.read_to_end(&mut received).await.unwrap();
             client.shutdown().await
         };
-        drop(timeout(HOUR, async { tokio::join!(print, read) }).await.unwrap());
+        drop(timeout(HOUR, async { tokio::join!(write, read) }).await.unwrap());
         assert!(received.ends_with(&CLOSE_FRAME));
         let (mut output, mut status) = (String::new(), String::new());
         let decoded = Decoder::default().decode(&received, |channel, data| match channel {
@@ -156,7 +157,7 @@ impl Fixture {
     }
 
     /// Sleeps for `wait`, and then returns the events in the stored segments.
-    async fn stored(&self, wait: Duration) -> Vec<Event> {
+    async fn stored_events(&self, wait: Duration) -> Vec<Event> {
         sleep(wait).await;
         let (storage, mut events) = (Storage::new(Arc::clone(&self.store) as _), Vec::new());
         for number in storage
@@ -187,13 +188,13 @@ impl Fixture {
             .filter(|line| line.starts_with("gatepass_recording_failures") && !line.ends_with(" 0"));
         let failures: Vec<_> = failures.collect();
         assert!(
-            matches!(failures[..], [only] if only.contains(outcome)),
+            matches!(failures[..], [line] if line.contains(outcome)),
             "{failures:?}"
         );
     }
 }
 
-async fn pass(from: &mut DuplexStream, to: &mut DuplexStream, frame: &[u8]) {
+async fn assert_relayed(from: &mut DuplexStream, to: &mut DuplexStream, frame: &[u8]) {
     from.write_all(frame).await.unwrap();
     let mut received = vec![0; frame.len()];
     timeout(HOUR, to.read_exact(&mut received))
@@ -203,7 +204,7 @@ async fn pass(from: &mut DuplexStream, to: &mut DuplexStream, frame: &[u8]) {
     assert_eq!(received, frame);
 }
 
-fn data(events: &[Event], kind: Kind) -> String {
+fn event_data(events: &[Event], kind: Kind) -> String {
     events
         .iter()
         .filter(|event| event.1 == kind)
@@ -211,54 +212,54 @@ fn data(events: &[Event], kind: Kind) -> String {
         .collect()
 }
 
-fn end(events: &[Event]) -> End {
-    serde_json::from_str(&data(events, Kind::End)).unwrap()
+fn end_event(events: &[Event]) -> End {
+    serde_json::from_str(&event_data(events, Kind::End)).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn records_terminal_output_but_not_keystrokes() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
-    shell.send(Channel::Resize, br#"{"Width":100,"Height":50}"#).await;
+    shell.client_sends(Channel::Resize, br#"{"Width":100,"Height":50}"#).await;
     let mut notice = Channel::Stdout.frame(b"recorded\r\n");
     shell.client.read_exact(&mut notice).await.unwrap();
-    shell.print(Channel::Stdout, b"Password \xe2\x82").await;
-    shell.send(Channel::Stdin, b"hunter2\r").await;
-    shell.send(Channel::Stdout, b"forged by the client").await;
-    shell.print(Channel::Stdout, b"\xac").await;
+    shell.server_sends(Channel::Stdout, b"Password \xe2\x82").await;
+    shell.client_sends(Channel::Stdin, b"hunter2\r").await;
+    shell.client_sends(Channel::Stdout, b"forged by the client").await;
+    shell.server_sends(Channel::Stdout, b"\xac").await;
 
-    let events = shell.stored(Duration::from_secs(3)).await;
-    assert_eq!(data(&events, Kind::Output), "recorded\r\nPassword €");
-    assert_eq!(data(&events, Kind::Resize), "100x50");
-    assert_eq!(data(&events, Kind::Input) + &data(&events, Kind::End), "");
+    let events = shell.stored_events(Duration::from_secs(3)).await;
+    assert_eq!(event_data(&events, Kind::Output), "recorded\r\nPassword €");
+    assert_eq!(event_data(&events, Kind::Resize), "100x50");
+    assert_eq!(event_data(&events, Kind::Input) + &event_data(&events, Kind::End), "");
 }
 
 #[tokio::test(start_paused = true)]
 async fn records_input_without_terminal_until_revoked() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
-    shell.send(Channel::Stdin, b"ls /x\n").await;
-    shell.print(Channel::Stderr, b"not found\n").await;
+    shell.client_sends(Channel::Stdin, b"ls /x\n").await;
+    shell.server_sends(Channel::Stderr, b"not found\n").await;
     // A revocation drops the relay.
     shell.relay.abort();
-    let events = shell.stored(Duration::from_millis(10)).await;
-    assert_eq!(data(&events, Kind::Input), "ls /x\n");
-    assert_eq!(data(&events, Kind::Output), "not found\n");
-    assert_eq!(end(&events), End::default());
+    let events = shell.stored_events(Duration::from_millis(10)).await;
+    assert_eq!(event_data(&events, Kind::Input), "ls /x\n");
+    assert_eq!(event_data(&events, Kind::Output), "not found\n");
+    assert_eq!(end_event(&events), End::default());
 }
 
 #[tokio::test(start_paused = true)]
 async fn disconnecting_does_not_hide_a_command() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
-    shell.send(Channel::Stdin, b"id\r").await;
-    shell.print_after_disconnect(&["id\r\n", "uid=0"]).await;
-    let output = data(&shell.stored(HOUR).await, Kind::Output);
+    shell.client_sends(Channel::Stdin, b"id\r").await;
+    shell.disconnect_then_print(&["id\r\n", "uid=0"]).await;
+    let output = event_data(&shell.stored_events(HOUR).await, Kind::Output);
     assert_eq!(output, "recorded\r\nid\r\nuid=0");
 
-    // If the container runtime drops the echo, a marker records that there was input.
+    // If the container runtime drops the echo, an asciicast marker records that there was input.
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
     sleep(Duration::from_secs(1)).await;
-    shell.send(Channel::Stdin, b"id\r").await;
-    shell.print_after_disconnect(&[]).await;
-    let markers = data(&shell.stored(HOUR).await, Kind::Marker);
+    shell.client_sends(Channel::Stdin, b"id\r").await;
+    shell.disconnect_then_print(&[]).await;
+    let markers = event_data(&shell.stored_events(HOUR).await, Kind::Marker);
     assert_eq!(markers, "3 bytes were typed after the last output");
 }
 
@@ -269,7 +270,7 @@ async fn slow_storage_slows_output_down_without_loss() {
         shell.delay_writes(Duration::from_secs(delay));
         let (output, status) = shell.run_to_end(2 * MIB).await;
         assert_eq!((output.len(), &*status), (2 * MIB, ""));
-        assert!(data(&shell.stored(HOUR).await, Kind::Output) == output);
+        assert!(event_data(&shell.stored_events(HOUR).await, Kind::Output) == output);
     }
 }
 
@@ -277,7 +278,7 @@ async fn slow_storage_slows_output_down_without_loss() {
 async fn required_shell_pauses_then_closes_when_storage_hangs() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Gi", false).await;
     shell.delay_writes(HOUR);
-    shell.send(Channel::Stdin, b"first").await;
+    shell.client_sends(Channel::Stdin, b"first").await;
     sleep(Duration::from_secs(6)).await;
     shell
         .client
@@ -295,9 +296,9 @@ async fn required_shell_pauses_then_closes_when_storage_hangs() {
     shell.assert_failed("closed");
 
     shell.delay_writes(Duration::ZERO);
-    let events = shell.stored(HOUR).await;
-    assert_eq!(data(&events, Kind::Input), "first");
-    assert_eq!(end(&events).error, Some(Failure::Storage.to_string()));
+    let events = shell.stored_events(HOUR).await;
+    assert_eq!(event_data(&events, Kind::Input), "first");
+    assert_eq!(end_event(&events).error, Some(Failure::Storage.to_string()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -311,10 +312,10 @@ async fn best_effort_shell_continues_and_marks_gap() {
     shell.assert_failed("continued");
 
     shell.delay_writes(Duration::ZERO);
-    let events = shell.stored(HOUR).await;
-    let unrecorded = end(&events).unrecorded_bytes as usize;
-    assert!(unrecorded > MIB && data(&events, Kind::Marker).starts_with("gap: "));
-    assert_eq!(data(&events, Kind::Output).len() + unrecorded, 3 * MIB);
+    let events = shell.stored_events(HOUR).await;
+    let unrecorded = end_event(&events).unrecorded_bytes as usize;
+    assert!(unrecorded > MIB && event_data(&events, Kind::Marker).starts_with("gap: "));
+    assert_eq!(event_data(&events, Kind::Output).len() + unrecorded, 3 * MIB);
 }
 
 #[tokio::test(start_paused = true)]
@@ -322,7 +323,7 @@ async fn size_limit_closes_required_shell() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
     let (output, status) = shell.run_to_end(2 * MIB).await;
     assert!(status.contains("recording.maxSize") && output.len() < MIB + (64 << 10));
-    assert!(data(&shell.stored(HOUR).await, Kind::Output) == output);
+    assert!(event_data(&shell.stored_events(HOUR).await, Kind::Output) == output);
     shell.assert_failed("closed");
 }
 
@@ -330,9 +331,9 @@ async fn size_limit_closes_required_shell() {
 async fn size_limit_leaves_gap_in_best_effort() {
     let mut shell = Fixture::new(RecordingMode::BestEffort, "1Mi", false).await;
     assert_eq!(shell.run_to_end(2 * MIB).await.0.len(), 2 * MIB);
-    let events = shell.stored(HOUR).await;
-    assert!(data(&events, Kind::Marker).contains("recording.maxSize"));
-    assert!(data(&events, Kind::Output).len() < MIB + (64 << 10));
+    let events = shell.stored_events(HOUR).await;
+    assert!(event_data(&events, Kind::Marker).contains("recording.maxSize"));
+    assert!(event_data(&events, Kind::Output).len() < MIB + (64 << 10));
     shell.assert_failed("continued");
 }
 
@@ -357,13 +358,13 @@ async fn undecodable_input_closes_shell_in_both_modes() {
 async fn ended_shell_reserves_only_unstored_data() {
     for (len, is_released) in [(0, true), (MIB, false)] {
         let budget = Budget::default();
-        let mut others: Vec<_> = std::iter::from_fn(|| budget.reserve("alice").ok())
+        let mut reservations: Vec<_> = std::iter::from_fn(|| budget.reserve("alice").ok())
             .take(1000)
             .collect();
-        let mut shell = Fixture::with(RecordingMode::BestEffort, "1Gi", false, None, others.pop()).await;
+        let mut shell = Fixture::with_options(RecordingMode::BestEffort, "1Gi", false, None, reservations.pop()).await;
         assert!(budget.reserve("alice").is_err());
         // Release half of one shell's memory, so that a new shell fits only if the closed shell releases at least as much.
-        others[0].shrink_to(MIB);
+        reservations[0].shrink_to(MIB);
         shell.delay_writes(HOUR);
         shell.run_to_end(len).await;
         sleep(Duration::from_secs(10)).await;

@@ -28,7 +28,7 @@ pub(super) struct Transcript {
     /// For each channel, the bytes of an incomplete UTF-8 character or resize message.
     partial: [Vec<u8>; 5],
     /// The number of bytes in the current gap, if there is one.
-    gap: Option<u64>,
+    gap_len: Option<u64>,
     unrecorded_bytes: u64,
     /// The number of bytes that were typed into the terminal since the last output.
     pub(super) unechoed_bytes: u64,
@@ -42,31 +42,31 @@ impl Transcript {
         }
         let mut bytes = take(&mut self.partial[channel as usize]);
         bytes.extend(data);
-        let used = match channel {
-            Channel::Resize => self.resize(&bytes),
+        let consumed = match channel {
+            Channel::Resize => self.record_resizes(&bytes),
             _ => {
-                let complete = bytes.len() - incomplete_len(&bytes);
-                self.text(channel, &bytes[..complete]);
-                complete
+                let complete_len = bytes.len() - incomplete_len(&bytes);
+                self.record_text(channel, &bytes[..complete_len]);
+                complete_len
             }
         };
-        self.partial[channel as usize] = bytes[used..].to_vec();
+        self.partial[channel as usize] = bytes[consumed..].to_vec();
     }
 
     /// Counts bytes that are not recorded. The start of a gap is marked immediately, in case its end is never written.
     pub(super) fn skip(&mut self, len: usize, reason: impl std::fmt::Display) {
-        if self.gap.is_none() {
+        if self.gap_len.is_none() {
             self.flush_partial();
-            self.event(Kind::Marker, format!("gap: {reason}"));
+            self.write_event(Kind::Marker, format!("gap: {reason}"));
         }
-        *self.gap.get_or_insert(0) += len as u64;
+        *self.gap_len.get_or_insert(0) += len as u64;
     }
 
     pub(super) fn end(&mut self, exit_code: Option<i32>, error: Option<String>) {
         self.flush_partial();
         self.end_gap();
         if let len @ 1.. = self.unechoed_bytes {
-            self.event(
+            self.write_event(
                 Kind::Marker,
                 format!("{len} bytes were typed after the last output"),
             );
@@ -76,56 +76,56 @@ impl Transcript {
             error,
             unrecorded_bytes: self.unrecorded_bytes,
         };
-        self.event(
+        self.write_event(
             Kind::End,
-            serde_json::to_string(&end).expect("an end is valid JSON"),
+            serde_json::to_string(&end).expect("`End` serializes to JSON"),
         );
     }
 
     fn end_gap(&mut self) {
-        if let Some(len) = self.gap.take() {
+        if let Some(len) = self.gap_len.take() {
             self.unrecorded_bytes += len;
-            self.event(Kind::Marker, format!("end of gap: {len} bytes were not recorded"));
+            self.write_event(Kind::Marker, format!("end of gap: {len} bytes were not recorded"));
         }
     }
 
     fn flush_partial(&mut self) {
         let partial = take(&mut self.partial);
         for channel in [Channel::Stdin, Channel::Stdout, Channel::Stderr] {
-            self.text(channel, &partial[channel as usize]);
+            self.record_text(channel, &partial[channel as usize]);
         }
     }
 
-    fn text(&mut self, channel: Channel, bytes: &[u8]) {
+    fn record_text(&mut self, channel: Channel, bytes: &[u8]) {
         if bytes.is_empty() {
             return;
         }
         if str::from_utf8(bytes).is_err() {
-            self.event(Kind::Bytes, BASE64.encode(bytes));
+            self.write_event(Kind::Bytes, BASE64.encode(bytes));
         }
         let kind = match channel {
             Channel::Stdin => Kind::Input,
             _ => Kind::Output,
         };
-        self.event(kind, String::from_utf8_lossy(bytes).into_owned());
+        self.write_event(kind, String::from_utf8_lossy(bytes).into_owned());
     }
 
     /// Records the complete resize messages in `bytes`. Returns the number of bytes that were consumed or discarded.
-    fn resize(&mut self, bytes: &[u8]) -> usize {
+    fn record_resizes(&mut self, bytes: &[u8]) -> usize {
         let mut sizes = serde_json::Deserializer::from_slice(bytes).into_iter();
         loop {
-            let used = sizes.byte_offset();
+            let consumed = sizes.byte_offset();
             match sizes.next() {
                 Some(Ok(TerminalSize { width, height })) => {
-                    self.event(Kind::Resize, format!("{width}x{height}"))
+                    self.write_event(Kind::Resize, format!("{width}x{height}"))
                 }
-                Some(Err(error)) if error.is_eof() && bytes.len() - used <= MAX_RESIZE_LEN => return used,
+                Some(Err(error)) if error.is_eof() && bytes.len() - consumed <= MAX_RESIZE_LEN => return consumed,
                 _ => return bytes.len(),
             }
         }
     }
 
-    fn event(&mut self, kind: Kind, data: String) {
+    fn write_event(&mut self, kind: Kind, data: String) {
         let seconds = self.now.as_micros() as f64 / 1e6;
         write_line(&mut self.lines, &Event(seconds, kind, data));
     }
@@ -133,12 +133,12 @@ impl Transcript {
 
 /// The length of the incomplete UTF-8 character at the end of `bytes`, if there is one.
 fn incomplete_len(bytes: &[u8]) -> usize {
-    let is_start_of_character = |tail: &[u8]| {
+    let is_incomplete_character = |tail: &[u8]| {
         str::from_utf8(tail).is_err_and(|error| error.valid_up_to() == 0 && error.error_len().is_none())
     };
     let mut lengths = 1..=bytes.len().min(3);
     lengths
-        .find(|len| is_start_of_character(&bytes[bytes.len() - len..]))
+        .find(|len| is_incomplete_character(&bytes[bytes.len() - len..]))
         .unwrap_or(0)
 }
 
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     /// Records `bytes` in pieces of the given sizes, and returns the events before the end.
-    fn events(channel: Channel, mut bytes: &[u8], sizes: &[usize]) -> Vec<Event> {
+    fn record_in_pieces(channel: Channel, mut bytes: &[u8], sizes: &[usize]) -> Vec<Event> {
         let mut transcript = Transcript::default();
         for size in sizes.iter().cycle() {
             let (piece, rest) = bytes.split_at(bytes.len().min(*size));
@@ -170,15 +170,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keeps_text_split_anywhere(text in any::<String>(), sizes in vec(1..6_usize, 1..8)) {
-            let events = events(Channel::Stdout, text.as_bytes(), &sizes);
+        fn preserves_text_across_splits(text in any::<String>(), sizes in vec(1..6_usize, 1..8)) {
+            let events = record_in_pieces(Channel::Stdout, text.as_bytes(), &sizes);
             prop_assert!(events.iter().all(|event| event.1 == Kind::Output));
             prop_assert_eq!(events.into_iter().map(|event| event.2).collect::<String>(), text);
         }
 
         #[test]
         fn keeps_binary_data_exactly(bytes in vec(any::<u8>(), 0..64), sizes in vec(1..6_usize, 1..8)) {
-            let (mut events, mut restored) = (events(Channel::Stdin, &bytes, &sizes).into_iter(), Vec::new());
+            let (mut events, mut restored) = (record_in_pieces(Channel::Stdin, &bytes, &sizes).into_iter(), Vec::new());
             while let Some(Event(_, kind, data)) = events.next() {
                 if kind == Kind::Bytes {
                     restored.extend(BASE64.decode(data.as_bytes()).unwrap());
@@ -191,15 +191,15 @@ mod tests {
         }
 
         #[test]
-        fn reads_resizes_split_anywhere(sizes in vec(1..70_usize, 1..8)) {
+        fn parses_resizes_across_splits(sizes in vec(1..70_usize, 1..8)) {
             let messages = b"{\"Width\":100,\"Height\":50}\n{\"height\":7,\"width\":9}";
-            let events = events(Channel::Resize, messages, &sizes);
+            let events = record_in_pieces(Channel::Resize, messages, &sizes);
             prop_assert_eq!(events.into_iter().map(|event| event.2).collect::<Vec<_>>(), ["100x50", "9x7"]);
         }
     }
 
     #[test]
-    fn does_not_buffer_endless_resize() {
+    fn discards_oversized_resize_message() {
         let mut transcript = Transcript::default();
         transcript.record(Channel::Resize, format!("{{\"{}", "a".repeat(1000)).as_bytes());
         assert!(transcript.partial.iter().all(Vec::is_empty));

@@ -22,7 +22,7 @@ const MAX_DELAY: Duration = Duration::from_millis(250);
 type Item = Option<Result<Frame<Bytes>, axum::Error>>;
 
 /// Whether the response to a request is a single object or list.
-pub(super) fn is_suitable(request: &Request) -> bool {
+pub(super) fn should_batch(request: &Request) -> bool {
     let (method, url) = (request.method().as_str(), request.uri());
     RequestInfo::parse(method, url.path(), url.query().unwrap_or_default()).returns_one_document()
 }
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     /// Returns a body that is pending before each piece, like the body of a response from hyper's client.
-    fn arriving(pieces: Vec<io::Result<Vec<u8>>>) -> Body {
+    fn chunked_body(pieces: Vec<io::Result<Vec<u8>>>) -> Body {
         Body::from_stream(stream::iter(pieces).then(|piece| async {
             yield_now().await;
             piece
@@ -120,7 +120,7 @@ mod tests {
             ("/logs/kube-apiserver.log", false),
         ] {
             let request = Request::get(url).body(Body::empty()).unwrap();
-            assert_eq!(is_suitable(&request), expected, "{url}");
+            assert_eq!(should_batch(&request), expected, "{url}");
         }
     }
 
@@ -128,27 +128,27 @@ mod tests {
     async fn joins_pieces_and_ends_without_delay() {
         let list: Vec<u8> = (0..=250).cycle().take(2 * BATCH_SIZE + 1).collect();
         let pieces = list.chunks(1024).map(|piece| Ok(piece.to_vec()));
-        let (mut body, began) = (batched(arriving(pieces.collect())), Instant::now());
+        let (mut body, started) = (batched(chunked_body(pieces.collect())), Instant::now());
         for expected in list.chunks(BATCH_SIZE) {
             assert!(!body.is_end_stream());
             assert!(next_data(&mut body).await == expected);
         }
         assert!(body.is_end_stream() && body.frame().await.is_none());
-        assert_eq!(began.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
     async fn sends_incomplete_batch_after_max_delay() {
         let piece = stream::iter([io::Result::Ok("piece")]).chain(stream::pending());
-        let (mut body, began) = (batched(Body::from_stream(piece)), Instant::now());
+        let (mut body, started) = (batched(Body::from_stream(piece)), Instant::now());
         let sent = tokio::time::timeout(2 * MAX_DELAY, next_data(&mut body)).await;
         assert_eq!(sent.unwrap(), "piece");
-        assert_eq!(began.elapsed(), MAX_DELAY);
+        assert_eq!(started.elapsed(), MAX_DELAY);
     }
 
     #[tokio::test(start_paused = true)]
     async fn reports_error_after_the_data() {
-        let mut body = batched(arriving(vec![
+        let mut body = batched(chunked_body(vec![
             Ok("start".into()),
             Err(io::Error::other("closed")),
         ]));
@@ -161,7 +161,7 @@ mod tests {
     async fn sends_trailers_after_the_data() {
         let trailers = async { Some(Ok(HeaderMap::new())) };
         let mut body = batched(Body::new(
-            arriving(vec![Ok("list".into())]).with_trailers(trailers),
+            chunked_body(vec![Ok("list".into())]).with_trailers(trailers),
         ));
         assert_eq!(next_data(&mut body).await, "list");
         assert!(body.frame().await.unwrap().unwrap().is_trailers());

@@ -39,7 +39,7 @@ const WINDOW: u32 = 256 * 1024;
 /// The largest window that HTTP/2 allows.
 const CONNECTION_WINDOW: u32 = u32::MAX / 2;
 /// The same response header limit as on HTTP/1.1 connections.
-const MAX_HEADER: u32 = super::MAX_BUFFER as u32;
+const MAX_HEADER_LEN: u32 = super::MAX_BUFFER_LEN as u32;
 const H2: &[u8] = b"h2";
 
 /// Marks a request that should use a shared connection.
@@ -52,19 +52,19 @@ pub(super) struct Http2Pool {
     tls: TlsConnector,
     url: Uri,
     /// The name in the API server's certificate.
-    name: ServerName<'static>,
+    server_name: ServerName<'static>,
     connect_timeout: Duration,
     /// Set to false once the peer declines HTTP/2, as some proxies do.
     supports_http2: AtomicBool,
     /// Locked while a connection is being opened, so that a burst of requests opens no more connections than it needs.
-    open: Mutex<Vec<Connection>>,
+    connections: Mutex<Vec<Connection>>,
 }
 
 /// A shared HTTP/2 connection. Each request holds a clone until its response ends.
 #[derive(Clone)]
 struct Connection {
     sender: SendRequest<Bytes>,
-    clones: Arc<()>,
+    ref_count: Arc<()>,
 }
 
 /// Copies the request head if the request may share a connection. Such a request is read-only and has no body, so it is safe to retry.
@@ -84,66 +84,66 @@ pub(super) fn replayable_head(request: &Request<Body>) -> Option<Request<()>> {
 /// Whether a header name is safe to send on a shared connection. h2 accepts some names that Go's server rejects, possibly by closing the
 /// whole connection. See `readMetaFrame` in golang.org/x/net/http2.
 fn is_plain(name: &HeaderName) -> bool {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.%".contains(letter);
-    name.as_str().chars().all(is_plain)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.%".contains(c);
+    name.as_str().chars().all(is_allowed)
 }
 
 impl Http2Pool {
-    pub(super) fn new(config: &Config, mut tls: ClientConfig, name: ServerName<'static>) -> Self {
+    pub(super) fn new(config: &Config, mut tls: ClientConfig, server_name: ServerName<'static>) -> Self {
         tls.alpn_protocols = vec![H2.into(), b"http/1.1".into()];
         let url = config.cluster_url.clone();
         Self {
             tcp: tcp_connector(config),
             tls: Arc::new(tls).into(),
-            name,
+            server_name,
             connect_timeout: connect_timeout(config),
             supports_http2: (url.scheme_str() == Some("https")).into(),
             url,
-            open: Mutex::default(),
+            connections: Mutex::default(),
         }
     }
 
     /// Sends the request on a shared connection. Returns `None` if it needs a dedicated connection instead.
     pub(super) async fn send(&self, head: Request<()>) -> Option<Response<Body>> {
         // Box this future, or the future of every API server request would include kilobytes of handshake state.
-        let connection = Box::pin(timeout(self.connect_timeout, self.with_room()))
+        let connection = Box::pin(timeout(self.connect_timeout, self.connection_with_room()))
             .await
             .ok()?;
         let response = async { Ok(connection?.send(head).await?) };
-        let failed = |error: &BoxError| {
+        let log_failure = |error: &BoxError| {
             tracing::debug!(
                 error = error_chain(&**error),
                 "failed to use a shared connection; falling back to a dedicated one"
             )
         };
-        response.await.inspect_err(failed).ok()
+        response.await.inspect_err(log_failure).ok()
     }
 
-    async fn with_room(&self) -> Result<Connection, BoxError> {
-        let mut open = self.open.lock().await;
-        open.retain(Connection::is_usable);
-        if let Some(connection) = open.iter().find(|connection| connection.has_room()) {
+    async fn connection_with_room(&self) -> Result<Connection, BoxError> {
+        let mut connections = self.connections.lock().await;
+        connections.retain(Connection::is_usable);
+        if let Some(connection) = connections.iter().find(|connection| connection.has_room()) {
             return Ok(connection.clone());
         }
         let connection = self.connect().await?;
-        open.push(connection.clone());
+        connections.push(connection.clone());
         Ok(connection)
     }
 
     async fn connect(&self) -> Result<Connection, BoxError> {
-        const DECLINED: &str = "the API server does not support HTTP/2";
+        const NO_HTTP2: &str = "the API server does not support HTTP/2";
         const TIMED_OUT: &str = "a connection to the API server timed out: closing its watches; new watches will use another connection";
         if !self.supports_http2.load(Ordering::Relaxed) {
-            return Err(DECLINED.into());
+            return Err(NO_HTTP2.into());
         }
         let tcp = self.tcp.clone().oneshot(self.url.clone()).await?.into_inner();
-        let tls = self.tls.connect(self.name.clone(), tcp).await?;
+        let tls = self.tls.connect(self.server_name.clone(), tcp).await?;
         if tls.get_ref().1.alpn_protocol() != Some(H2) {
             self.supports_http2.store(false, Ordering::Relaxed);
-            tracing::warn!("{DECLINED}, so each watch needs its own connection");
-            return Err(DECLINED.into());
+            tracing::warn!("{NO_HTTP2}, so each watch needs its own connection");
+            return Err(NO_HTTP2.into());
         }
-        let (sender, mut connection) = settings().handshake(tls).await?;
+        let (sender, mut connection) = client_builder().handshake(tls).await?;
         let mut pings = connection
             .ping_pong()
             .expect("the ping handle is taken only once");
@@ -160,21 +160,21 @@ impl Http2Pool {
         });
         Ok(Connection {
             sender,
-            clones: Arc::default(),
+            ref_count: Arc::default(),
         })
     }
 }
 
-fn settings() -> Builder {
-    let mut settings = Builder::new();
-    settings
+fn client_builder() -> Builder {
+    let mut builder = Builder::new();
+    builder
         .initial_window_size(WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_header_list_size(MAX_HEADER)
+        .max_header_list_size(MAX_HEADER_LEN)
         .enable_push(false)
         // h2 counts late frames of cancelled requests as errors. Cancelled watches must not close the shared connection.
         .max_local_error_reset_streams(None);
-    settings
+    builder
 }
 
 impl Connection {
@@ -184,7 +184,7 @@ impl Connection {
 
     fn has_room(&self) -> bool {
         // The comparison is `<=` because the count includes the pool's own clone.
-        Arc::strong_count(&self.clones) <= self.sender.current_max_send_streams().min(MAX_REQUESTS)
+        Arc::strong_count(&self.ref_count) <= self.sender.current_max_send_streams().min(MAX_REQUESTS)
     }
 
     async fn send(mut self, head: Request<()>) -> Result<Response<Body>, h2::Error> {
@@ -220,8 +220,8 @@ mod tests {
     #[test]
     fn multiplexes_only_marked_plain_gets() {
         let watch = || Request::get("/api?watch=1").extension(AllowMultiplexing);
-        let usual = watch().header("impersonate-extra-example.com%2fid_2", "");
-        let head = replayable_head(&usual.body(Body::empty()).unwrap());
+        let eligible_request = watch().header("impersonate-extra-example.com%2fid_2", "");
+        let head = replayable_head(&eligible_request.body(Body::empty()).unwrap());
         assert_eq!(head.unwrap().uri(), "/api?watch=1");
         for request in [
             Request::get("/api").body(Body::empty()),
@@ -246,70 +246,70 @@ mod tests {
             let mut connection = connection.await.unwrap();
             while let Some(Ok((_, mut response))) = connection.accept().await {
                 let mut body = response.send_response(Response::new(()), false).unwrap();
-                body.send_data(Bytes::from("last words"), true).unwrap();
+                body.send_data(Bytes::from("response body"), true).unwrap();
             }
         });
         let (sender, mut connection) = h2::client::handshake(client_io).await.unwrap();
         let (mut pings, connection) = (connection.ping_pong().unwrap(), tokio::spawn(connection));
         pings.ping(Ping::opaque()).await.unwrap();
-        let clones = Arc::default();
-        let listed = Connection { sender, clones };
+        let ref_count = Arc::default();
+        let pooled = Connection { sender, ref_count };
 
-        let first = listed.clone();
-        assert!(listed.has_room() && listed.is_usable());
-        let _second = listed.clone();
-        assert!(!listed.has_room());
+        let first = pooled.clone();
+        assert!(pooled.has_room() && pooled.is_usable());
+        let _second = pooled.clone();
+        assert!(!pooled.has_room());
         let response = first
             .send(Request::get("https://api.test/").body(()).unwrap())
             .await;
         let body = axum::body::to_bytes(response.unwrap().into_body(), 100).await;
-        assert_eq!(body.unwrap(), "last words");
-        assert!(listed.has_room());
+        assert_eq!(body.unwrap(), "response body");
+        assert!(pooled.has_room());
 
         api_server.abort();
         let _ended = connection.await;
-        assert!(!listed.is_usable());
+        assert!(!pooled.is_usable());
     }
 
     #[tokio::test(start_paused = true)]
     async fn bounds_buffering_for_slow_client() {
         let (client_io, server_io) = tokio::io::duplex(1024);
-        let sent = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&sent);
+        let sent_len = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&sent_len);
         tokio::spawn(async move {
             let mut connection = h2::server::handshake(server_io).await.unwrap();
             let (_, mut response) = connection.accept().await.unwrap().unwrap();
             tokio::spawn(async move { connection.accept().await });
             let mut body = response.send_response(Response::new(()), false).unwrap();
             body.reserve_capacity(10 * WINDOW as usize);
-            while let Some(Ok(room)) = poll_fn(|context| body.poll_capacity(context)).await {
-                body.send_data(vec![0; room].into(), false).unwrap();
-                counted.fetch_add(room, Ordering::Relaxed);
+            while let Some(Ok(capacity)) = poll_fn(|context| body.poll_capacity(context)).await {
+                body.send_data(vec![0; capacity].into(), false).unwrap();
+                counter.fetch_add(capacity, Ordering::Relaxed);
             }
         });
-        let (sender, connection) = settings().handshake(client_io).await.unwrap();
+        let (sender, connection) = client_builder().handshake(client_io).await.unwrap();
         tokio::spawn(connection);
-        let (clones, request) = (Arc::default(), Request::get("https://api.test/").body(()));
-        let response = Connection { sender, clones }.send(request.unwrap()).await;
-        let (mut parts, mut taken) = (response.unwrap().into_body().into_data_stream(), 0);
-        while taken < 4 * WINDOW as usize {
+        let (ref_count, request) = (Arc::default(), Request::get("https://api.test/").body(()));
+        let response = Connection { sender, ref_count }.send(request.unwrap()).await;
+        let (mut chunks, mut received_len) = (response.unwrap().into_body().into_data_stream(), 0);
+        while received_len < 4 * WINDOW as usize {
             // The paused clock advances once all tasks are idle.
             sleep(Duration::from_secs(1)).await;
-            let waiting = sent.load(Ordering::Relaxed) - taken;
-            assert!(waiting <= WINDOW as usize + MAX_CHUNK, "{waiting} bytes wait");
-            let part = parts.next().await.unwrap().unwrap();
-            assert!(part.len() <= MAX_CHUNK, "a part has {} bytes", part.len());
-            taken += part.len();
+            let buffered_len = sent_len.load(Ordering::Relaxed) - received_len;
+            assert!(buffered_len <= WINDOW as usize + MAX_CHUNK, "{buffered_len} bytes are buffered");
+            let chunk = chunks.next().await.unwrap().unwrap();
+            assert!(chunk.len() <= MAX_CHUNK, "a chunk has {} bytes", chunk.len());
+            received_len += chunk.len();
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn drops_silent_connection_after_a_minute() {
-        let (client_io, _silent) = tokio::io::duplex(1024);
+        let (client_io, _server_io) = tokio::io::duplex(1024);
         let (_sender, mut connection) = h2::client::handshake(client_io).await.unwrap();
-        let (pings, began) = (connection.ping_pong().unwrap(), Instant::now());
+        let (pings, started) = (connection.ping_pong().unwrap(), Instant::now());
         tokio::spawn(connection);
         until_ping_timeout(pings).await;
-        assert_eq!(began.elapsed(), Duration::from_secs(60));
+        assert_eq!(started.elapsed(), Duration::from_secs(60));
     }
 }

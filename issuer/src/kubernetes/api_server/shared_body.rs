@@ -17,11 +17,11 @@ use h2::RecvStream;
 /// memory.
 pub(super) const MAX_CHUNK: usize = 32 * 1024;
 
-/// Returns a body that releases flow-control capacity as the client consumes it. `held` is dropped with the body.
-pub(super) fn new(response: RecvStream, held: impl Send + 'static) -> Body {
+/// Returns a body that releases flow-control capacity as the client consumes it. `guard` is dropped with the body.
+pub(super) fn new(response: RecvStream, guard: impl Send + 'static) -> Body {
     let backlog = Backlog::start(response);
     Body::from_stream(stream::poll_fn(move |context| {
-        let _guard = &held;
+        let _guard = &guard;
         lock(&backlog).poll_chunk(context)
     }))
 }
@@ -35,7 +35,7 @@ struct Backlog {
     /// Delivered after the last chunk.
     error: Option<h2::Error>,
     is_client_waiting: bool,
-    collector: Waker,
+    collector_waker: Waker,
 }
 
 impl Backlog {
@@ -47,10 +47,10 @@ impl Backlog {
             has_ended: false,
             error: None,
             is_client_waiting: false,
-            collector: Waker::noop().clone(),
+            collector_waker: Waker::noop().clone(),
         }));
-        let collected = Arc::downgrade(&backlog);
-        tokio::spawn(poll_fn(move |context| match collected.upgrade() {
+        let weak_backlog = Arc::downgrade(&backlog);
+        tokio::spawn(poll_fn(move |context| match weak_backlog.upgrade() {
             Some(backlog) => lock(&backlog).poll_collect(context),
             None => Poll::Ready(()),
         }));
@@ -66,15 +66,16 @@ impl Backlog {
                 false => Poll::Pending,
             };
         };
-        let _has_ended = self.response.flow_control().release_capacity(chunk.len());
+        // Ignore the error, which is possible once the stream has ended.
+        let _result = self.response.flow_control().release_capacity(chunk.len());
         // Make h2 wake the collector from here on, because the client may never poll for another chunk.
         self.is_client_waiting = false;
-        self.receive(&self.collector.clone());
+        self.receive(&self.collector_waker.clone());
         Poll::Ready(Some(Ok(chunk.into())))
     }
 
     fn poll_collect(&mut self, context: &Context<'_>) -> Poll<()> {
-        self.collector.clone_from(context.waker());
+        self.collector_waker.clone_from(context.waker());
         if !self.is_client_waiting {
             self.receive(context.waker());
         }
@@ -100,7 +101,7 @@ impl Backlog {
 impl Drop for Backlog {
     fn drop(&mut self) {
         // Let the collector exit.
-        self.collector.wake_by_ref();
+        self.collector_waker.wake_by_ref();
     }
 }
 
@@ -142,19 +143,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn delivers_each_event_without_delay() {
-        let (mut api_server, response, _open) = open_response().await;
-        let (mut body, began) = (new(response, ()).into_data_stream(), Instant::now());
+        let (mut api_server, response, _connection) = open_response().await;
+        let (mut body, started) = (new(response, ()).into_data_stream(), Instant::now());
         for event in ["added", "modified", "deleted"] {
             api_server.send_data(event.into(), false).unwrap();
             let chunk = timeout(Duration::from_secs(1), body.next()).await;
             assert_eq!(chunk.unwrap().unwrap().unwrap(), event);
         }
-        assert_eq!(began.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
     async fn collects_while_client_is_not_reading() {
-        let (mut api_server, response, _open) = open_response().await;
+        let (mut api_server, response, _connection) = open_response().await;
         let backlog = Backlog::start(response);
         let read = || poll_fn(|context| lock(&backlog).poll_chunk(context));
         // In the first round, the client has not started reading. In the second round, it has stopped reading.
@@ -172,7 +173,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reports_reset_after_the_data() {
-        let (mut api_server, response, _open) = open_response().await;
+        let (mut api_server, response, _connection) = open_response().await;
         let mut body = new(response, ()).into_data_stream();
         api_server.send_data("event".into(), false).unwrap();
         until_idle().await;
@@ -184,9 +185,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn dropping_cancels_request_and_collector() {
-        let (mut api_server, response, _open) = open_response().await;
-        let tasks = || Handle::current().metrics().num_alive_tasks();
-        let (before, body) = (tasks(), new(response, ()));
+        let (mut api_server, response, _connection) = open_response().await;
+        let task_count = || Handle::current().metrics().num_alive_tasks();
+        let (initial_count, body) = (task_count(), new(response, ()));
         until_idle().await;
         drop(body);
         let reset = timeout(
@@ -195,6 +196,6 @@ mod tests {
         );
         assert_eq!(reset.await.unwrap().unwrap(), Reason::CANCEL);
         until_idle().await;
-        assert_eq!(tasks(), before);
+        assert_eq!(task_count(), initial_count);
     }
 }

@@ -57,11 +57,11 @@ async fn accepts_maximum_number_of_warnings() {
 
 #[tokio::test]
 async fn trusts_self_signed_certificate_only_if_pinned() {
-    let ((url, ca), (_, other)) = (serve(String::new()).await, serve(String::new()).await);
-    for (trusted, is_accepted) in [(&ca, true), (&other, false)] {
-        let response = post(&anonymous_config(&url, Some(trusted)).unwrap()).await;
+    let ((url, ca), (_, other_ca)) = (serve(String::new()).await, serve(String::new()).await);
+    for (trusted_ca, is_accepted) in [(&ca, true), (&other_ca, false)] {
+        let response = post(&anonymous_config(&url, Some(trusted_ca)).unwrap()).await;
         assert_eq!(response.is_ok(), is_accepted);
-        let response = https::client(Some(trusted)).unwrap().get(&url).send().await;
+        let response = https::client(Some(trusted_ca)).unwrap().get(&url).send().await;
         assert_eq!(response.is_ok(), is_accepted);
     }
     let mut config = anonymous_config(&url, Some(&ca)).unwrap();
@@ -70,7 +70,7 @@ async fn trusts_self_signed_certificate_only_if_pinned() {
 }
 
 #[test]
-fn allows_dns_time_only_for_hostnames() {
+fn connect_timeout_is_longer_for_hostnames() {
     for (url, expected) in [
         ("https://10.0.0.1", HANDSHAKE_TIMEOUT),
         ("https://[fd00::1]:6443", HANDSHAKE_TIMEOUT),
@@ -86,7 +86,7 @@ fn allows_dns_time_only_for_hostnames() {
 
 #[test]
 fn prefers_the_emulated_version() {
-    for (binary, emulated, expected) in [
+    for (git_version, emulated_minor, expected) in [
         ("v1.36.3-gke.100", Some("35"), 35),
         ("v1.36.3", Some("35+"), 35),
         ("v1.36.3", Some("36"), 36),
@@ -94,10 +94,10 @@ fn prefers_the_emulated_version() {
         ("unknown", None, u32::MAX),
     ] {
         let version = Info {
-            git_version: binary.into(),
-            emulation_minor: emulated.map(Into::into),
+            git_version: git_version.into(),
+            emulation_minor: emulated_minor.map(Into::into),
             ..Info::default()
         };
-        assert_eq!(effective_minor(&version), expected, "{binary} {emulated:?}");
+        assert_eq!(effective_minor(&version), expected, "{git_version} {emulated_minor:?}");
     }
 }

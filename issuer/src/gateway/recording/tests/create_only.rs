@@ -27,11 +27,11 @@ struct Bucket(Arc<Mutex<State>>);
 struct State {
     keys: Vec<String>,
     loses_next_response: bool,
-    forbids_all: bool,
+    forbids_all_writes: bool,
 }
 
 impl Bucket {
-    async fn shell(&self) -> Fixture {
+    async fn open_shell(&self) -> Fixture {
         let client = AmazonS3Builder::new()
             .with_bucket_name("shells")
             .with_region("test")
@@ -40,7 +40,7 @@ impl Bucket {
             .with_secret_access_key("secret")
             .with_http_connector(self.clone());
         let storage = Storage::new(Arc::new(client.build().unwrap()));
-        let shell = Fixture::with(RecordingMode::BestEffort, "1Mi", false, Some(storage), None).await;
+        let shell = Fixture::with_options(RecordingMode::BestEffort, "1Mi", false, Some(storage), None).await;
         sleep(HOUR).await;
         shell
     }
@@ -48,17 +48,17 @@ impl Bucket {
     /// Returns `None` if the response is lost.
     fn put(&self, key: &str) -> Option<StatusCode> {
         let mut state = self.0.lock().unwrap();
-        if state.forbids_all || state.keys.iter().any(|stored| stored == key) {
+        if state.forbids_all_writes || state.keys.iter().any(|stored| stored == key) {
             return Some(StatusCode::FORBIDDEN);
         }
         state.keys.push(key.to_owned());
         (!std::mem::take(&mut state.loses_next_response)).then_some(StatusCode::OK)
     }
 
-    fn segments(&self) -> Vec<u32> {
+    fn segment_numbers(&self) -> Vec<u32> {
         let state = self.0.lock().unwrap();
-        let number = |key: &String| key.strip_suffix(".age")?.rsplit_once('/')?.1.parse::<u32>().ok();
-        state.keys.iter().filter_map(number).collect()
+        let parse_number = |key: &String| key.strip_suffix(".age")?.rsplit_once('/')?.1.parse::<u32>().ok();
+        state.keys.iter().filter_map(parse_number).collect()
     }
 }
 
@@ -91,25 +91,25 @@ impl HttpService for Bucket {
 #[tokio::test(start_paused = true)]
 async fn continues_after_timed_out_write_that_was_stored() {
     let bucket = Bucket::default();
-    let mut shell = bucket.shell().await;
+    let mut shell = bucket.open_shell().await;
     bucket.0.lock().unwrap().loses_next_response = true;
-    shell.print(Channel::Stdout, b"first").await;
+    shell.server_sends(Channel::Stdout, b"first").await;
     sleep(Duration::from_secs(30)).await;
     shell.assert_failed("continued");
-    shell.print(Channel::Stdout, b"second").await;
+    shell.server_sends(Channel::Stdout, b"second").await;
     sleep(Duration::from_secs(30)).await;
-    assert_eq!(bucket.segments(), [0, 1, 2]);
+    assert_eq!(bucket.segment_numbers(), [0, 1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn keeps_segment_while_all_writes_are_forbidden() {
     let bucket = Bucket::default();
-    let mut shell = bucket.shell().await;
-    bucket.0.lock().unwrap().forbids_all = true;
-    shell.print(Channel::Stdout, b"first").await;
+    let mut shell = bucket.open_shell().await;
+    bucket.0.lock().unwrap().forbids_all_writes = true;
+    shell.server_sends(Channel::Stdout, b"first").await;
     sleep(Duration::from_millis(30_500)).await;
-    assert_eq!(bucket.segments(), [0]);
-    bucket.0.lock().unwrap().forbids_all = false;
+    assert_eq!(bucket.segment_numbers(), [0]);
+    bucket.0.lock().unwrap().forbids_all_writes = false;
     sleep(Duration::from_secs(30)).await;
-    assert_eq!(bucket.segments(), [0, 1]);
+    assert_eq!(bucket.segment_numbers(), [0, 1]);
 }
