@@ -23,8 +23,8 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MAX_CHARS: usize = 500;
         let mut after_space = false;
-        for (shown, (c, plain)) in plainly(self.0.as_ref()).enumerate() {
-            if shown == MAX_CHARS {
+        for (index, (c, plain)) in plainly(self.0.as_ref()).enumerate() {
+            if index == MAX_CHARS {
                 return f.write_str("…");
             }
             // A run of spaces could fill the line, so that the rest looks like the program's own output.
@@ -41,23 +41,23 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
 }
 
 /// Quotes a value where needed, for a command that users paste into a shell. The quoting works in sh and, if the characters allow it, in
-/// PowerShell and cmd. Returns the placeholder `word` if the value cannot be quoted safely.
-pub fn argument(value: &str, word: &str) -> String {
+/// PowerShell and cmd. Returns `placeholder` if the value cannot be quoted safely.
+pub fn argument(value: &str, placeholder: &str) -> String {
     // The characters in `bare` need no quoting in any shell. Those in `special` are interpreted within double quotes by at least one shell.
     let (bare, special) = match cfg!(windows) {
         true => ("/._-+:\\", "\"$`%“”„"),
         false => ("/._-+:", "\"$`%!\\“”„"),
     };
     let is_bare = |c: char| c.is_alphanumeric() || bare.contains(c);
-    let is_shown = plainly(value).all(|(_, plain)| plain);
-    if is_shown && !value.is_empty() && value.chars().all(is_bare) {
+    let is_displayable = plainly(value).all(|(_, plain)| plain);
+    if is_displayable && !value.is_empty() && value.chars().all(is_bare) {
         value.to_owned()
-    } else if is_shown && !value.contains(|c| special.contains(c)) && !value.ends_with('\\') {
+    } else if is_displayable && !value.contains(|c| special.contains(c)) && !value.ends_with('\\') {
         format!("\"{value}\"")
-    } else if is_shown && cfg!(unix) {
+    } else if is_displayable && cfg!(unix) {
         format!("'{}'", value.replace('\'', r"'\''"))
     } else {
-        word.to_owned()
+        placeholder.to_owned()
     }
 }
 
@@ -73,28 +73,28 @@ const MAX_MARKS: usize = 4;
 /// Yields each character with a flag that is true if the character is safe to display unescaped. A safe character satisfies [`is_plain`].
 /// A combining mark must also follow a non-space character, with at most four marks in a row.
 pub fn plainly(text: &str) -> impl Iterator<Item = (char, bool)> {
-    let (mut before, mut marks) = (None, 0);
-    text.char_indices().map(move |(at, c)| {
+    let (mut previous, mut mark_count) = (None, 0);
+    text.char_indices().map(move |(offset, c)| {
         let plain = match general_category(c) {
             GeneralCategory::NonspacingMark | GeneralCategory::EnclosingMark => {
-                marks += 1;
-                let on_a_letter = before.is_some_and(|before: char| !before.is_whitespace());
+                mark_count += 1;
+                let has_base_char = previous.is_some_and(|previous: char| !previous.is_whitespace());
                 // U+FE0F selects emoji presentation, as in ⚠️. It is invisible, so it is allowed only after an emoji. A digit is treated as
                 // an emoji only in a keycap sequence, as in 1️⃣.
-                let has_keycap = || text[at..].starts_with("\u{fe0f}\u{20e3}");
+                let has_keycap = || text[offset..].starts_with("\u{fe0f}\u{20e3}");
                 let is_emoji_selector = c == '\u{fe0f}'
-                    && before.is_some_and(|before| {
-                        CodePointSetData::new::<Emoji>().contains(before)
-                            && (!before.is_ascii() || has_keycap())
+                    && previous.is_some_and(|previous| {
+                        CodePointSetData::new::<Emoji>().contains(previous)
+                            && (!previous.is_ascii() || has_keycap())
                     });
-                on_a_letter && marks <= MAX_MARKS && (is_emoji_selector || is_plain(c))
+                has_base_char && mark_count <= MAX_MARKS && (is_emoji_selector || is_plain(c))
             }
             _ => {
-                marks = 0;
+                mark_count = 0;
                 is_plain(c)
             }
         };
-        before = Some(c);
+        previous = Some(c);
         (c, plain)
     })
 }
@@ -195,9 +195,9 @@ mod tests {
             "\"a b\"",
             "cmd and PowerShell also accept it"
         );
-        for hidden in ["a\nb", "a\u{1b}[2Jb", "a\u{202e}b"] {
+        for deceptive in ["a\nb", "a\u{1b}[2Jb", "a\u{202e}b"] {
             assert_eq!(
-                argument(hidden, "KIT"),
+                argument(deceptive, "KIT"),
                 "KIT",
                 "invisible characters must not be pasted"
             );

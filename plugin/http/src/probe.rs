@@ -26,9 +26,9 @@ use signer::SignerRecorder;
 pub use problem::{Problem, estimate_groups, estimate_token_bytes};
 
 /// The precision, in bytes, with which a proxy's header size limit is measured. Every proxy accepts a token of this size.
-const PRECISION: usize = 256;
+const PRECISION_BYTES: usize = 256;
 /// Maximum size of a response body that is read.
-const MAX_BODY: usize = 4096;
+const MAX_BODY_BYTES: usize = 4096;
 
 /// Errors that prevent the probe from reaching a result.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +69,7 @@ impl Probe {
     /// Creates a probe. `builder` supplies the HTTP client's proxy settings and timeouts.
     pub fn new(issuer: &str, builder: impl Fn() -> ClientBuilder, trust: Trust<'_>) -> Result<Self, Error> {
         let signer = Arc::new(SignerRecorder::new(trust.verifier()?));
-        let tls = tls::config_with(signer.clone());
+        let tls = tls::config_with_verifier(signer.clone());
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, CLIENT_NAME);
@@ -95,40 +95,40 @@ impl Probe {
 
     /// Returns the proxy that terminates TLS, or `None` if client certificates reach the gateway.
     pub async fn terminating_proxy(&self) -> Result<Option<TerminatingProxy>, Error> {
-        let (request, sent) = with_token(self.anonymous.get(&self.url), PRECISION);
+        let (request, sent_bytes) = with_token(self.anonymous.get(&self.url), PRECISION_BYTES);
         let response = request.send().await?;
         let status = response.status();
-        let received = read(response).await?.ok_or(Error::Status(status))?;
+        let received = parse_report(response).await?.ok_or(Error::Status(status))?;
         // The gateway accepts any certificate in the handshake, so a refusal comes from a proxy that verifies client certificates.
-        let has_arrived = match self.with_certificate.get(&self.url).send().await {
-            Ok(response) => read(response).await?.is_some_and(|seen| seen.client_certificate),
+        let forwards_certificate = match self.with_certificate.get(&self.url).send().await {
+            Ok(response) => parse_report(response).await?.is_some_and(|report| report.client_certificate),
             Err(error) if error.is_timeout() => return Err(error.into()),
             Err(_) => false,
         };
-        Ok((!has_arrived).then_some(TerminatingProxy {
+        Ok((!forwards_certificate).then_some(TerminatingProxy {
             signer: self.signer.name(),
             is_trusted: received.trusted_proxy,
-            forwards_authorization: received.authorization_bytes == sent,
+            forwards_authorization: received.authorization_bytes == sent_bytes,
         }))
     }
 
-    /// Returns the approximate size of the largest token that reaches the gateway, or `None` if even a token of `up_to` bytes reaches it.
-    pub async fn token_limit(&self, proxy: &TerminatingProxy, up_to: usize) -> Result<Option<usize>, Error> {
+    /// Returns the approximate size of the largest token that reaches the gateway, or `None` if even a token of `max_bytes` reaches it.
+    pub async fn token_limit(&self, proxy: &TerminatingProxy, max_bytes: usize) -> Result<Option<usize>, Error> {
         if !proxy.forwards_authorization {
             return Ok(Some(0));
         }
-        if self.forwards_token(up_to).await? {
+        if self.forwards_token(max_bytes).await? {
             return Ok(None);
         }
-        let (mut accepted, mut refused) = (PRECISION, up_to);
-        while refused > accepted + PRECISION {
-            let size = accepted.midpoint(refused);
+        let (mut largest_accepted, mut smallest_refused) = (PRECISION_BYTES, max_bytes);
+        while smallest_refused > largest_accepted + PRECISION_BYTES {
+            let size = largest_accepted.midpoint(smallest_refused);
             match self.forwards_token(size).await? {
-                true => accepted = size,
-                false => refused = size,
+                true => largest_accepted = size,
+                false => smallest_refused = size,
             }
         }
-        Ok(Some(accepted))
+        Ok(Some(largest_accepted))
     }
 
     /// Checks the WebSocket and SPDY upgrades that `exec` and `port-forward` use. If WebSocket works, a lack of SPDY is not reported,
@@ -152,12 +152,12 @@ impl Probe {
     }
 
     async fn forwards_token(&self, bytes: usize) -> Result<bool, Error> {
-        let (request, sent) = with_token(self.anonymous.get(&self.url), bytes);
+        let (request, sent_bytes) = with_token(self.anonymous.get(&self.url), bytes);
         let Some(response) = send(request).await? else {
             return Ok(false);
         };
-        let received = read(response).await?;
-        Ok(received.is_some_and(|received| received.authorization_bytes == sent))
+        let received = parse_report(response).await?;
+        Ok(received.is_some_and(|received| received.authorization_bytes == sent_bytes))
     }
 }
 
@@ -171,7 +171,7 @@ fn with_token(request: RequestBuilder, bytes: usize) -> (RequestBuilder, usize) 
 async fn switches_protocols(request: RequestBuilder) -> Result<bool, Error> {
     match send(request).await? {
         Some(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => Ok(true),
-        Some(response) => read(response).await.map(|_| false),
+        Some(response) => parse_report(response).await.map(|_| false),
         None => Ok(false),
     }
 }
@@ -187,10 +187,10 @@ async fn send(request: RequestBuilder) -> Result<Option<Response>, Error> {
 
 /// Parses the gateway's report of what it received. Returns `None` if a proxy refused the request. A response from an overloaded proxy or
 /// from an issuer without the probe endpoint is an error, because it does not show whether the request would be forwarded.
-async fn read(mut response: Response) -> Result<Option<Received>, Error> {
+async fn parse_report(mut response: Response) -> Result<Option<Received>, Error> {
     let status = response.status();
     let mut body = Vec::new();
-    while body.len() < MAX_BODY
+    while body.len() < MAX_BODY_BYTES
         && let Ok(Some(chunk)) = response.chunk().await
     {
         body.extend_from_slice(&chunk);

@@ -52,21 +52,21 @@ impl<'a> Trust<'a> {
 
     /// An HTTP/1.1 client configuration.
     pub fn client_config(self) -> Result<ClientConfig, Error> {
-        self.verifier().map(config_with)
+        self.verifier().map(config_with_verifier)
     }
 
     pub(crate) fn verifier(self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
         let provider = Arc::new(default_provider());
-        let read = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let parse_pem = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
         Ok(
             match (
-                self.ca.map(read).transpose()?,
-                self.proxy_ca.map(read).transpose()?,
+                self.ca.map(parse_pem).transpose()?,
+                self.proxy_ca.map(parse_pem).transpose()?,
             ) {
-                (Some(own), proxy) => verifier([own, proxy.unwrap_or_default()].concat())?,
-                (None, proxy) => {
-                    let system = match proxy {
-                        Some(proxy) => SystemVerifier::new_with_extra_roots(proxy, provider),
+                (Some(server_cas), proxy_cas) => verifier([server_cas, proxy_cas.unwrap_or_default()].concat())?,
+                (None, proxy_cas) => {
+                    let system = match proxy_cas {
+                        Some(proxy_cas) => SystemVerifier::new_with_extra_roots(proxy_cas, provider),
                         None => SystemVerifier::new(provider),
                     };
                     Arc::new(system.map_err(Error::System)?)
@@ -76,7 +76,7 @@ impl<'a> Trust<'a> {
     }
 }
 
-pub(crate) fn config_with(verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
+pub(crate) fn config_with_verifier(verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
     let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .expect("the default provider supports the default versions")

@@ -87,7 +87,7 @@ struct LastLogin {
 }
 
 impl LastLogin {
-    fn of(session: &Session) -> Self {
+    fn from_session(session: &Session) -> Self {
         Self {
             time: session.login_time(),
             account: sha256_base64url(session.subject.as_bytes()),
@@ -108,7 +108,7 @@ impl Attempts {
     /// Returns a failure that another process recorded since `started`, while the current process was waiting. Earlier failures are
     /// ignored, so that a process that starts after a failure makes its own attempt.
     pub fn failure_since(&self, entry: &Entry<'_>, started: OffsetDateTime) -> Option<Error> {
-        let failure = self.last(entry).failure?;
+        let failure = self.last_attempt(entry).failure?;
         // Ignore a failure dated in the future: the clock has been set back since.
         (started <= failure.at && failure.at <= self.now).then_some(Error::RecentFailure {
             message: failure.message,
@@ -117,23 +117,23 @@ impl Attempts {
     }
 
     pub fn last_failure(&self, entry: &Entry<'_>) -> Option<String> {
-        Some(self.last(entry).failure?.message)
+        Some(self.last_attempt(entry).failure?.message)
     }
 
     pub fn recent_login_failure(&self, entry: &Entry<'_>) -> Option<Error> {
-        let was_login = self.last(entry).failure?.was_login;
+        let was_login = self.last_attempt(entry).failure?.was_login;
         was_login.then(|| self.failure_since(entry, self.now - LOGIN_RETRY_INTERVAL))?
     }
 
     pub fn opened_browser_recently(&self, entry: &Entry<'_>) -> bool {
-        let browser_opened = self.last(entry).browser_opened;
+        let browser_opened = self.last_attempt(entry).browser_opened;
         browser_opened.is_some_and(|at| self.is_within(BROWSER_INTERVAL, at))
     }
 
     /// Whether prompting for a new login is pointless, because the issuer already rejected `session` immediately after its login.
     /// `login_after` is the time after which a login can succeed, according to the issuer's latest response.
     pub fn would_reject_login(&self, entry: &Entry<'_>, session: &Session, login_after: Option<i64>) -> bool {
-        self.last(entry).rejected_login.is_some_and(|rejected_login| {
+        self.last_attempt(entry).rejected_login.is_some_and(|rejected_login| {
             // If the login was rejected only because it happened before `login_after`, a new login may succeed. That does not apply if the
             // issuer has since moved `login_after` forward, because it may do so after every login.
             let was_early = login_after.is_some() && login_after <= rejected_login.login_after;
@@ -145,14 +145,14 @@ impl Attempts {
 
     /// Whether another account has logged in since `stored` began.
     pub fn is_superseded_by_other_account(&self, entry: &Entry<'_>, stored: &Session) -> bool {
-        let stored = LastLogin::of(stored);
-        let last = self.last(entry).login;
+        let stored = LastLogin::from_session(stored);
+        let last = self.last_attempt(entry).login;
         last.is_some_and(|last| stored.time <= last.time && stored.account != last.account)
     }
 
     /// Whether the failure was reported to this caller within `REPORT_INTERVAL`.
     pub fn was_reported(&self, entry: &Entry<'_>, caller: &str) -> bool {
-        let reported = self.last(entry).reported;
+        let reported = self.last_attempt(entry).reported;
         reported
             .get(caller)
             .is_some_and(|at| self.is_within(REPORT_INTERVAL, *at))
@@ -168,10 +168,10 @@ impl Attempts {
         });
     }
 
-    /// Records that a browser is being opened, or clears the record if `opens` is false. Returns whether the write succeeded.
-    pub fn record_browser_opened(&self, entry: &Entry<'_>, opens: bool) -> bool {
+    /// Records that a browser is being opened, or clears the record if `is_opening` is false. Returns whether the write succeeded.
+    pub fn record_browser_opened(&self, entry: &Entry<'_>, is_opening: bool) -> bool {
         self.update(entry, |attempt| {
-            attempt.browser_opened = opens.then_some(self.now)
+            attempt.browser_opened = is_opening.then_some(self.now)
         })
     }
 
@@ -207,7 +207,7 @@ impl Attempts {
 
     /// Records a login and clears earlier failures.
     pub fn record_login(&self, entry: &Entry<'_>, session: &Session) {
-        let login = Some(LastLogin::of(session));
+        let login = Some(LastLogin::from_session(session));
         self.update(entry, |attempt| {
             *attempt = Attempt {
                 login,
@@ -225,12 +225,12 @@ impl Attempts {
 
     /// The time since the session was logged out or found revoked. `None` if the user has logged in since.
     pub fn since_session_ended(&self, entry: &Entry<'_>) -> Option<Duration> {
-        Some(self.now - self.last(entry).ended?)
+        Some(self.now - self.last_attempt(entry).ended?)
     }
 
     /// Clears the last failure and the rejected login.
     pub fn record_success(&self, entry: &Entry<'_>) {
-        let last = self.last(entry);
+        let last = self.last_attempt(entry);
         if last.failure.is_some() || last.rejected_login.is_some() {
             self.update(entry, |attempt| {
                 (attempt.failure, attempt.rejected_login) = (None, None)
@@ -242,7 +242,7 @@ impl Attempts {
         (Duration::ZERO..interval).contains(&(self.now - at))
     }
 
-    fn last(&self, entry: &Entry<'_>) -> Attempt {
+    fn last_attempt(&self, entry: &Entry<'_>) -> Attempt {
         let mut attempts = self.file.read().unwrap_or_default();
         attempts.remove(&entry.key(&self.state_dir)).unwrap_or_default()
     }
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
     use crate::session::test_session;
 
-    const AT: OffsetDateTime = datetime!(2026-11-22 00:00:10 UTC);
+    const START: OffsetDateTime = datetime!(2026-11-22 00:00:10 UTC);
     const ISSUER: Entry<'_> = Entry::Credential {
         issuer: "https://a",
         profile: "default",
@@ -277,26 +277,26 @@ mod tests {
         profile: "default",
     };
 
-    /// A temporary home, and a function that returns its attempts as seen the given number of seconds after [`AT`].
-    fn home() -> (tempfile::TempDir, impl Fn(i64) -> Attempts) {
+    /// A temporary directory, and a function that returns the attempts in it as seen the given number of seconds after [`START`].
+    fn temp_attempts() -> (tempfile::TempDir, impl Fn(i64) -> Attempts) {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state");
         (dir, move |seconds| {
-            Attempts::new(&state, AT + Duration::seconds(seconds))
+            Attempts::new(&state, START + Duration::seconds(seconds))
         })
     }
 
     #[test]
     fn shares_recent_failures_between_processes() {
-        let (_dir, attempts) = home();
-        let since = |seconds| AT + Duration::seconds(seconds);
+        let (_dir, attempts) = temp_attempts();
+        let time_at = |seconds| START + Duration::seconds(seconds);
         attempts(0).record_failure(&ISSUER, &Error::LoginTimeout(5), false);
         assert!(
-            attempts(20).failure_since(&ISSUER, since(-20)).is_some(),
+            attempts(20).failure_since(&ISSUER, time_at(-20)).is_some(),
             "a waiting process gets the failure"
         );
         assert!(
-            attempts(1).failure_since(&ISSUER, since(1)).is_none(),
+            attempts(1).failure_since(&ISSUER, time_at(1)).is_none(),
             "a later process retries"
         );
         assert!(
@@ -304,7 +304,7 @@ mod tests {
             "the failure was not a login failure"
         );
         assert!(
-            attempts(1).failure_since(&IDP, since(-20)).is_none(),
+            attempts(1).failure_since(&IDP, time_at(-20)).is_none(),
             "failures are per entry"
         );
         attempts(0).record_failure(&IDP, &Error::LoginTimeout(5), true);
@@ -312,19 +312,19 @@ mod tests {
             attempts(9).recent_login_failure(&IDP).is_some()
                 && attempts(11).recent_login_failure(&IDP).is_none()
         );
-        assert!(attempts(60).failure_since(&IDP, since(-60)).is_some());
+        assert!(attempts(60).failure_since(&IDP, time_at(-60)).is_some());
         assert!(
-            attempts(-60).failure_since(&IDP, since(-60)).is_none(),
+            attempts(-60).failure_since(&IDP, time_at(-60)).is_none(),
             "a record dated in the future is ignored"
         );
         attempts(1).record_success(&IDP);
         assert!(attempts(1).recent_login_failure(&IDP).is_none());
-        assert!(attempts(1).failure_since(&ISSUER, since(0)).is_some());
+        assert!(attempts(1).failure_since(&ISSUER, time_at(0)).is_some());
     }
 
     #[test]
     fn remembers_opened_browser_for_an_hour() {
-        let (_dir, attempts) = home();
+        let (_dir, attempts) = temp_attempts();
         assert!(!attempts(0).opened_browser_recently(&ISSUER));
         attempts(0).record_browser_opened(&ISSUER, true);
         attempts(1).record_success(&ISSUER);
@@ -336,48 +336,48 @@ mod tests {
 
     #[test]
     fn suppresses_repeated_report_to_same_caller() {
-        let (_dir, attempts) = home();
+        let (_dir, attempts) = temp_attempts();
         assert!(!attempts(0).was_reported(&ISSUER, "kubectl 7"));
         attempts(0).record_reported(&ISSUER, "kubectl 7");
-        let reported = |seconds, entry, caller| attempts(seconds).was_reported(entry, caller);
-        assert!(reported(0, &ISSUER, "kubectl 7") && reported(4, &ISSUER, "kubectl 7"));
-        assert!(!reported(5, &ISSUER, "kubectl 7") && !reported(-1, &ISSUER, "kubectl 7"));
-        assert!(!reported(0, &ISSUER, "kubectl 8") && !reported(0, &IDP, "kubectl 7"));
+        let was_reported = |seconds, entry, caller| attempts(seconds).was_reported(entry, caller);
+        assert!(was_reported(0, &ISSUER, "kubectl 7") && was_reported(4, &ISSUER, "kubectl 7"));
+        assert!(!was_reported(5, &ISSUER, "kubectl 7") && !was_reported(-1, &ISSUER, "kubectl 7"));
+        assert!(!was_reported(0, &ISSUER, "kubectl 8") && !was_reported(0, &IDP, "kubectl 7"));
         attempts(60).record_reported(&ISSUER, "kubectl 8");
         assert!(
-            !reported(0, &ISSUER, "kubectl 7"),
+            !was_reported(0, &ISSUER, "kubectl 7"),
             "the first caller is forgotten"
         );
     }
 
     #[test]
     fn rejected_login_blocks_until_expiry_or_success() {
-        let (_dir, attempts) = home();
-        let (refused, other) = (test_session("a", 1000, "t"), test_session("a", 1000, "t"));
-        attempts(0).record_rejected_login(&ISSUER, &refused, None);
-        let rejected_login = |seconds, session| attempts(seconds).would_reject_login(&ISSUER, session, None);
+        let (_dir, attempts) = temp_attempts();
+        let (rejected_session, other_session) = (test_session("a", 1000, "t"), test_session("a", 1000, "t"));
+        attempts(0).record_rejected_login(&ISSUER, &rejected_session, None);
+        let would_reject = |seconds, session| attempts(seconds).would_reject_login(&ISSUER, session, None);
         let max_age = REJECTED_LOGIN_MAX_AGE.whole_seconds();
-        assert!(rejected_login(0, &refused) && rejected_login(max_age - 1, &refused));
-        assert!(!rejected_login(0, &other) && !rejected_login(max_age, &refused));
+        assert!(would_reject(0, &rejected_session) && would_reject(max_age - 1, &rejected_session));
+        assert!(!would_reject(0, &other_session) && !would_reject(max_age, &rejected_session));
         assert!(
-            !rejected_login(-1, &refused),
+            !would_reject(-1, &rejected_session),
             "a record dated in the future is ignored"
         );
         attempts(1).record_success(&ISSUER);
-        assert!(!rejected_login(1, &refused));
+        assert!(!would_reject(1, &rejected_session));
     }
 
     #[test]
     fn stops_after_two_logins_rejected_as_too_early() {
-        let (_dir, attempts) = home();
-        let login = |seconds| {
+        let (_dir, attempts) = temp_attempts();
+        let gives_up_after_rejection = |seconds| {
             let session = test_session("a", 1000, "t");
             attempts(seconds).record_rejected_login(&ISSUER, &session, Some(5000));
             attempts(seconds + 1).would_reject_login(&ISSUER, &session, Some(5000))
         };
-        assert!(!login(0), "a second login may still succeed");
-        assert!(login(60) && login(120));
+        assert!(!gives_up_after_rejection(0), "a second login may still succeed");
+        assert!(gives_up_after_rejection(60) && gives_up_after_rejection(120));
         attempts(121).record_success(&ISSUER);
-        assert!(!login(180));
+        assert!(!gives_up_after_rejection(180));
     }
 }

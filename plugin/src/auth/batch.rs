@@ -71,14 +71,14 @@ impl Batch {
         };
         check_settings(context, trusted)?;
         let idp = &trusted.identity_provider;
-        let key = [&context.settings.profile, &idp.issuer, &idp.client_id].map(String::clone);
-        let shared = Rc::clone(self.sessions.borrow_mut().entry(key).or_default());
-        let session = match shared.get_or_init(|| self.load_session(context, trusted)).await {
+        let cache_key = [&context.settings.profile, &idp.issuer, &idp.client_id].map(String::clone);
+        let session_cell = Rc::clone(self.sessions.borrow_mut().entry(cache_key).or_default());
+        let session = match session_cell.get_or_init(|| self.load_session(context, trusted)).await {
             Ok(Renewal::Credential(session)) if session.missing_scopes(&idp.scopes).is_some() => {
                 return Ok(None);
             }
             Ok(Renewal::Credential(session)) => session,
-            Ok(Renewal::LoginNeeded(why)) => return Err(context.login_required(why.clone())),
+            Ok(Renewal::LoginNeeded(reason)) => return Err(context.login_required(reason.clone())),
             Err(failure) => return Err(failure.clone().into()),
         };
         let key = CredentialKey::generate()?;
@@ -101,8 +101,8 @@ impl Batch {
         // Skip the scope check here, because `credential` checks each cluster's scopes separately.
         let mut without_scopes = trusted.clone();
         without_scopes.identity_provider.scopes.clear();
-        let keep = async |session: &Session| Ok(session.clone());
-        let loaded = exchange(context, &without_scopes, context.clock.now(), keep, |_| {}).await;
+        let clone_session = async |session: &Session| Ok(session.clone());
+        let loaded = exchange(context, &without_scopes, context.clock.now(), clone_session, |_| {}).await;
         if let Ok(Renewal::Credential(session)) = &loaded {
             let login = session.fingerprint();
             let is_unrecorded = |issuer: &TrustedIssuer| {
@@ -113,7 +113,7 @@ impl Batch {
                     && !issuer.logins.contains(&login)
             };
             if self.issuers.values().any(is_unrecorded) {
-                self.update(|issuer| {
+                self.update_issuers(|issuer| {
                     if is_unrecorded(issuer) {
                         issuer.record_login(&context.settings.profile, &login);
                     }
@@ -134,7 +134,7 @@ impl Batch {
     pub fn finish(self) {
         let lifetimes = self.lifetimes.take();
         if !lifetimes.is_empty() {
-            self.update(|issuer| {
+            self.update_issuers(|issuer| {
                 let granted = lifetimes.get(&issuer.url).copied().flatten();
                 issuer.longest_session_seconds = granted.max(issuer.longest_session_seconds);
             });
@@ -142,7 +142,7 @@ impl Batch {
     }
 
     /// Like [`AuthContext::update_issuer`], for all issuers.
-    fn update(&self, update: impl FnMut(&mut TrustedIssuer)) {
+    fn update_issuers(&self, update: impl FnMut(&mut TrustedIssuer)) {
         if let Err(error) = self.file.update_all(update) {
             tracing::warn!(%error, "failed to update the trusted issuers file");
         }

@@ -10,9 +10,9 @@ pub enum CertificateError {
     #[error("the issuer did not return a certificate")]
     Malformed,
     #[error("the issuer returned a certificate for another key")]
-    OtherKey,
+    KeyMismatch,
     #[error("the issuer returned a credential ID that does not match the certificate")]
-    OtherId,
+    CredentialIdMismatch,
 }
 
 /// Computes the credential ID of a DER-encoded certificate.
@@ -27,10 +27,10 @@ pub fn check(response: &CertificateResponse, key: &CredentialKey) -> Result<i64,
         parse_x509_pem(response.certificate.as_bytes()).map_err(|_| CertificateError::Malformed)?;
     let certificate = leaf.parse_x509().map_err(|_| CertificateError::Malformed)?;
     if certificate.public_key().subject_public_key.data != key.public_point() {
-        return Err(CertificateError::OtherKey);
+        return Err(CertificateError::KeyMismatch);
     }
     if response.credential_id != credential_id(&leaf.contents) {
-        return Err(CertificateError::OtherId);
+        return Err(CertificateError::CredentialIdMismatch);
     }
     Ok(certificate.validity().not_after.timestamp())
 }
@@ -72,25 +72,25 @@ mod tests {
     #[test]
     fn takes_expiry_from_certificate() {
         let key = CredentialKey::generate().unwrap();
-        let end = date_time_ymd(2026, 11, 22).unix_timestamp();
-        assert_eq!(check(&response(&key), &key), Ok(end));
+        let not_after = date_time_ymd(2026, 11, 22).unix_timestamp();
+        assert_eq!(check(&response(&key), &key), Ok(not_after));
     }
 
     #[test]
     fn rejects_unusable_certificate() {
-        let (key, other) = (
+        let (key, other_key) = (
             CredentialKey::generate().unwrap(),
             CredentialKey::generate().unwrap(),
         );
         assert_eq!(
-            check(&response(&other), &key).err(),
-            Some(CertificateError::OtherKey)
+            check(&response(&other_key), &key).err(),
+            Some(CertificateError::KeyMismatch)
         );
-        let mut wrong = response(&key);
-        wrong.credential_id.push('0');
-        assert_eq!(check(&wrong, &key).err(), Some(CertificateError::OtherId));
-        let mut junk = response(&key);
-        junk.certificate = "junk".into();
-        assert_eq!(check(&junk, &key).err(), Some(CertificateError::Malformed));
+        let mut wrong_id = response(&key);
+        wrong_id.credential_id.push('0');
+        assert_eq!(check(&wrong_id, &key).err(), Some(CertificateError::CredentialIdMismatch));
+        let mut malformed = response(&key);
+        malformed.certificate = "junk".into();
+        assert_eq!(check(&malformed, &key).err(), Some(CertificateError::Malformed));
     }
 }

@@ -136,24 +136,24 @@ impl AuthContext<'_> {
 
     /// Stores a credential. If that fails, the command still uses the credential.
     pub fn save_credential(&self, credential: &Credential) {
-        let left = credential.storage_ttl(self.clock.now());
+        let ttl = credential.storage_ttl(self.clock.now());
         let saved = self
             .store
-            .save(&self.credential_entry(), &credential.write(), Some(left));
+            .save(&self.credential_entry(), &credential.write(), Some(ttl));
         if let Err(error) = saved {
             self.warn_not_saved("credential", "the next command will request a new one", &error);
         }
     }
 
-    /// Warns the user that a secret could not be stored. `what` names the secret, and `consequence` describes the effect on the user. If
+    /// Warns the user that a secret could not be stored. `kind` names the secret, and `consequence` describes the effect on the user. If
     /// the session and the credential fail for the same reason, the reason and the hint are shown only once.
-    pub fn warn_not_saved(&self, what: &str, consequence: &str, error: &StoreError) {
+    pub fn warn_not_saved(&self, kind: &str, consequence: &str, error: &StoreError) {
         self.say(&match self.store.check_hint_shown(error) {
             false => format!(
-                "the {what} could not be stored, so {consequence}: {error}\n  next: {}",
+                "the {kind} could not be stored, so {consequence}: {error}\n  next: {}",
                 error.hint()
             ),
-            true => format!("the {what} could not be stored either, so {consequence}"),
+            true => format!("the {kind} could not be stored either, so {consequence}"),
         });
     }
 

@@ -77,8 +77,8 @@ const MIN_REMAINING_SECONDS: i64 = 10;
 
 /// Renewal is due at a random point between 70% and 85% of the lifetime, so that clients do not all renew at once. Both values are in
 /// thousandths of the lifetime.
-const RENEW_FROM: i64 = 700;
-const RENEW_SPREAD: i64 = 150;
+const RENEW_FROM_PERMILLE: i64 = 700;
+const RENEW_SPREAD_PERMILLE: i64 = 150;
 
 /// Maximum certificate lifetime, in seconds.
 const MAX_LIFETIME_SECONDS: i64 = 3600;
@@ -109,9 +109,9 @@ impl Credential {
         offset: Duration,
         jitter: u16,
     ) -> Self {
-        let corrected = now.saturating_add(offset).unix_timestamp();
-        let lifetime = not_after.saturating_sub(corrected).clamp(0, MAX_LIFETIME_SECONDS);
-        let permille = RENEW_FROM + i64::from(jitter) * RENEW_SPREAD / i64::from(u16::MAX);
+        let issuer_now = now.saturating_add(offset).unix_timestamp();
+        let lifetime = not_after.saturating_sub(issuer_now).clamp(0, MAX_LIFETIME_SECONDS);
+        let permille = RENEW_FROM_PERMILLE + i64::from(jitter) * RENEW_SPREAD_PERMILLE / i64::from(u16::MAX);
         let escaped = |text: &String| Escaped(text).to_string();
         Self {
             version: VERSION,
@@ -125,7 +125,7 @@ impl Credential {
             ssh_client: String::new(),
             not_after,
             obtained: now.unix_timestamp(),
-            renew_at: corrected.saturating_add(lifetime * permille / 1000),
+            renew_at: issuer_now.saturating_add(lifetime * permille / 1000),
             offset: offset.whole_seconds(),
             credential_id: escaped(&issued.credential_id),
             username: escaped(&issued.username),
@@ -138,22 +138,22 @@ impl Credential {
         }
     }
 
-    /// Marks the credential as obtained for the API server with this CA. It also inherits the clusters of `before`, which it
+    /// Marks the credential as obtained for the API server with this CA. It also inherits the clusters of `previous`, which it
     /// replaces.
-    pub fn obtained_for(mut self, cluster_ca: Option<&str>, before: Option<&Self>) -> Self {
+    pub fn obtained_for(mut self, cluster_ca: Option<&str>, previous: Option<&Self>) -> Self {
         self.clusters.extend(
-            before
+            previous
                 .into_iter()
-                .flat_map(|before| before.clusters.iter().cloned()),
+                .flat_map(|previous| previous.clusters.iter().cloned()),
         );
         self.clusters.extend(cluster_ca.map(str::to_owned));
         self
     }
 
-    /// Records the credential's login. `before` is the previous credential with the same key.
-    pub fn with_login(mut self, login: String, before: Option<Self>) -> Self {
+    /// Records the credential's login. `previous` is the previous credential with the same key.
+    pub fn with_login(mut self, login: String, previous: Option<Self>) -> Self {
         self.login = login;
-        self.first_certificate = before.map(|before| before.first_certificate.unwrap_or(before.certificate));
+        self.first_certificate = previous.map(|previous| previous.first_certificate.unwrap_or(previous.certificate));
         self
     }
 
@@ -234,12 +234,12 @@ impl Credential {
     /// The time to keep the credential in the store. With a gateway token, it is kept until the session expires, because the next
     /// credential must reuse its key.
     pub fn storage_ttl(&self, now: OffsetDateTime) -> std::time::Duration {
-        let end = OffsetDateTime::parse(&self.session_end, &Rfc3339).ok();
-        let left = match end.filter(|_| self.pass.is_some()) {
-            Some(end) => end - now.saturating_add(Duration::seconds(self.offset)),
+        let session_end = OffsetDateTime::parse(&self.session_end, &Rfc3339).ok();
+        let ttl = match session_end.filter(|_| self.pass.is_some()) {
+            Some(session_end) => session_end - now.saturating_add(Duration::seconds(self.offset)),
             None => self.remaining(now),
         };
-        left.max(Duration::ZERO).unsigned_abs()
+        ttl.max(Duration::ZERO).unsigned_abs()
     }
 
     /// The remaining lifetime. `now` is by the local clock.
@@ -254,11 +254,11 @@ impl Credential {
     /// The expiry reported to kubectl, by the local clock. It is slightly early, so that the certificate does not expire with a
     /// request in flight, but stays in the future until [`Self::freshness`] returns [`Freshness::Expired`].
     pub fn expires(&self) -> OffsetDateTime {
-        let early = self
+        let expiry = self
             .not_after
             .saturating_sub(self.offset)
             .saturating_sub(MIN_REMAINING_SECONDS / 2);
-        OffsetDateTime::from_unix_timestamp(early).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+        OffsetDateTime::from_unix_timestamp(expiry).unwrap_or(OffsetDateTime::UNIX_EPOCH)
     }
 }
 
@@ -296,7 +296,7 @@ pub(crate) mod tests {
         Credential::new(issued("alice"), not_after, key, NOW, offset, jitter)
     }
 
-    fn after(credential: &Credential, seconds: i64) -> Freshness {
+    fn freshness_after(credential: &Credential, seconds: i64) -> Freshness {
         credential.freshness(NOW + Duration::seconds(seconds))
     }
 
@@ -304,22 +304,22 @@ pub(crate) mod tests {
     fn freshness_accounts_for_clock_offset() {
         for offset in [0, 600, -600] {
             let credential = credential(offset, 0);
-            assert_eq!(after(&credential, 0), Freshness::Fresh);
-            assert_eq!(after(&credential, 419), Freshness::Fresh);
-            assert_eq!(after(&credential, 420), Freshness::RenewalDue);
-            assert_eq!(after(&credential, 590), Freshness::RenewalDue);
-            assert_eq!(after(&credential, 591), Freshness::Expired);
+            assert_eq!(freshness_after(&credential, 0), Freshness::Fresh);
+            assert_eq!(freshness_after(&credential, 419), Freshness::Fresh);
+            assert_eq!(freshness_after(&credential, 420), Freshness::RenewalDue);
+            assert_eq!(freshness_after(&credential, 590), Freshness::RenewalDue);
+            assert_eq!(freshness_after(&credential, 591), Freshness::Expired);
         }
     }
 
     #[test]
-    fn matches_clusters_of_predecessors() {
-        let unbound = credential(0, 0);
+    fn inherits_clusters_of_replaced_credential() {
+        let without_cluster = credential(0, 0);
         assert!(
-            unbound.matches_cluster(Some("a")) && unbound.matches_cluster(None),
+            without_cluster.matches_cluster(Some("a")) && without_cluster.matches_cluster(None),
             "no cluster was recorded"
         );
-        let first = unbound.obtained_for(Some("a"), None);
+        let first = without_cluster.obtained_for(Some("a"), None);
         assert!(
             first.matches_cluster(Some("a"))
                 && first.matches_cluster(None)
@@ -340,15 +340,15 @@ pub(crate) mod tests {
 
     #[test]
     fn gateway_gets_first_certificate_with_new_token() {
-        let issue = |certificate: &str, pass: &str| {
-            let issued = CertificateResponse {
+        let issue = |certificate: &str, gateway_token: &str| {
+            let response = CertificateResponse {
                 certificate: certificate.into(),
-                pass: Some(pass.into()),
+                pass: Some(gateway_token.into()),
                 session_end: "2026-11-22T12:00:00Z".into(),
                 ..issued("alice")
             };
             Credential::new(
-                issued,
+                response,
                 NOW.unix_timestamp() + 600,
                 Zeroizing::new("K".into()),
                 NOW,
@@ -396,24 +396,24 @@ pub(crate) mod tests {
 
     #[test]
     fn jitters_renewal_time() {
-        assert_eq!(after(&credential(0, u16::MAX), 509), Freshness::Fresh);
-        assert_eq!(after(&credential(0, u16::MAX), 510), Freshness::RenewalDue);
+        assert_eq!(freshness_after(&credential(0, u16::MAX), 509), Freshness::Fresh);
+        assert_eq!(freshness_after(&credential(0, u16::MAX), 510), Freshness::RenewalDue);
     }
 
     #[test]
     fn postponing_renewal_does_not_extend_lifetime() {
         let credential = credential(600, 0).postponed(NOW + Duration::seconds(500));
-        assert_eq!(after(&credential, 529), Freshness::Fresh);
-        assert_eq!(after(&credential, 530), Freshness::RenewalDue);
+        assert_eq!(freshness_after(&credential, 529), Freshness::Fresh);
+        assert_eq!(freshness_after(&credential, 530), Freshness::RenewalDue);
         assert_eq!(
-            after(&credential.postponed(NOW + Duration::seconds(585)), 591),
+            freshness_after(&credential.postponed(NOW + Duration::seconds(585)), 591),
             Freshness::Expired
         );
     }
 
     #[test]
     fn expires_when_clock_is_set_back() {
-        assert_eq!(after(&credential(0, 0), -61), Freshness::Expired);
+        assert_eq!(freshness_after(&credential(0, 0), -61), Freshness::Expired);
     }
 
     #[test]
@@ -440,8 +440,8 @@ pub(crate) mod tests {
 
     #[test]
     fn round_trips_through_storage_format() {
-        let one = credential(5, 9);
-        assert_eq!(Credential::read(&one.write()).unwrap().not_after, one.not_after);
+        let original = credential(5, 9);
+        assert_eq!(Credential::read(&original.write()).unwrap().not_after, original.not_after);
         assert!(Credential::read(b"{}").is_none());
     }
 }

@@ -19,11 +19,11 @@ pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
     entries.filter_map(|entry| {
         let (name, path) = (entry.file_name(), entry.path());
         let name = name.to_string_lossy();
-        let is_named = name.starts_with("gatepass-") && name.ends_with(".sock");
-        let metadata = is_named.then(|| fs::symlink_metadata(&path).ok()).flatten()?;
+        let has_gatepass_name = name.starts_with("gatepass-") && name.ends_with(".sock");
+        let metadata = has_gatepass_name.then(|| fs::symlink_metadata(&path).ok()).flatten()?;
         // Ignore other users' sockets, which could return credentials for the wrong account.
-        let is_ours = metadata.uid() == geteuid().as_raw() && metadata.file_type().is_socket();
-        is_ours.then_some((path, metadata))
+        let is_own_socket = metadata.uid() == geteuid().as_raw() && metadata.file_type().is_socket();
+        is_own_socket.then_some((path, metadata))
     })
 }
 

@@ -40,7 +40,7 @@ pub use confirm::{Confirmation, confirm};
 use pending::PendingLogin;
 pub use pending::lock_login;
 pub use pinned::PinnedSession;
-use replace::{profile_of_same_account, replace, would_replace_other_account};
+use replace::{profile_of_same_account, replace_session, would_replace_other_account};
 pub use shared::{log_in_once, session_id};
 pub use trust::{check_settings, ensure_trusted, propose_pins, show_pins, trust_for_login};
 pub use workload::{WorkloadError, credential as for_workload};
@@ -63,8 +63,8 @@ type GetTokens = for<'a> fn(
 
 /// The supported flows. To add one, create a module next to `login/browser.rs`, list it here, and select it in [`choose_flow`].
 const FLOWS: &[(Flow, GetTokens)] = &[
-    (Flow::Browser, |input| browser::tokens(input).boxed_local()),
-    (Flow::Device, |input| device::tokens(input).boxed_local()),
+    (Flow::Browser, |input| browser::get_tokens(input).boxed_local()),
+    (Flow::Device, |input| device::get_tokens(input).boxed_local()),
 ];
 
 /// Selects one of the flows that the issuer offers. Without a local browser the device flow is preferred, because typing a code
@@ -74,13 +74,13 @@ fn choose_flow(
     args: &LoginArgs,
     offered: &[Flow],
 ) -> Option<&'static (Flow, GetTokens)> {
-    let wanted: &[Flow] = match args.flow {
+    let preference_order: &[Flow] = match args.flow {
         Some(LoginFlow::Device) => &[Flow::Device],
         Some(LoginFlow::Browser | LoginFlow::Paste) => &[Flow::Browser],
         None if opens_browser(context, args) => &[Flow::Browser, Flow::Device],
         None => &[Flow::Device, Flow::Browser],
     };
-    let chosen = wanted.iter().find(|flow| offered.contains(flow))?;
+    let chosen = preference_order.iter().find(|flow| offered.contains(flow))?;
     FLOWS.iter().find(|(flow, _)| flow == chosen)
 }
 
@@ -132,7 +132,7 @@ pub async fn log_in(
         return for_workload(context, source).await;
     }
     // Record a failure for the processes that are waiting on the same issuer. `was_login` is false, because there has been no prompt yet.
-    let (trusted, requested, get_tokens) =
+    let (trusted, idp_settings, get_tokens) =
         trust::refresh_pins(context, trusted, args)
             .await
             .inspect_err(|error| {
@@ -157,7 +157,7 @@ pub async fn log_in(
             context,
             issuer: &trusted,
             provider: &provider,
-            idp: &requested,
+            idp: &idp_settings,
             nonce: &commitment.nonce,
             args,
             reason,
@@ -167,12 +167,12 @@ pub async fn log_in(
         let (tokens, browser) = get_tokens(&input).await?;
         let account = tokens.id_token.display_name.clone();
         let lacks_refresh_token =
-            tokens.refresh_token.is_none() && requested.scopes.iter().any(|scope| scope == "offline_access");
-        let stored = check_and_store(context, &trusted, &commitment, tokens, reason.is_none()).await;
+            tokens.refresh_token.is_none() && idp_settings.scopes.iter().any(|scope| scope == "offline_access");
+        let result = complete_login(context, &trusted, &commitment, tokens, reason.is_none()).await;
         if let Some(browser) = browser {
-            browser::show_result(browser, stored.as_ref().map(|_| (account.as_str(), &trusted))).await;
+            browser::show_result(browser, result.as_ref().map(|_| (account.as_str(), &trusted))).await;
         }
-        let credential = stored?;
+        let credential = result?;
         if lacks_refresh_token {
             context.say(
                 "the identity provider returned no refresh token, so you will have to log in again in a few minutes\n  next: ask your \
@@ -192,10 +192,10 @@ pub async fn log_in(
     pending.clear();
     // Record the failure, or kubectl's next attempt would prompt the user again.
     outcome.inspect_err(|error| {
-        let session = context.session_entry(&trusted);
+        let session_entry = context.session_entry(&trusted);
         context
             .attempts()
-            .record_failure(&session, error, has_prompted.get());
+            .record_failure(&session_entry, error, has_prompted.get());
     })
 }
 
@@ -206,31 +206,31 @@ pub async fn log_in(
 /// which of the two clocks the error reports as wrong.
 fn check_clocks(trusted: &TrustedIssuer, login_time: i64, iat: i64, timeout: Duration) -> Result<(), Error> {
     let offset = trusted.clock_offset();
-    let after_login = time::Duration::seconds(iat.saturating_sub(login_time));
+    let iat_delay = time::Duration::seconds(iat.saturating_sub(login_time));
     let backdating = time::Duration::seconds(seconds_dated_back(&trusted.identity_provider.issuer));
-    let is_plausible = |after: time::Duration| after >= -LEEWAY - backdating && after <= LEEWAY + timeout;
-    if is_plausible(after_login) {
+    let is_plausible = |delay: time::Duration| delay >= -LEEWAY - backdating && delay <= LEEWAY + timeout;
+    if is_plausible(iat_delay) {
         return Ok(());
     }
     let issuer = format!("the issuer {}", trusted.url);
-    let (whose, ahead, others) = if offset.abs() <= LEEWAY {
+    let (whose, skew, others) = if offset.abs() <= LEEWAY {
         let idp = format!("the identity provider {}", trusted.identity_provider.issuer);
-        (idp, after_login, "the issuer's and this machine's")
-    } else if is_plausible(after_login + offset) {
-        (issuer, -after_login, "the identity provider's and this machine's")
+        (idp, iat_delay, "the issuer's and this machine's")
+    } else if is_plausible(iat_delay + offset) {
+        (issuer, -iat_delay, "the identity provider's and this machine's")
     } else {
         let others = "the identity provider's, and this machine's clock differs from both";
-        (issuer, -after_login, others)
+        (issuer, -iat_delay, others)
     };
     Err(Error::ClockSkew {
         whose,
-        difference: describe_offset(ahead),
+        difference: describe_offset(skew),
         others,
     })
 }
 
 /// Replaces the old session for all clusters that share it, and obtains the first certificate.
-async fn check_and_store(
+async fn complete_login(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
     commitment: &Commitment,
@@ -262,14 +262,14 @@ async fn check_and_store(
         });
     }
     let entry = context.credential_entry();
-    let _issuing = lock_credential(context).await?;
-    replace(context, trusted, &mut session).await?;
-    if let Some(other) = profile_of_same_account(context, trusted, &session) {
+    let _credential_lock = lock_credential(context).await?;
+    replace_session(context, trusted, &mut session).await?;
+    if let Some(other_profile) = profile_of_same_account(context, trusted, &session) {
         context.say(&format!(
             "the profiles {} and {} now use the same account, {}: your browser was already logged in with it\n  \
              next: to use another account, open the login page in a private window: {} --flow paste",
             Escaped(&context.settings.profile),
-            Escaped(&other),
+            Escaped(&other_profile),
             Escaped(&account),
             login_command(context.issuer.as_str(), &context.settings.profile),
         ));
@@ -334,7 +334,7 @@ mod tests {
     #[test]
     fn selects_requested_or_best_available_flow() {
         let both = [Flow::Browser, Flow::Device];
-        for (args, has_browser, offered, expected) in [
+        for (requested_flow, has_browser, offered, expected) in [
             (None, true, &both[..], Some(Flow::Browser)),
             (None, false, &both, Some(Flow::Device)),
             (None, false, &both[..1], Some(Flow::Browser)),
@@ -346,27 +346,27 @@ mod tests {
         ] {
             let mut home = FakeHome::new(UNREACHABLE_URL, true);
             home.settings.has_browser = has_browser;
-            let login = LoginArgs {
-                flow: args,
+            let args = LoginArgs {
+                flow: requested_flow,
                 ..LoginArgs::default()
             };
-            let chosen = choose_flow(&home.context(), &login, offered).map(|(flow, _)| flow.clone());
-            assert_eq!(chosen, expected, "{args:?} {has_browser} {offered:?}");
+            let chosen = choose_flow(&home.context(), &args, offered).map(|(flow, _)| flow.clone());
+            assert_eq!(chosen, expected, "{requested_flow:?} {has_browser} {offered:?}");
         }
     }
 
     #[test]
-    fn blames_the_skewed_clock() {
+    fn error_names_the_skewed_clock() {
         // Each argument is that clock's reading at the start of the login.
-        let check = |issuer: i64, idp: i64, machine: i64| {
+        let skew_message = |issuer: i64, idp: i64, machine: i64| {
             let trusted = TrustedIssuer {
                 clock_offset_seconds: issuer - machine,
                 ..pinned()
             };
-            let refused = check_clocks(&trusted, issuer, idp, Duration::from_secs(180));
-            refused.err().map(|error| error.to_string()).unwrap_or_default()
+            let result = check_clocks(&trusted, issuer, idp, Duration::from_secs(180));
+            result.err().map(|error| error.to_string()).unwrap_or_default()
         };
-        assert_eq!([check(1000, 970, 0), check(1000, 1210, 0)], ["", ""]);
+        assert_eq!([skew_message(1000, 970, 0), skew_message(1000, 1210, 0)], ["", ""]);
         let mut entra = pinned();
         entra.identity_provider.issuer = "https://login.microsoftonline.com/T/v2.0".into();
         let check_entra = |iat| check_clocks(&entra, 1000, iat, Duration::ZERO);
@@ -390,8 +390,8 @@ mod tests {
             ),
             ((5000, 1000, 9000), "differs from both"),
         ] {
-            let output = check(clocks.0, clocks.1, clocks.2);
-            assert!(output.contains(expected), "{output}");
+            let message = skew_message(clocks.0, clocks.1, clocks.2);
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

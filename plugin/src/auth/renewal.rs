@@ -86,40 +86,39 @@ pub fn concurrent_result(
     context.fresh_credential().map(Ok).or_else(|| failure().map(Err))
 }
 
-/// Renews the credential under this cluster's lock. `held` is the guard from [`lock_credential`], if the caller already has it.
+/// Renews the credential under this cluster's lock. `held_lock` is the guard from [`lock_credential`], if the caller already has it.
 pub async fn renew(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
-    held: Option<LockGuard>,
+    held_lock: Option<LockGuard>,
 ) -> Result<Renewal, Error> {
     let (entry, started) = (context.credential_entry(), context.clock.now());
     // Read the session once before locking. If the keyring hangs, all processes then time out in parallel instead of one after another.
     if context.session(trusted)?.is_none() {
         return Ok(Renewal::LoginNeeded(NO_SESSION.into()));
     }
-    let _lock = match held {
-        Some(held) => held,
+    let _lock = match held_lock {
+        Some(held_lock) => held_lock,
         None => lock_credential(context).await?,
     };
     if let Some(outcome) = concurrent_result(context, started) {
         return Ok(Renewal::Credential(Box::new(outcome?)));
     }
-    let get = async |session: &Session| obtain_credential(context, trusted, session).await;
-    let renewed = exchange(context, trusted, started, get, |credential| {
+    let request = async |session: &Session| obtain_credential(context, trusted, session).await;
+    let renewed = exchange(context, trusted, started, request, |credential| {
         context.save_credential(credential)
     })
     .await;
     renewed.inspect_err(|error| context.attempts().record_failure(&entry, error, false))
 }
 
-/// Exchanges the session's tokens for a certificate, refreshing them first if necessary. `get` sends the request to the issuer, and `save`
-/// stores the result unless the session was replaced meanwhile. If another process has failed to refresh since `started`, its error is
-/// reused.
+/// Exchanges the session's tokens for a certificate, refreshing them first if necessary. `request` calls the issuer, and `save` stores the
+/// result unless the session was replaced meanwhile. If another process has failed to refresh since `started`, its error is reused.
 pub async fn exchange<T>(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
     started: OffsetDateTime,
-    get: impl AsyncFn(&Session) -> Result<T, Error>,
+    request: impl AsyncFn(&Session) -> Result<T, Error>,
     save: impl Fn(&T),
 ) -> Result<Renewal<T>, Error> {
     let Some(mut session) = context.session(trusted)? else {
@@ -141,23 +140,23 @@ pub async fn exchange<T>(
     let now = context.clock.now() + trusted.clock_offset();
     // Holds the result of the refresh, if there was one. Even after a failed refresh, the issuer may accept the old ID token until it
     // expires.
-    let mut refreshed = None;
+    let mut refresh_result = None;
     if session.needs_refresh(now, max_age) {
         match refresh(context, trusted, &mut session, started).await {
             Ok(Some(reason)) if session.has_expired(now) => {
                 return login_needed(context, &session, reason, None);
             }
             Err(error) if session.has_expired(now) => return Err(error),
-            outcome => refreshed = Some(outcome),
+            outcome => refresh_result = Some(outcome),
         }
     }
     loop {
-        let error = match get(&session).await {
+        let error = match request(&session).await {
             Ok(issued) => match save_unless_replaced(context, trusted, &session, || save(&issued)).await? {
                 None => return Ok(Renewal::Credential(Box::new(issued))),
                 // Retry with the new session, so that another account's credential is not served in its place.
-                Some(other) => {
-                    session = other;
+                Some(new_session) => {
+                    session = new_session;
                     continue;
                 }
             },
@@ -175,14 +174,14 @@ pub async fn exchange<T>(
                 .record_session_ended(&context.session_entry(trusted));
             // A new login can succeed if the revocation covers only earlier logins.
             let now = context.clock.now() + error.offset().unwrap_or(trusted.clock_offset());
-            let allows_new_login = |after| session.login_time() <= after && after < now.unix_timestamp();
+            let allows_new_login = |cutoff| session.login_time() <= cutoff && cutoff < now.unix_timestamp();
             if !login_after.is_some_and(allows_new_login) {
                 return Err(error.into());
             }
         } else if error.needs_fresh_token() {
-            match refreshed.take() {
+            match refresh_result.take() {
                 None => {
-                    refreshed = Some(refresh(context, trusted, &mut session, started).await);
+                    refresh_result = Some(refresh(context, trusted, &mut session, started).await);
                     continue;
                 }
                 Some(Ok(None)) => {}
@@ -192,8 +191,8 @@ pub async fn exchange<T>(
         } else if !error.needs_new_tokens() {
             return Err(error.into());
         }
-        let needed = login_needed::<T>(context, &session, error.to_string(), login_after);
-        return needed.map(|_| Renewal::LoginNeeded(error.login_reason()));
+        let outcome = login_needed::<T>(context, &session, error.to_string(), login_after);
+        return outcome.map(|_| Renewal::LoginNeeded(error.login_reason()));
     }
 }
 
@@ -218,9 +217,9 @@ pub async fn obtain_credential(
     session: &Session,
 ) -> Result<Credential, Error> {
     let login = session.fingerprint();
-    let (key, before) = key_for(context, &login)?;
+    let (key, previous) = key_for(context, &login)?;
     let response = issue(context, trusted, session, key.csr()?, Scope::Standard).await?;
-    build_credential(context, response, &key, login, before)
+    build_credential(context, response, &key, login, previous)
 }
 
 /// Returns the key for a login's next credential. If the key is reused from the stored credential, also returns that credential.
@@ -228,12 +227,12 @@ pub fn key_for(
     context: &AuthContext<'_>,
     login: &str,
 ) -> Result<(CredentialKey, Option<Credential>), KeyError> {
-    let before = context.credential().filter(|before| before.reuses_key(login));
-    let key = match &before {
-        Some(before) => CredentialKey::from_pem(&before.key)?,
+    let previous = context.credential().filter(|previous| previous.reuses_key(login));
+    let key = match &previous {
+        Some(previous) => CredentialKey::from_pem(&previous.key)?,
         None => CredentialKey::generate()?,
     };
-    Ok((key, before))
+    Ok((key, previous))
 }
 
 /// Requests a certificate for the session's user from the issuer, and records the session's use in the trusted issuers file.
@@ -316,30 +315,30 @@ pub async fn require_scope(
     let client = context.issuer_client(trusted.certificate_authority.as_deref())?;
     let (info, offset) = client.cluster().await?;
     context.save_clock_offset(trusted, offset);
-    let is_known = info.purposes.iter().any(|known| known == purpose);
-    is_known
+    let is_supported = info.purposes.iter().any(|supported| supported == purpose);
+    is_supported
         .then_some(())
         .ok_or_else(|| Error::IssuerTooOld(context.issuer.clone()))
 }
 
-/// Builds a credential from the issuer's response and the key. `before` is the stored credential, if it has the same key.
+/// Builds a credential from the issuer's response and the key. `previous` is the stored credential, if it has the same key.
 pub fn build_credential(
     context: &AuthContext<'_>,
     issued: Issued,
     key: &CredentialKey,
     login: String,
-    before: Option<Credential>,
+    previous: Option<Credential>,
 ) -> Result<Credential, Error> {
     let response = issued.response;
     let invalid_response = |problem| IssuerError::InvalidResponse(context.issuer.clone(), problem);
     let offset = clock_offset(context.clock, &response.server_time).map_err(invalid_response)?;
-    let end = certificate::check(&response, key).map_err(|problem| invalid_response(problem.to_string()))?;
+    let not_after = certificate::check(&response, key).map_err(|problem| invalid_response(problem.to_string()))?;
     let jitter = u16::from_be_bytes(random(&SystemRandom::new())?);
-    let mut credential = Credential::new(response, end, key.pem(), context.clock.now(), offset, jitter);
+    let mut credential = Credential::new(response, not_after, key.pem(), context.clock.now(), offset, jitter);
     credential.gateway = issued.gateway;
     credential.bearer_token = issued.bearer_token;
     let credential = credential.obtained_for(context.cluster_ca, context.credential().as_ref());
-    Ok(credential.with_login(login, before))
+    Ok(credential.with_login(login, previous))
 }
 
 /// Calls `save` unless the session was logged out or replaced during the request to the issuer. Returns the new session if it was replaced.
@@ -349,7 +348,7 @@ async fn save_unless_replaced(
     session: &Session,
     save: impl FnOnce(),
 ) -> Result<Option<Session>, Error> {
-    let _refreshing = lock_session(context, trusted).await?;
+    let _session_lock = lock_session(context, trusted).await?;
     match context.session(trusted) {
         // The user logged out after this command started. The command still gets its credential, without a login prompt.
         Ok(None) => return Ok(None),

@@ -25,13 +25,13 @@ pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, BreakGlassError> {
 
 /// Reads a user-specified text file.
 pub(crate) fn read_text(path: &Path) -> Result<String, BreakGlassError> {
-    text(path, &read(path)?)
+    decode_utf8(path, &read(path)?)
 }
 
 /// Reads a text file, which must be a regular file.
 pub(crate) fn read_regular_text(path: &Path) -> Result<String, BreakGlassError> {
     let bytes = open_regular(path, OpenOptions::new().read(true)).and_then(read_limited);
-    text(path, &bytes.map_err(|source| file_error(path, source))?)
+    decode_utf8(path, &bytes.map_err(|source| file_error(path, source))?)
 }
 
 /// Reads at most `limit` bytes of a regular file that may contain a secret.
@@ -51,7 +51,7 @@ fn read_limited(file: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
     }
 }
 
-fn text(path: &Path, bytes: &[u8]) -> Result<String, BreakGlassError> {
+fn decode_utf8(path: &Path, bytes: &[u8]) -> Result<String, BreakGlassError> {
     let text = String::from_utf8(bytes.to_vec());
     text.map_err(|_| file_error(path, io::Error::other("the file is not UTF-8 text")))
 }

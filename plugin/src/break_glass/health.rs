@@ -88,8 +88,8 @@ pub async fn check_online(settings: &Settings, paths: &Paths) -> Result<Vec<KitH
     let mut reports = check_offline(paths)?;
     for health in &mut reports {
         if let Ok(kit) = &health.kit {
-            let file = argument(&health.path.to_string_lossy(), "KIT");
-            health.routes = Some(Routes::probe(kit, &file, settings, paths).await);
+            let kit_arg = argument(&health.path.to_string_lossy(), "KIT");
+            health.routes = Some(Routes::probe(kit, &kit_arg, settings, paths).await);
         }
     }
     Ok(reports)
@@ -119,34 +119,34 @@ impl KitHealth {
             )
         };
         // Each finding names its kit, because there may be several.
-        let file = argument(&self.path.to_string_lossy(), "KIT");
+        let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
         let mut findings = Vec::new();
         // Also reject drill times far in the future: the requester chooses the time, and could otherwise suppress the warning for years.
-        let drilled = |name: &Name| {
+        let has_recent_drill = |name: &Name| {
             self.drills
                 .get(name)
                 .is_some_and(|last| (now - *last).abs() < MAX_DRILL_AGE)
         };
-        let due: Vec<_> = kit
+        let overdue_holders: Vec<_> = kit
             .holders()
             .map(|(_, name)| name)
-            .filter(|name| !drilled(name))
+            .filter(|name| !has_recent_drill(name))
             .collect();
-        if !due.is_empty() {
+        if !overdue_holders.is_empty() {
             let message = format!(
                 "according to this machine's log, these holders have not taken part in a drill for {} days: {}",
                 MAX_DRILL_AGE.whole_days(),
-                Name::list(due)
+                Name::list(overdue_holders)
             );
-            let remedy = format!("kubectl gatepass break-glass drill --kit {file}");
+            let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}");
             findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
         }
-        let left = Duration::seconds(kit.not_after().saturating_sub(now.unix_timestamp()));
-        if left < CA_EXPIRY_WARNING_PERIOD {
-            let (severity, message) = match left.is_positive() {
+        let ca_remaining = Duration::seconds(kit.not_after().saturating_sub(now.unix_timestamp()));
+        if ca_remaining < CA_EXPIRY_WARNING_PERIOD {
+            let (severity, message) = match ca_remaining.is_positive() {
                 true => (
                     Severity::Warning,
-                    format!("its CA expires in {} days", left.whole_days()),
+                    format!("its CA expires in {} days", ca_remaining.whole_days()),
                 ),
                 false => (Severity::Failed, "its CA has expired".to_owned()),
             };

@@ -43,16 +43,16 @@ impl KitStore {
         Self { dir: paths.kit_dir() }
     }
 
-    /// Returns the kit in the file `named` if a file is given, or else the stored kit. Prompts the user if several are stored.
-    pub fn select(&self, named: Option<&Path>, terminal: &CeremonyTerminal) -> Result<Kit, BreakGlassError> {
-        if let Some(path) = named {
+    /// Returns the kit in the file at `path` if one is given, or else the stored kit. Prompts the user if several are stored.
+    pub fn select(&self, path: Option<&Path>, terminal: &CeremonyTerminal) -> Result<Kit, BreakGlassError> {
+        if let Some(path) = path {
             return read(path);
         }
-        let (mut kits, mut unusable) = (Vec::new(), BreakGlassError::NoKit);
+        let (mut kits, mut last_error) = (Vec::new(), BreakGlassError::NoKit);
         for (_, kit) in self.all()? {
             match kit {
                 Ok(kit) => kits.push(kit),
-                Err(error) => unusable = error,
+                Err(error) => last_error = error,
             }
         }
         if kits.len() > 1 {
@@ -68,14 +68,14 @@ impl KitStore {
             }
         }
         while kits.len() > 1 {
-            let typed = terminal.ask("Enter the number of the kit to use:")?;
-            if let Ok(number) = typed.parse::<usize>()
+            let input = terminal.ask("Enter the number of the kit to use:")?;
+            if let Ok(number) = input.parse::<usize>()
                 && (1..=kits.len()).contains(&number)
             {
                 return Ok(kits.swap_remove(number - 1));
             }
         }
-        kits.pop().ok_or(unusable)
+        kits.pop().ok_or(last_error)
     }
 
     /// All stored kits, including invalid ones.
@@ -87,14 +87,14 @@ impl KitStore {
         };
         let paths = entries.flatten().map(|entry| entry.path());
         let mut paths: Vec<_> = paths
-            .filter(|path| path.extension().is_some_and(|end| end == "kit"))
+            .filter(|path| path.extension().is_some_and(|extension| extension == "kit"))
             .collect();
         paths.sort();
-        let found = |path: PathBuf| {
+        let read_kit = |path: PathBuf| {
             let kit = read_regular_text(&path).and_then(|text| parse(&path, &text));
             (path, kit)
         };
-        Ok(paths.into_iter().map(found).collect())
+        Ok(paths.into_iter().map(read_kit).collect())
     }
 
     /// The valid stored kits.
@@ -194,11 +194,11 @@ mod tests {
             share,
             identities: vec![key],
         };
-        let typed = files("own.share".into(), "key.txt".into());
-        kits.save_share_files(&kit, &typed).unwrap();
-        let here = std::env::current_dir().unwrap();
-        let stored = files(here.join("own.share"), here.join("key.txt"));
-        assert_eq!(kits.share_files(&kit), Some(stored));
+        let relative = files("own.share".into(), "key.txt".into());
+        kits.save_share_files(&kit, &relative).unwrap();
+        let cwd = std::env::current_dir().unwrap();
+        let absolute = files(cwd.join("own.share"), cwd.join("key.txt"));
+        assert_eq!(kits.share_files(&kit), Some(absolute));
     }
 
     #[test]
@@ -207,15 +207,15 @@ mod tests {
         let kits = KitStore {
             dir: dir.path().join("kits"),
         };
-        let both = [kit(), kit()];
-        for kit in &both {
+        let two_kits = [kit(), kit()];
+        for kit in &two_kits {
             kits.save(kit).unwrap();
         }
         fs::write(kits.dir.join("damaged.kit"), "").unwrap();
-        let typed = CeremonyTerminal::with_input(crate::os::platform::piped_input(io::Cursor::new(
+        let terminal = CeremonyTerminal::with_input(crate::os::platform::piped_input(io::Cursor::new(
             "3\nprod\n2\n".to_owned(),
         )));
-        let chosen = kits.select(None, &typed).unwrap();
+        let chosen = kits.select(None, &terminal).unwrap();
         let second = kits
             .all()
             .unwrap()

@@ -36,29 +36,29 @@ pub(crate) fn generate(kit: &Kit) -> Value {
 }
 
 /// Returns a warning with a remedy if kubectl might not use an emergency session.
-pub(crate) fn warning(kit: &Kit, routes: &Routes, file: Option<&Path>) -> Option<String> {
-    let unknown = |cause: String| {
+pub(crate) fn warning(kit: &Kit, routes: &Routes, kit_path: Option<&Path>) -> Option<String> {
+    let inconclusive = |cause: String| {
         Problem::new(
             format!("cannot determine whether kubectl would use an emergency session: {cause}"),
-            remedy(file),
+            remedy(kit_path),
         )
     };
     let Problem { reason, remedy } = match block_on(Config::read()) {
-        Ok(Ok(config)) => problem(kit, routes, &config, file)?,
-        Ok(Err(error)) => unknown(error.to_string()),
-        Err(error) => unknown(error.to_string()),
+        Ok(Ok(config)) => problem(kit, routes, &config, kit_path)?,
+        Ok(Err(error)) => inconclusive(error.to_string()),
+        Err(error) => inconclusive(error.to_string()),
     };
     Some(format!("WARNING: {reason}\n  next: {remedy}"))
 }
 
 /// Explains why kubectl would not use this kit's emergency session with the given kubeconfig.
-pub(crate) fn problem(kit: &Kit, routes: &Routes, config: &Config, file: Option<&Path>) -> Option<Problem> {
+pub(crate) fn problem(kit: &Kit, routes: &Routes, config: &Config, kit_path: Option<&Path>) -> Option<Problem> {
     let payload = kit.payload();
     let has_context = |gateway: &str| {
         let mut contexts = config
             .contexts
             .iter()
-            .filter_map(|named| config.user_and_cluster(&named.context));
+            .filter_map(|entry| config.user_and_cluster(&entry.context));
         contexts.any(|(user, cluster)| {
             user.uses_plugin()
                 && user
@@ -80,18 +80,18 @@ pub(crate) fn problem(kit: &Kit, routes: &Routes, config: &Config, file: Option<
         Escaped(&payload.cluster)
     );
     Some(match *server == payload.server {
-        true => Problem::new(reason, remedy(file)),
+        true => Problem::new(reason, remedy(kit_path)),
         false => Problem::new(reason, SETUP_HINT),
     })
 }
 
-/// Explains how to generate a working kubeconfig. `file` is the kit's path, or `None` if the stored kit is used.
-pub(crate) fn remedy(file: Option<&Path>) -> String {
-    let file = file
+/// Explains how to generate a working kubeconfig. `kit_path` is `None` if the stored kit is used.
+pub(crate) fn remedy(kit_path: Option<&Path>) -> String {
+    let kit_arg = kit_path
         .map(|path| format!("{} ", escape::argument(&path.to_string_lossy(), "KIT")))
         .unwrap_or_default();
     format!(
-        "kubectl gatepass break-glass verify {file}--kubeconfig >break-glass.kubeconfig, then: kubectl --kubeconfig \
+        "kubectl gatepass break-glass verify {kit_arg}--kubeconfig >break-glass.kubeconfig, then: kubectl --kubeconfig \
          break-glass.kubeconfig get nodes"
     )
 }

@@ -19,13 +19,13 @@ pub fn path(paths: &Paths) -> PathBuf {
 /// Reads the log. A missing log is empty.
 pub fn read(paths: &Paths) -> Result<String, BreakGlassError> {
     let path = path(paths);
-    let mut text = Vec::new();
-    let read =
-        open_regular(&path, OpenOptions::new().read(true)).and_then(|mut log| log.read_to_end(&mut text));
-    match read {
+    let mut bytes = Vec::new();
+    let result =
+        open_regular(&path, OpenOptions::new().read(true)).and_then(|mut log| log.read_to_end(&mut bytes));
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Err(source) => Err(BreakGlassError::File { path, source }),
-        Ok(_) => Ok(String::from_utf8_lossy(&text).into_owned()),
+        Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
     }
 }
 
@@ -35,20 +35,20 @@ pub fn append(path: &Path, line: &str) -> io::Result<()> {
         create_private_dir(dir).map_err(io::Error::other)?;
     }
     let mut log = open_regular(path, OpenOptions::new().read(true).append(true).create(true))?;
-    let begin = if ends_within_a_line(&mut log)? { "\n" } else { "" };
-    log.write_all(format!("{begin}{line}").as_bytes())?;
+    let separator = if has_partial_last_line(&mut log)? { "\n" } else { "" };
+    log.write_all(format!("{separator}{line}").as_bytes())?;
     log.sync_all()
 }
 
 /// Whether the log ends with a partial line, which happens if a process is killed during a write.
-fn ends_within_a_line(log: &mut File) -> io::Result<bool> {
+fn has_partial_last_line(log: &mut File) -> io::Result<bool> {
     if log.metadata()?.len() == 0 {
         return Ok(false);
     }
-    let mut last = [0];
+    let mut last_byte = [0];
     log.seek(SeekFrom::End(-1))?;
-    log.read_exact(&mut last)?;
-    Ok(last != *b"\n")
+    log.read_exact(&mut last_byte)?;
+    Ok(last_byte != *b"\n")
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ impl ProbeResponse {
             None => CaTrust::Unknown(
                 "it does not request client certificates, possibly because a load balancer in front of it terminates TLS",
             ),
-            Some(none) if none.is_empty() => {
+            Some(subjects) if subjects.is_empty() => {
                 CaTrust::Unknown("it does not list the client CAs that it accepts")
             }
             Some(subjects) if subjects.iter().any(|name| name == subject) => CaTrust::Yes,
@@ -98,13 +98,13 @@ async fn probe_within(
     ca: Option<&str>,
     timeout: Duration,
 ) -> Result<ProbeResponse, ProbeError> {
-    let version = version_url(server).ok_or_else(|| ProbeError::Url(server.into()))?;
-    let url = || Escaped(server).to_string();
-    let recorder = Arc::new(Recorder::default());
-    let client = tls(ca).and_then(|tls| client(tls.with_client_cert_resolver(recorder.clone())));
-    let client = client.map_err(|problem| ProbeError::Ca(url(), Escaped(&problem).to_string()))?;
+    let request_url = version_url(server).ok_or_else(|| ProbeError::Url(server.into()))?;
+    let escaped_url = || Escaped(server).to_string();
+    let recorder = Arc::new(ClientCaRecorder::default());
+    let client = tls_builder(ca).and_then(|tls| http_client(tls.with_client_cert_resolver(recorder.clone())));
+    let client = client.map_err(|problem| ProbeError::Ca(escaped_url(), Escaped(&problem).to_string()))?;
     let probe = async {
-        let response = client.get(version).send().await?;
+        let response = client.get(request_url).send().await?;
         let date = response.headers().get(header::DATE);
         let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
         Ok::<_, HttpError>(ProbeResponse {
@@ -118,8 +118,8 @@ async fn probe_within(
         })
     };
     let result = tokio::time::timeout(timeout, probe).await;
-    let result = result.map_err(|_| ProbeError::Timeout { url: url() })?;
-    result.map_err(|source| ProbeError::Unreachable { url: url(), source })
+    let result = result.map_err(|_| ProbeError::Timeout { url: escaped_url() })?;
+    result.map_err(|source| ProbeError::Unreachable { url: escaped_url(), source })
 }
 
 /// Every release of the gateway refuses an anonymous request with a `Status` whose message starts with `Gatepass: `.
@@ -137,12 +137,12 @@ async fn is_from_gateway(response: Response) -> bool {
 pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     let sent = block_on(async {
         let url = version_url(&session.server)?;
-        let pem = |text: &str| pem::parse_many(text).unwrap_or_default().into_iter();
-        let chain = pem(&session.certificate).map(|block| CertificateDer::from(block.into_contents()));
-        let key = PrivatePkcs8KeyDer::from(pem(key).next()?.into_contents());
-        let tls = tls(pinned_ca(&session.server_ca)).ok()?;
+        let pem_blocks = |text: &str| pem::parse_many(text).unwrap_or_default().into_iter();
+        let chain = pem_blocks(&session.certificate).map(|block| CertificateDer::from(block.into_contents()));
+        let key = PrivatePkcs8KeyDer::from(pem_blocks(key).next()?.into_contents());
+        let tls = tls_builder(pinned_ca(&session.server_ca)).ok()?;
         let tls = tls.with_client_auth_cert(chain.collect(), key.into()).ok()?;
-        let client = client(tls).ok()?;
+        let client = http_client(tls).ok()?;
         let response = tokio::time::timeout(PROBE_TIMEOUT, client.get(url).send()).await;
         response.ok()?.ok().map(drop)
     });
@@ -155,30 +155,30 @@ pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
 
 fn version_url(server: &str) -> Option<Url> {
     let mut url = Url::parse(server).ok()?;
-    let plain = url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
+    let is_plain_https = url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
     let has_no_userinfo = url.username().is_empty() && url.password().is_none();
     // Behind a proxy, the API server's URL may have a path prefix.
     url.path_segments_mut().ok()?.pop_if_empty().push("version");
-    (plain && has_no_userinfo).then_some(url)
+    (is_plain_https && has_no_userinfo).then_some(url)
 }
 
-/// A TLS configuration that trusts only `ca` (PEM), or the system's CAs.
-fn tls(ca: Option<&str>) -> Result<rustls::ConfigBuilder<ClientConfig, WantsClientCert>, String> {
+/// A builder for a TLS configuration that trusts only `ca` (PEM), or the system's CAs.
+fn tls_builder(ca: Option<&str>) -> Result<rustls::ConfigBuilder<ClientConfig, WantsClientCert>, String> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let versions = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let versions = versions.map_err(|error| error.to_string())?;
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| error.to_string())?;
     let Some(ca) = ca else {
-        return versions
+        return builder
             .with_platform_verifier()
             .map_err(|error| error.to_string());
     };
     let trusted: Result<_, _> = CertificateDer::pem_slice_iter(ca.as_bytes()).collect();
     let verifier = trusted.map_err(Into::into).and_then(gatepass_http::tls::verifier);
     let verifier = verifier.map_err(|error| error.to_string())?;
-    Ok(versions.dangerous().with_custom_certificate_verifier(verifier))
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier))
 }
 
-fn client(config: ClientConfig) -> Result<reqwest::Client, String> {
+fn http_client(config: ClientConfig) -> Result<reqwest::Client, String> {
     reqwest::Client::builder()
         .tls_backend_preconfigured(config)
         .https_only(true)
@@ -190,11 +190,11 @@ fn client(config: ClientConfig) -> Result<reqwest::Client, String> {
 
 /// Records the CAs that the server lists, and presents no certificate.
 #[derive(Debug, Default)]
-struct Recorder {
+struct ClientCaRecorder {
     subjects: Mutex<Option<Vec<Vec<u8>>>>,
 }
 
-impl ResolvesClientCert for Recorder {
+impl ResolvesClientCert for ClientCaRecorder {
     fn resolve(&self, root_hint_subjects: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let subjects = root_hint_subjects.iter().map(|name| name.to_vec()).collect();
         *self.subjects.lock().unwrap_or_else(PoisonError::into_inner) = Some(subjects);

@@ -49,35 +49,35 @@ pub struct Problem {
 }
 
 impl Routes {
-    /// Concurrently probes the kit's server and each trusted issuer that may belong to the same cluster. `file` is the kit's path, for use
-    /// in remedies.
-    pub async fn probe(kit: &Kit, file: &str, settings: &Settings, paths: &Paths) -> Self {
+    /// Concurrently probes the kit's server and each trusted issuer that may belong to the same cluster. `kit_arg` is the kit's path,
+    /// quoted for the commands in remedies.
+    pub async fn probe(kit: &Kit, kit_arg: &str, settings: &Settings, paths: &Paths) -> Self {
         let (payload, subject) = (kit.payload(), kit.ca_subject());
         let ca = pinned_ca(&payload.server_ca);
         let mut issuers = trusted_issuers(settings, paths);
-        let is_own = |issuer: &IssuerEndpoint| same_url(&issuer.url, &payload.server);
-        let names_gateway = issuers.iter().any(is_own);
-        let named = payload
+        let is_kit_server = |issuer: &IssuerEndpoint| same_url(&issuer.url, &payload.server);
+        let server_is_gateway = issuers.iter().any(is_kit_server);
+        let kit_issuer = payload
             .issuer
             .as_ref()
-            .or(names_gateway.then_some(&payload.server));
-        issuers.retain(|issuer| named.is_none_or(|named| same_url(named, &issuer.url)));
+            .or(server_is_gateway.then_some(&payload.server));
+        issuers.retain(|issuer| kit_issuer.is_none_or(|kit_issuer| same_url(kit_issuer, &issuer.url)));
         // If the kit's server is a trusted issuer, probe it a second time only if its pinned CA differs from the server CA in the kit.
-        issuers.retain(|issuer| !is_own(issuer) || issuer.ca.as_deref() != ca);
+        issuers.retain(|issuer| !is_kit_server(issuer) || issuer.ca.as_deref() != ca);
 
-        let others = issuers.iter().map(async |issuer| {
-            let probed = probe::probe(&issuer.url, issuer.ca.as_deref()).await;
-            let is_direct_mode = probed.as_ref().is_ok_and(|response| !response.is_gateway);
-            let route = Route::gateway(&issuer.url, &probed, &subject, file);
+        let gateway_probes = issuers.iter().map(async |issuer| {
+            let probe_result = probe::probe(&issuer.url, issuer.ca.as_deref()).await;
+            let is_direct_mode = probe_result.as_ref().is_ok_and(|response| !response.is_gateway);
+            let route = Route::gateway(&issuer.url, &probe_result, &subject, kit_arg);
             // If the kit names no issuer, include a gateway only if it accepts the kit's CA. Other gateways may be for other clusters.
-            (!is_direct_mode && (named.is_some() || route.verdict == Verdict::Accepts)).then_some(route)
+            (!is_direct_mode && (kit_issuer.is_some() || route.verdict == Verdict::Accepts)).then_some(route)
         });
-        let (own, others) = tokio::join!(probe::probe(&payload.server, ca), join_all(others));
-        let own = match names_gateway || own.as_ref().is_ok_and(|response| response.is_gateway) {
-            true => Route::gateway(&payload.server, &own, &subject, file),
-            false => Route::api_server(&payload.server, &own, &subject, file),
+        let (server_probe, gateways) = tokio::join!(probe::probe(&payload.server, ca), join_all(gateway_probes));
+        let server_route = match server_is_gateway || server_probe.as_ref().is_ok_and(|response| response.is_gateway) {
+            true => Route::gateway(&payload.server, &server_probe, &subject, kit_arg),
+            false => Route::api_server(&payload.server, &server_probe, &subject, kit_arg),
         };
-        Self([own].into_iter().chain(others.into_iter().flatten()).collect())
+        Self([server_route].into_iter().chain(gateways.into_iter().flatten()).collect())
     }
 
     pub fn all(&self) -> &[Route] {
@@ -105,9 +105,9 @@ impl Routes {
         let problems: Option<Vec<_>> = self.0.iter().map(|route| route.verdict.problem()).collect();
         let mut problems = problems?;
         problems.dedup();
-        problems.into_iter().cloned().reduce(|all, next| Problem {
-            reason: format!("{}; {}", all.reason, next.reason),
-            remedy: format!("{}; or {}", all.remedy, next.remedy),
+        problems.into_iter().cloned().reduce(|combined, next| Problem {
+            reason: format!("{}; {}", combined.reason, next.reason),
+            remedy: format!("{}; or {}", combined.remedy, next.remedy),
         })
     }
 }
@@ -130,21 +130,21 @@ impl Route {
         if self.is_gateway { "gateway" } else { "API server" }
     }
 
-    fn api_server(url: &str, probed: &Result<ProbeResponse, ProbeError>, subject: &[u8], file: &str) -> Self {
-        let bundle = format!(
-            "append the output of `kubectl gatepass break-glass verify {file} --ca` to the API server's --client-ca-file"
+    fn api_server(url: &str, probe_result: &Result<ProbeResponse, ProbeError>, subject: &[u8], kit_arg: &str) -> Self {
+        let append_ca_remedy = format!(
+            "append the output of `kubectl gatepass break-glass verify {kit_arg} --ca` to the API server's --client-ca-file"
         );
         let unknown = |cause: &str, remedy: &str| {
             let reason =
                 format!("cannot determine whether the API server accepts the kit's certificates: {cause}");
             Verdict::Unknown(Problem::new(reason, remedy))
         };
-        let verdict = match probed.as_ref().map(|response| response.trusts(subject)) {
+        let verdict = match probe_result.as_ref().map(|response| response.trusts(subject)) {
             Ok(CaTrust::Yes) => Verdict::Accepts,
             Ok(CaTrust::No) => {
-                Verdict::refuses("the API server does not accept the kit's certificates", bundle)
+                Verdict::refuses("the API server does not accept the kit's certificates", append_ca_remedy)
             }
-            Ok(CaTrust::Unknown(cause)) => unknown(cause, &bundle),
+            Ok(CaTrust::Unknown(cause)) => unknown(cause, &append_ca_remedy),
             Err(error) if error.is_unexpected_ca() => Verdict::refuses(
                 "the server's certificate was not issued by the server CA that is recorded in the kit, so kubectl would reject it",
                 "if a proxy terminates or inspects TLS, bypass it, because break-glass needs TLS passthrough; if the server's CA has \
@@ -152,49 +152,49 @@ impl Route {
             ),
             Err(error) => unknown(&error.to_string(), CHECK_NETWORK),
         };
-        Self::new(url, false, probed, verdict)
+        Self::new(url, false, probe_result, verdict)
     }
 
-    fn gateway(url: &str, probed: &Result<ProbeResponse, ProbeError>, subject: &[u8], file: &str) -> Self {
-        let shown = Escaped(url);
-        let verdict = match probed.as_ref().map(|response| response.trusts(subject)) {
+    fn gateway(url: &str, probe_result: &Result<ProbeResponse, ProbeError>, subject: &[u8], kit_arg: &str) -> Self {
+        let escaped_url = Escaped(url);
+        let verdict = match probe_result.as_ref().map(|response| response.trusts(subject)) {
             Ok(CaTrust::Yes) => Verdict::Accepts,
             Ok(CaTrust::No) => Verdict::refuses(
-                format!("the gateway {shown} does not accept the kit's certificates"),
+                format!("the gateway {escaped_url} does not accept the kit's certificates"),
                 format!(
-                    "upgrade the issuer if necessary, and add {file} to `breakGlass` in the Helm chart values or in issuer.yaml"
+                    "upgrade the issuer if necessary, and add {kit_arg} to `breakGlass` in the Helm chart values or in issuer.yaml"
                 ),
             ),
             Ok(CaTrust::Unknown(_)) => Verdict::refuses(
                 format!(
-                    "a proxy terminates TLS in front of the gateway {shown}, and break-glass needs TLS passthrough: the client certificate \
-                     would never reach the gateway"
+                    "a proxy terminates TLS in front of the gateway {escaped_url}, and break-glass needs TLS passthrough: the client \
+                     certificate would never reach the gateway"
                 ),
                 "pass TLS through to the gateway, and exempt this host from TLS inspection; or create a kit that connects directly \
                  to the API server",
             ),
             Err(error) if error.is_unexpected_ca() => Verdict::refuses(
                 format!(
-                    "the certificate of the gateway {shown} was not issued by the CA that is pinned for it"
+                    "the certificate of the gateway {escaped_url} was not issued by the CA that is pinned for it"
                 ),
                 "if the gateway's CA has changed, run the `kubectl gatepass setup` command from your platform team again. If a proxy \
                  terminates or inspects TLS, bypass it or exempt this host, because break-glass needs TLS passthrough",
             ),
             Err(error) => Verdict::refuses(format!("the gateway {error}"), CHECK_NETWORK),
         };
-        Self::new(url, true, probed, verdict)
+        Self::new(url, true, probe_result, verdict)
     }
 
     fn new(
         url: &str,
         is_gateway: bool,
-        probed: &Result<ProbeResponse, ProbeError>,
+        probe_result: &Result<ProbeResponse, ProbeError>,
         verdict: Verdict,
     ) -> Self {
         Self {
             url: url.to_owned(),
             is_gateway,
-            time: probed.as_ref().ok().and_then(|response| response.unverified_time),
+            time: probe_result.as_ref().ok().and_then(|response| response.unverified_time),
             verdict,
         }
     }
@@ -235,8 +235,8 @@ pub(crate) fn gateway_accepts(
 ) -> Option<bool> {
     let issuers = trusted_issuers(settings, paths);
     let issuer = issuers.iter().find(|trusted| same_url(&trusted.url, issuer))?;
-    let probed = block_on(probe::probe(&issuer.url, issuer.ca.as_deref()));
-    Some(probed.ok()?.ok()?.trusts(subject) == CaTrust::Yes)
+    let probe_result = block_on(probe::probe(&issuer.url, issuer.ca.as_deref()));
+    Some(probe_result.ok()?.ok()?.trusts(subject) == CaTrust::Yes)
 }
 
 struct IssuerEndpoint {

@@ -39,9 +39,9 @@ impl CredentialRequest<'_> {
             Error::Oidc(error) => error.kind == ErrorKind::Outage,
             _ => has_no_issuer,
         };
-        let same = |one: Option<&str>, other: Option<&str>| {
-            one.zip(other)
-                .is_some_and(|(one, other)| kubeconfig::same_url(one, other))
+        let is_same_url = |a: Option<&str>, b: Option<&str>| {
+            a.zip(b)
+                .is_some_and(|(a, b)| kubeconfig::same_url(a, b))
         };
         let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
         let kits = is_outage
@@ -49,8 +49,8 @@ impl CredentialRequest<'_> {
             .flatten();
         let kit = kits.into_iter().flatten().find(|kit| {
             let payload = kit.payload();
-            same(self.server, Some(&payload.server))
-                || same(issuer, Some(payload.issuer.as_ref().unwrap_or(&payload.server)))
+            is_same_url(self.server, Some(&payload.server))
+                || is_same_url(issuer, Some(payload.issuer.as_ref().unwrap_or(&payload.server)))
         });
         let Some(kit) = kit else { return error };
         let expired = BreakGlassError::SessionExpired(Escaped(&kit.payload().cluster).to_string());
@@ -61,34 +61,34 @@ impl CredentialRequest<'_> {
         error
     }
 
-    /// Responds with the cluster's emergency session if one is open, and calls `normal` otherwise. The session takes precedence until it
-    /// expires or is closed, so that an operator does not lose permissions during a repair when the issuer recovers.
+    /// Responds with the cluster's emergency session if one is open, and calls `normal_credential` otherwise. The session takes precedence
+    /// until it expires or is closed, so that an operator does not lose permissions during a repair when the issuer recovers.
     pub fn respond(
         &self,
-        found: EmergencySessions,
-        normal: impl FnOnce() -> Result<ExecCredential, Error>,
+        sessions: EmergencySessions,
+        normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
     ) -> Result<ExecCredential, Error> {
-        self.clean_up(&found);
-        self.serve(self.matching(&found.open)).map_or_else(normal, Ok)
+        self.clean_up(&sessions);
+        self.first_usable_credential(self.cluster_sessions(&sessions.open)).map_or_else(normal_credential, Ok)
     }
 
     /// Like `respond`, for a context that uses the gateway. If the gateway does not accept the session's kit, this returns the normal
     /// credential and prints a warning each time, because the normal credential has different permissions.
     pub fn respond_at_gateway(
         &self,
-        found: &EmergencySessions,
-        normal: impl FnOnce() -> Result<ExecCredential, Error>,
+        sessions: &EmergencySessions,
+        normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
     ) -> Result<ExecCredential, Error> {
-        self.clean_up(found);
+        self.clean_up(sessions);
         let issuer = self.settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
-        let (usable, unusable): (Vec<_>, Vec<_>) = found
+        let (usable, unusable): (Vec<_>, Vec<_>) = sessions
             .open
             .iter()
             .partition(|session| self.works_at_gateway(session, issuer));
-        if let Some(credential) = self.serve(usable) {
+        if let Some(credential) = self.first_usable_credential(usable) {
             return Ok(credential);
         }
-        let credential = normal();
+        let credential = normal_credential();
         let session = unusable.iter().find(|session| session.is_for_issuer(issuer));
         if let Some(session) = session
             && !matches!(credential, Err(Error::AlreadyReported))
@@ -107,21 +107,21 @@ impl CredentialRequest<'_> {
     /// emergency, so the result of the probe is not cached.
     fn works_at_gateway(&self, session: &EmergencySession, issuer: &str) -> bool {
         // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use either, so it would only time out.
-        let accepts = || {
+        let gateway_accepts = || {
             let subject = session.ca_subject().filter(|_| self.settings.route.is_none())?;
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
         };
         match session.issuer {
-            Some(_) => session.is_for_issuer(issuer) && accepts() != Some(false),
-            None => session.is_for_issuer(issuer) || accepts() == Some(true),
+            Some(_) => session.is_for_issuer(issuer) && gateway_accepts() != Some(false),
+            None => session.is_for_issuer(issuer) || gateway_accepts() == Some(true),
         }
     }
 
-    fn clean_up(&self, found: &EmergencySessions) {
-        for note in &found.warnings {
-            self.say(note);
+    fn clean_up(&self, sessions: &EmergencySessions) {
+        for warning in &sessions.warnings {
+            self.say(warning);
         }
-        for session in &found.expired {
+        for session in &sessions.expired {
             if let Err(error) = EmergencySessionStore::new(self.paths).close(session, self.store) {
                 tracing::info!(%error, "failed to clean up an expired emergency session");
             }
@@ -129,13 +129,13 @@ impl CredentialRequest<'_> {
     }
 
     /// The emergency sessions for this cluster. Matches by issuer come before matches by server CA, because clusters may share a CA.
-    fn matching<'s>(&self, open: &'s [EmergencySession]) -> Vec<&'s EmergencySession> {
+    fn cluster_sessions<'s>(&self, open: &'s [EmergencySession]) -> Vec<&'s EmergencySession> {
         let issuer = self.settings.issuer.as_ref();
-        let by_issuer =
+        let matches_issuer =
             |session: &&EmergencySession| issuer.is_some_and(|issuer| session.is_for_issuer(issuer.as_str()));
         // Two clusters with different issuers may share a CA, and a session for one must not be used for the other. If the server URL
         // matches, the cluster is the same even if its issuer has moved since the kit was created.
-        let by_server = |session: &&EmergencySession| {
+        let matches_server = |session: &&EmergencySession| {
             let same_server = self.server.is_some_and(|server| session.is_for_server(server));
             let may_match = issuer.is_none() || session.issuer.is_none() || same_server;
             // The kubeconfig has no CA if the server's certificate is publicly trusted. In that case, match by server URL.
@@ -144,15 +144,15 @@ impl CredentialRequest<'_> {
                     .server_ca
                     .map_or(same_server, |ca| session.is_for_server_ca(ca))
         };
-        let matching = open.iter().filter(by_issuer).chain(
+        let cluster_sessions = open.iter().filter(matches_issuer).chain(
             open.iter()
-                .filter(|session| !by_issuer(session) && by_server(session)),
+                .filter(|session| !matches_issuer(session) && matches_server(session)),
         );
-        matching.collect()
+        cluster_sessions.collect()
     }
 
     /// Returns the credential of the first session whose key can be read.
-    fn serve(&self, sessions: Vec<&EmergencySession>) -> Option<ExecCredential> {
+    fn first_usable_credential(&self, sessions: Vec<&EmergencySession>) -> Option<ExecCredential> {
         let now = self.clock.now();
         for session in sessions {
             match EmergencySessionStore::new(self.paths).key(session, self.store) {

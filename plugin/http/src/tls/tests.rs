@@ -13,25 +13,25 @@ use super::*;
 const HOST: &str = "idp.example.com";
 
 /// The parameters of a server certificate that is marked as a CA, as `openssl req -x509` creates by default.
-fn params() -> CertificateParams {
+fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
 }
 
 fn self_signed(change: impl FnOnce(&mut CertificateParams)) -> (Certificate, KeyPair) {
-    let (mut params, key) = (params(), KeyPair::generate().unwrap());
+    let (mut params, key) = (ca_params(), KeyPair::generate().unwrap());
     change(&mut params);
     (params.self_signed(&key).unwrap(), key)
 }
 
-fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), rustls::Error> {
+fn transfer(sender: &mut Connection, receiver: &mut Connection) -> Result<(), rustls::Error> {
     let mut bytes = Vec::new();
-    from.write_tls(&mut bytes).unwrap();
+    sender.write_tls(&mut bytes).unwrap();
     let mut rest = &bytes[..];
     while !rest.is_empty() {
-        to.read_tls(&mut rest).unwrap();
-        to.process_new_packets()?;
+        receiver.read_tls(&mut rest).unwrap();
+        receiver.process_new_packets()?;
     }
     Ok(())
 }
@@ -65,15 +65,15 @@ fn handshake(trusted: &str, certificate: &Certificate, key: &KeyPair) -> Result<
 }
 
 /// Connects to a server whose self-signed certificate is pinned.
-fn pinned(change: impl FnOnce(&mut CertificateParams)) -> Result<(), CertificateError> {
+fn pinned_handshake(change: impl FnOnce(&mut CertificateParams)) -> Result<(), CertificateError> {
     let (certificate, key) = self_signed(change);
     handshake(&certificate.pem(), &certificate, &key)
 }
 
 #[test]
 fn accepts_pinned_certificate() {
-    assert_eq!(pinned(|_| {}), Ok(()));
-    assert_eq!(pinned(|params| params.is_ca = IsCa::NoCa), Ok(()));
+    assert_eq!(pinned_handshake(|_| {}), Ok(()));
+    assert_eq!(pinned_handshake(|params| params.is_ca = IsCa::NoCa), Ok(()));
     let ((other, _), (certificate, key)) = (self_signed(|_| {}), self_signed(|_| {}));
     let bundle = other.pem() + &certificate.pem();
     assert_eq!(handshake(&bundle, &certificate, &key), Ok(()));
@@ -81,7 +81,7 @@ fn accepts_pinned_certificate() {
 
 #[test]
 fn accepts_certificate_issued_by_trusted_ca() {
-    let ca = CertifiedIssuer::self_signed(params(), KeyPair::generate().unwrap()).unwrap();
+    let ca = CertifiedIssuer::self_signed(ca_params(), KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
     let leaf = CertificateParams::new([HOST.to_owned()]).unwrap();
     let leaf = leaf.signed_by(&key, &ca).unwrap();
@@ -92,22 +92,22 @@ fn accepts_certificate_issued_by_trusted_ca() {
 fn rejects_pinned_certificate_for_another_host() {
     let other = CertificateParams::new(["other.example.com".to_owned()]).unwrap();
     for names in [other.subject_alt_names, Vec::new()] {
-        let error = pinned(|params| params.subject_alt_names = names).unwrap_err();
+        let error = pinned_handshake(|params| params.subject_alt_names = names).unwrap_err();
         assert!(matches!(error, CertificateError::NotValidForNameContext { .. }));
     }
 }
 
 #[test]
 fn rejects_pinned_certificate_outside_its_validity() {
-    let error = pinned(|params| params.not_after = date_time_ymd(2001, 1, 1)).unwrap_err();
+    let error = pinned_handshake(|params| params.not_after = date_time_ymd(2001, 1, 1)).unwrap_err();
     assert!(matches!(error, CertificateError::ExpiredContext { .. }));
-    let error = pinned(|params| params.not_before = date_time_ymd(3001, 1, 1)).unwrap_err();
+    let error = pinned_handshake(|params| params.not_before = date_time_ymd(3001, 1, 1)).unwrap_err();
     assert!(matches!(error, CertificateError::NotValidYetContext { .. }));
 }
 
 #[test]
 fn rejects_pinned_client_certificate() {
-    let result = pinned(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
+    let result = pinned_handshake(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
     assert_eq!(result, Err(CertificateError::InvalidPurpose));
 }
 
@@ -121,7 +121,7 @@ fn rejects_server_without_the_pinned_key() {
 #[test]
 fn rejects_lookalike_of_pinned_certificate() {
     let (trusted, _) = self_signed(|_| {});
-    for is_ca in [params().is_ca, IsCa::NoCa] {
+    for is_ca in [ca_params().is_ca, IsCa::NoCa] {
         let (lookalike, key) = self_signed(|params| params.is_ca = is_ca);
         assert!(handshake(&trusted.pem(), &lookalike, &key).is_err());
     }

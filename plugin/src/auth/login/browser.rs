@@ -23,9 +23,9 @@ use loopback::Loopback;
 pub(super) use loopback::PendingResponse;
 
 /// Opens the provider's login page and exchanges the authorization code for tokens. The browser then waits for [`show_result`].
-pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<PendingResponse>), Error> {
+pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<PendingResponse>), Error> {
     let (settings, port) = (input.context.settings, input.idp.redirect_port);
-    let cannot_listen = |error| {
+    let listen_error = |error| {
         let port = port.map(|port| format!(":{port}"));
         Error::Listen(port.unwrap_or_default(), error)
     };
@@ -34,10 +34,10 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
         (Ok(listener), _) => (listener.port(), Some(listener)),
         // The port is in use, perhaps by another user's login. Pasting needs no listener.
         (Err(_), Some(port)) if can_paste => (port, None),
-        (Err(error), _) => return Err(cannot_listen(error)),
+        (Err(error), _) => return Err(listen_error(error)),
     };
-    let redirect = loopback::redirect_uri(port);
-    let authorization = input.provider.authorize(&redirect, input.nonce, input.idp);
+    let redirect_uri = loopback::redirect_uri(port);
+    let authorization = input.provider.authorize(&redirect_uri, input.nonce, input.idp);
     let (title, url) = (input.title(), &authorization.url);
     // Record the browser launch first, so that the next process does not open another browser. Without a terminal, open a browser only if
     // that record was written.
@@ -46,7 +46,7 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
     let opened = listener.is_some()
         && (is_recorded || input.context.ui.interactive())
         && open(input.context, input.args, url);
-    let how = match opened {
+    let instructions = match opened {
         true => "your browser. If no page opens, use this URL:",
         false if can_paste => "a browser on any device:",
         false => {
@@ -57,28 +57,28 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
     // Let the user paste the redirect URL even if a browser opened, because the browser may be on an unattended desktop, such as the one
     // where tmux was started. In that case, read standard input only if it is a terminal, so as not to consume a script's input.
     let mut lines = (can_paste && (!opened || io::stdin().is_terminal())).then(|| input.context.ui.lines());
-    let paste = match lines {
+    let paste_hint = match lines {
         Some(_) => format!(
-            "\n  If the browser's final page does not confirm the login, copy its URL ({redirect}?…), paste it here, and press Enter."
+            "\n  If the browser's final page does not confirm the login, copy its URL ({redirect_uri}?…), paste it here, and press Enter."
         ),
         None => String::new(),
     };
-    input.context.say(&format!("{title} with {how}\n  {url}{paste}"));
+    input.context.say(&format!("{title} with {instructions}\n  {url}{paste_hint}"));
     input.has_prompted.set(true);
     if let Some(pending) = input.pending.filter(|_| listener.is_some()) {
         pending.publish(url);
     }
     let timeout = settings.login_timeout();
     let response = async {
-        let callback = listener.map(|listener| listener.callback(&authorization.state));
+        let callback = listener.map(|listener| listener.wait_for_redirect(&authorization.state));
         let mut callback = pin!(OptionFuture::from(callback));
         loop {
             let text = tokio::select! {
-                Some(found) = &mut callback => return found.map(|(redirect, browser)| (redirect, Some(browser))),
+                Some(result) = &mut callback => return result.map(|(redirect, browser)| (redirect, Some(browser))),
                 Some(text) = async { lines.as_mut()?.next().await } => text,
                 else => return Err(io::ErrorKind::AddrInUse.into()),
             };
-            match paste::read(&text, &redirect, &authorization.state) {
+            match paste::parse(&text, &redirect_uri, &authorization.state) {
                 Ok(redirect) => return Ok((redirect, None)),
                 Err(problem) => input
                     .context
@@ -88,7 +88,7 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
     };
     let timed_out = |_| Error::LoginTimeout(timeout.as_secs());
     let response = tokio::time::timeout(timeout, response).await;
-    let (response, browser) = response.map_err(timed_out)?.map_err(cannot_listen)?;
+    let (response, browser) = response.map_err(timed_out)?.map_err(listen_error)?;
     match input.provider.redeem(authorization, response).await {
         Ok(tokens) => Ok((tokens, browser)),
         Err(error) => {

@@ -28,20 +28,20 @@ pub async fn confirm<T>(
     send: impl AsyncFnOnce(Token) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let (login_lock, args) = (lock_login(context, trusted, None).await?, LoginArgs::default());
-    let (trusted, mut requested, other_flow) = trust::refresh_pins(context, trusted, &args).await?;
+    let (trusted, mut idp_settings, fallback_flow) = trust::refresh_pins(context, trusted, &args).await?;
     // Do not request a refresh token, because Dex would invalidate the stored session's refresh token when it issues a new one.
-    requested.scopes.retain(|scope| scope != "offline_access");
-    requested
+    idp_settings.scopes.retain(|scope| scope != "offline_access");
+    idp_settings
         .parameters
         .retain(|name, value| !asks_for_refresh_token(name, value));
-    requested.parameters.extend(confirmation.parameters.clone());
+    idp_settings.parameters.extend(confirmation.parameters.clone());
     let idp = &trusted.identity_provider;
     let input = FlowInput {
         context,
         issuer: &trusted,
         provider: &Provider::discover(idp, context.settings.trust(idp.ca(context.settings)?.as_deref()))
             .await?,
-        idp: &requested,
+        idp: &idp_settings,
         nonce: confirmation.nonce,
         args: &args,
         reason: Some(confirmation.reason),
@@ -49,9 +49,9 @@ pub async fn confirm<T>(
         pending: None,
     };
     // Prefer the browser flow, because the device flow cannot send the required authorization parameters.
-    let logged_in = match requested.flows.contains(&Flow::Browser) {
-        true => browser::tokens(&input).await,
-        false => other_flow(&input).await,
+    let login_result = match idp_settings.flows.contains(&Flow::Browser) {
+        true => browser::get_tokens(&input).await,
+        false => fallback_flow(&input).await,
     };
     // Clear the record of the browser launch. This login only confirmed an action, so it must not stop clients such as k9s from opening a
     // browser when they need a login.
@@ -59,14 +59,14 @@ pub async fn confirm<T>(
         .attempts()
         .record_browser_opened(&context.credential_entry(), false);
     drop(login_lock);
-    let (tokens, page) = logged_in?;
-    let sent = send(tokens.id_token.token).await;
-    if let Some(page) = page {
+    let (tokens, pending_response) = login_result?;
+    let result = send(tokens.id_token.token).await;
+    if let Some(pending_response) = pending_response {
         browser::show_result(
-            page,
-            sent.as_ref().map(|_| (&*tokens.id_token.display_name, &trusted)),
+            pending_response,
+            result.as_ref().map(|_| (&*tokens.id_token.display_name, &trusted)),
         )
         .await;
     }
-    sent
+    result
 }

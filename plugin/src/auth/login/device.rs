@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Shows the code and waits for the user to approve the login.
-pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<PendingResponse>), Error> {
+pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<PendingResponse>), Error> {
     if !input.context.ui.interactive() {
         return Err(input
             .context
@@ -28,7 +28,7 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
     // Some providers never report that the user declined, so the wait needs a timeout.
     let limit = code.expires_in().min(input.context.settings.login_timeout());
     let qr = code.verification_uri_complete();
-    let qr = qr.and_then(|address| qr_code(address.secret(), terminal::columns()));
+    let qr = qr.and_then(|url| qr_code(url.secret(), terminal::columns()));
     input.has_prompted.set(true);
     input.context.say(&format!(
         "{} with a browser on any device\n  open      {}\n  and type  {}\n{}  waiting for you to finish \
@@ -39,36 +39,36 @@ pub(super) async fn tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<Pend
         qr.unwrap_or_default(),
         limit.as_secs(),
     ));
-    let approved = input.provider.poll_for_tokens(&code, input.nonce, input.idp);
-    let tokens = count_down(limit, approved).await;
+    let polling = input.provider.poll_for_tokens(&code, input.nonce, input.idp);
+    let tokens = wait_with_countdown(limit, polling).await;
     let tokens = tokens.map_err(|_| Error::LoginTimeout(limit.as_secs()))??;
     Ok((tokens, None))
 }
 
 /// Waits up to `limit` for `work`. On a terminal, shows a countdown that is erased afterwards.
-async fn count_down<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
+async fn wait_with_countdown<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
     let mut work = pin!(timeout(limit, work));
     let show = |text: &str| {
         if terminal::columns() > 0 && !is_in_raw_mode(io::stderr()) {
             let _ = write!(io::stderr(), "\r{text:20}\r");
         }
     };
-    let mut left = limit.as_secs();
+    let mut seconds_left = limit.as_secs();
     loop {
-        show(&format!("  {left} s left"));
-        if let Ok(done) = timeout(Duration::from_secs(1), &mut work).await {
+        show(&format!("  {seconds_left} s left"));
+        if let Ok(result) = timeout(Duration::from_secs(1), &mut work).await {
             show("");
-            return done;
+            return result;
         }
-        left = left.saturating_sub(1);
+        seconds_left = seconds_left.saturating_sub(1);
     }
 }
 
 /// Renders a URL as a QR code, if it fits in `columns`.
-fn qr_code(address: &str, columns: usize) -> Option<String> {
+fn qr_code(url: &str, columns: usize) -> Option<String> {
     /// The width of the blank margin around the QR code, left and right combined.
     const QUIET_ZONE: usize = 8;
-    let code = QrCode::with_error_correction_level(address, EcLevel::L).ok()?;
+    let code = QrCode::with_error_correction_level(url, EcLevel::L).ok()?;
     let mut image = code.render::<Dense1x2>();
     // Invert the colors, because most terminals have a dark background.
     let image = image.dark_color(Dense1x2::Light).light_color(Dense1x2::Dark);
@@ -81,10 +81,10 @@ mod tests {
 
     #[test]
     fn shows_qr_code_only_if_it_fits() {
-        let address = "https://idp.example.com/device?user_code=WDJB-MJHT";
-        let code = qr_code(address, 80).unwrap();
-        let widest = code.lines().map(|line| line.chars().count()).max().unwrap();
+        let url = "https://idp.example.com/device?user_code=WDJB-MJHT";
+        let code = qr_code(url, 80).unwrap();
+        let width = code.lines().map(|line| line.chars().count()).max().unwrap();
         assert!(code.lines().count() < 24, "{code}");
-        assert!(qr_code(address, widest).is_some() && qr_code(address, widest - 1).is_none());
+        assert!(qr_code(url, width).is_some() && qr_code(url, width - 1).is_none());
     }
 }

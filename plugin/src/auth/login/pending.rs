@@ -22,14 +22,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The URL of a login in progress, and the process that is waiting for the user to complete it.
 #[derive(Serialize, Deserialize)]
-struct Page {
+struct LoginPage {
     url: String,
     pid: u32,
 }
 
 /// Reads and writes the record of one session's login in progress.
 pub(super) struct PendingLogin {
-    file: StateFile<BTreeMap<String, Page>>,
+    file: StateFile<BTreeMap<String, LoginPage>>,
     key: String,
 }
 
@@ -44,7 +44,7 @@ impl PendingLogin {
 
     /// Publishes the URL to waiting commands. The caller must hold the lock from [`lock_login`].
     pub(super) fn publish(&self, url: &Url) {
-        let page = Page {
+        let page = LoginPage {
             url: url.to_string(),
             pid: process::id(),
         };
@@ -58,19 +58,19 @@ impl PendingLogin {
         }
     }
 
-    fn page(&self) -> Option<Page> {
+    fn page(&self) -> Option<LoginPage> {
         self.file.read().ok()?.remove(&self.key)
     }
 
     /// Prints each published URL, and opens it if the user ran `login` explicitly.
-    async fn show(&self, context: &AuthContext<'_>, args: Option<&LoginArgs>) -> Infallible {
-        let mut shown = None;
+    async fn show_urls(&self, context: &AuthContext<'_>, args: Option<&LoginArgs>) -> Infallible {
+        let mut printed_url = None;
         loop {
             // Sleep first, so that a new lock holder can clear the URL that a killed process left behind.
             sleep(POLL_INTERVAL).await;
-            if let Some(Page { url, pid }) = self.page()
+            if let Some(LoginPage { url, pid }) = self.page()
                 && let Ok(url) = Url::parse(&url)
-                && shown.as_ref() != Some(&url)
+                && printed_url.as_ref() != Some(&url)
             {
                 context.say(&format!(
                     "process {pid} is waiting for you to log in; stop it to cancel the login, or open this page in a browser on this \
@@ -79,7 +79,7 @@ impl PendingLogin {
                 if let Some(args) = args {
                     browser::open(context, args, &url);
                 }
-                shown = Some(url);
+                printed_url = Some(url);
             }
         }
     }
@@ -92,18 +92,18 @@ pub async fn lock_login(
     trusted: &TrustedIssuer,
     args: Option<&LoginArgs>,
 ) -> Result<LockGuard, Error> {
-    let (session, locks, pending) = (
+    let (entry, locks, pending) = (
         context.session_entry(trusted),
         context.locks(),
         PendingLogin::new(context, trusted),
     );
-    let guard = match locks.try_acquire(&session, LockKind::Login) {
+    let guard = match locks.try_acquire(&entry, LockKind::Login) {
         Some(guard) => guard,
         None => {
             context.say("waiting for the login that another command started");
             tokio::select! {
-                guard = locks.acquire(&session, LockKind::Login, total_timeout(context.settings)) => guard?,
-                never = pending.show(context, args), if context.ui.interactive() => match never {},
+                guard = locks.acquire(&entry, LockKind::Login, total_timeout(context.settings)) => guard?,
+                never = pending.show_urls(context, args), if context.ui.interactive() => match never {},
             }
         }
     };

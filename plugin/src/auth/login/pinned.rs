@@ -32,20 +32,20 @@ impl PinnedSession {
         trusted: &TrustedIssuer,
         request: impl AsyncFn(&Session) -> Result<T, Error>,
     ) -> Result<Renewal<T>, Error> {
-        let in_pinned_session = async |session: &Session| {
-            self.check(session)?;
+        let request_and_pin = async |session: &Session| {
+            self.check_same_login(session)?;
             let response = request(session).await?;
             // A concurrent request may have pinned another session meanwhile.
             self.0.get_or_init(|| session.clone());
-            self.check(session).map(|()| response)
+            self.check_same_login(session).map(|()| response)
         };
-        match exchange(context, trusted, context.clock.now(), in_pinned_session, |_| {}).await? {
+        match exchange(context, trusted, context.clock.now(), request_and_pin, |_| {}).await? {
             Renewal::LoginNeeded(reason) if self.get().is_some() => Err(Error::SessionEnded(reason)),
             renewed => Ok(renewed),
         }
     }
 
-    fn check(&self, session: &Session) -> Result<(), Error> {
+    fn check_same_login(&self, session: &Session) -> Result<(), Error> {
         match self.get() {
             Some(pinned) if !pinned.is_same_login(session) => {
                 Err(Error::SessionEnded("a newer login has replaced it".into()))
@@ -81,7 +81,7 @@ mod tests {
         context.store.delete(&context.session_entry(&trusted)).unwrap();
         assert!(matches!(request().await, Err(Error::SessionEnded(_))));
         log_in();
-        let sent = pinned.exchange::<()>(&context, &trusted, async |_| panic!("the new session was used"));
-        assert!(matches!(sent.await, Err(Error::SessionEnded(_))));
+        let attempt = pinned.exchange::<()>(&context, &trusted, async |_| panic!("the new session was used"));
+        assert!(matches!(attempt.await, Err(Error::SessionEnded(_))));
     }
 }

@@ -21,10 +21,10 @@ pub(super) fn would_replace_other_account(
     new: &Session,
 ) -> Result<bool, Error> {
     let old = context.session(trusted).ok().flatten();
-    let sharing = context
+    let issuers = context
         .trusted_issuers()
         .sharing_session(&trusted.identity_provider)?;
-    Ok(old.is_some_and(|old| old.subject != new.subject) && sharing.len() > 1)
+    Ok(old.is_some_and(|old| old.subject != new.subject) && issuers.len() > 1)
 }
 
 /// Finds another profile whose session is for the same account, so that the user can be warned. This happens easily: single sign-on reuses
@@ -35,56 +35,56 @@ pub(super) fn profile_of_same_account(
     new: &Session,
 ) -> Option<String> {
     let idp = &trusted.identity_provider;
-    let sharing = context.trusted_issuers().sharing_session(idp).ok()?;
-    let profiles: BTreeSet<_> = sharing.iter().flat_map(TrustedIssuer::profiles).collect();
-    let mut others = profiles
+    let issuers = context.trusted_issuers().sharing_session(idp).ok()?;
+    let profiles: BTreeSet<_> = issuers.iter().flat_map(TrustedIssuer::profiles).collect();
+    let mut other_profiles = profiles
         .into_iter()
         .filter(|profile| **profile != context.settings.profile);
     let has_same_account = |profile: &&String| {
         let stored = stored_session(context.store, &idp.session_entry(profile), context.clock.now());
         matches!(stored, Ok((Some(session), _)) if session.subject == new.subject)
     };
-    others.find(has_same_account).cloned()
+    other_profiles.find(has_same_account).cloned()
 }
 
 /// Stores the new session and deletes the old session's credentials. The old refresh token is not revoked: some providers keep
 /// one grant per user and client, so revoking it would also revoke the new one.
-pub(super) async fn replace(
+pub(super) async fn replace_session(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
     session: &mut Session,
 ) -> Result<(), Error> {
     let entry = context.session_entry(trusted);
     // Prevent a concurrent refresh from overwriting the new session with the old one.
-    let _refreshing = lock_session(context, trusted).await?;
+    let _session_lock = lock_session(context, trusted).await?;
     let old = context.session(trusted).ok().flatten();
-    let sharing = context
+    let issuers = context
         .trusted_issuers()
         .sharing_session(&trusted.identity_provider)?;
-    session.replaced = still_valid(context, &entry, &sharing);
+    session.replaced = unexpired_sessions(context, &entry, &issuers);
     // Record the login before storing the session. If the keyring is locked, the old session stays in it, and this record prevents its use
     // if it belongs to another account.
     context.attempts().record_login(&entry, session);
-    let left = session.remaining(context.clock.now());
-    if let Err(error) = context.store.save(&entry, &session.write(), Some(left)) {
+    let ttl = session.remaining(context.clock.now());
+    if let Err(error) = context.store.save(&entry, &session.write(), Some(ttl)) {
         context.warn_not_saved("session", LOG_IN_AGAIN, &error);
         let _ = context.store.delete(&entry);
     }
-    let replaced = old.map(|old| old.fingerprint());
+    let old_fingerprint = old.map(|old| old.fingerprint());
     // Delete the old session's credentials at every cluster that shares the session.
-    for other in sharing {
-        let entry = other.credential_entry(&context.settings.profile);
+    for issuer in issuers {
+        let entry = issuer.credential_entry(&context.settings.profile);
         if let Err(error) = context.store.delete(&entry) {
             // This failure is harmless: there is usually no credential, and an undeleted credential soon expires.
-            tracing::info!(%error, issuer = other.url, "cannot delete an old credential");
+            tracing::info!(%error, issuer = issuer.url, "cannot delete an old credential");
         }
-        if let Some(old) = &replaced {
+        if let Some(fingerprint) = &old_fingerprint {
             // Remove the old login from the trusted issuers file. If it stayed, a later logout could wrongly report that the old session
             // may still be in the desktop keyring.
             let forget = |trusted: &mut TrustedIssuer| {
-                trusted.forget_logins(&context.settings.profile, slice::from_ref(old))
+                trusted.forget_logins(&context.settings.profile, slice::from_ref(fingerprint))
             };
-            let _ = context.trusted_issuers().update(&other.url, forget);
+            let _ = context.trusted_issuers().update(&issuer.url, forget);
         }
     }
     Ok(())
@@ -92,7 +92,7 @@ pub(super) async fn replace(
 
 /// Collects the stored sessions, and the sessions that they replaced, if one of the issuers may still accept them. The new session keeps
 /// this list, so that a logout can revoke them too.
-fn still_valid(
+fn unexpired_sessions(
     context: &AuthContext<'_>,
     entry: &Entry<'_>,
     issuers: &[TrustedIssuer],
@@ -106,10 +106,10 @@ fn still_valid(
         .filter_map(|found| Session::read_ignoring_age(&found.secret))
     {
         let login = old.fingerprint();
-        let used_at = issuers
+        let receiving_issuers = issuers
             .iter()
             .filter(|issuer| issuer.has_seen(&context.settings.profile, &login));
-        replaced.extend(old.into_replaced(used_at.map(|issuer| issuer.cluster_id.clone()).collect()));
+        replaced.extend(old.into_replaced(receiving_issuers.map(|issuer| issuer.cluster_id.clone()).collect()));
     }
     replaced.retain(|old| {
         issuers
@@ -149,7 +149,7 @@ mod tests {
                 name,
             );
             session.refresh_token = Some(Token::new("refresh".into()));
-            replace(&context, &trusted, &mut session).await.unwrap();
+            replace_session(&context, &trusted, &mut session).await.unwrap();
             if is_used {
                 context.update_issuer(|trusted| trusted.record_login("default", &session.fingerprint()));
             }

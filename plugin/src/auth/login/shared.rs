@@ -16,40 +16,40 @@ use crate::{
     store::Entry,
 };
 
-/// Logs in under the login lock, while other processes wait for the result. `before` is the fingerprint of the session that could not be
+/// Logs in under the login lock, while other processes wait for the result. `old_fingerprint` identifies the session that could not be
 /// renewed.
 pub async fn log_in_once(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
     reason: &str,
-    before: Option<String>,
+    old_fingerprint: Option<String>,
 ) -> Result<Credential, Error> {
     let started = context.clock.now();
     let _lock = lock_login(context, trusted, None).await?;
     // Wait for any renewal in progress. Another process may renew the credential even if the keyring timed out for this process.
-    let (entry, session) = (context.credential_entry(), context.session_entry(trusted));
+    let (credential_entry, session_entry) = (context.credential_entry(), context.session_entry(trusted));
     drop(lock_credential(context).await?);
     // Another process may have logged in meanwhile, for this cluster or one that shares the session.
     if let Some(credential) = context.fresh_credential() {
         return Ok(credential);
     }
-    if session_id(context, trusted) != before
+    if session_id(context, trusted) != old_fingerprint
         && let Renewal::Credential(credential) = renew(context, trusted, None).await?
     {
         return Ok(*credential);
     }
     let attempts = context.attempts();
-    let failed = attempts
-        .recent_login_failure(&session)
-        .or_else(|| attempts.failure_since(&session, started))
-        .or_else(|| attempts.failure_since(&entry, started));
-    match failed {
+    let failure = attempts
+        .recent_login_failure(&session_entry)
+        .or_else(|| attempts.failure_since(&session_entry, started))
+        .or_else(|| attempts.failure_since(&credential_entry, started));
+    match failure {
         Some(error) => Err(error),
         // The user may be busy with something else, so a background process must not keep opening browsers.
-        None if !context.ui.interactive() && attempts.opened_browser_recently(&entry) => {
+        None if !context.ui.interactive() && attempts.opened_browser_recently(&credential_entry) => {
             Err(context.login_required(reason.into()))
         }
-        None if would_undo_logout(context, &session) => Err(context.login_required(reason.into())),
+        None if would_undo_logout(context, &session_entry) => Err(context.login_required(reason.into())),
         None => log_in(context, trusted, &LoginArgs::default(), Some(reason)).await,
     }
 }
@@ -57,15 +57,15 @@ pub async fn log_in_once(
 /// Whether an automatic login would restore access after a logout or revocation without the user's intent. With single sign-on, merely
 /// opening the login page restores access. The login is considered intentional only if the command was started at a terminal after the
 /// logout or revocation.
-fn would_undo_logout(context: &AuthContext<'_>, session: &Entry<'_>) -> bool {
+fn would_undo_logout(context: &AuthContext<'_>, session_entry: &Entry<'_>) -> bool {
     /// Process start times are rounded to seconds.
     const LEEWAY: Duration = Duration::from_secs(2);
     context
         .attempts()
-        .since_session_ended(session)
-        .is_some_and(|since| {
+        .since_session_ended(session_entry)
+        .is_some_and(|since_ended| {
             !context.ui.interactive()
-                || kubectl_run_time().is_some_and(|running| running.saturating_sub(LEEWAY) > since.abs())
+                || kubectl_run_time().is_some_and(|run_time| run_time.saturating_sub(LEEWAY) > since_ended.abs())
         })
 }
 

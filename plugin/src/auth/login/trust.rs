@@ -26,7 +26,7 @@ pub async fn ensure_trusted(context: &AuthContext<'_>) -> Result<TrustedIssuer, 
     }
     let configured = context.settings.file.issuer_settings(context.issuer);
     let ca = match configured {
-        Some(configured) => ca_of(context, configured)?,
+        Some(configured) => configured_ca(context, configured)?,
         None if context.ui.interactive() => context.settings.issuer_ca.clone(),
         None => return Err(TrustError::NotTrusted(context.issuer.clone()).into()),
     };
@@ -55,7 +55,7 @@ pub(super) async fn trust_for_workload(context: &AuthContext<'_>) -> Result<Trus
             check_settings(context, pinned)?;
             pinned.certificate_authority.clone()
         }
-        (None, Some(configured)) => ca_of(context, configured)?,
+        (None, Some(configured)) => configured_ca(context, configured)?,
         (None, None) => return Err(TrustError::NotTrusted(context.issuer.clone()).into()),
     };
     let (current, _) = propose_pins(context, ca, &LoginArgs::default(), None).await?;
@@ -70,7 +70,7 @@ pub(super) async fn trust_for_workload(context: &AuthContext<'_>) -> Result<Trus
 /// Returns the issuer's pins for an explicit `login`. A new issuer becomes trusted if its URL is passed on the command line.
 pub async fn trust_for_login(context: &AuthContext<'_>, args: &LoginArgs) -> Result<TrustedIssuer, Error> {
     if let Some(pinned) = context.trusted_issuers().find(context.issuer)? {
-        return unchanged(context, pinned, args);
+        return apply_login_args(context, pinned, args);
     }
     if args.issuer.is_none() && context.settings.file.issuer_settings(context.issuer).is_none() {
         return Err(TrustError::NotTrusted(context.issuer.clone()).into());
@@ -85,15 +85,15 @@ pub async fn trust_for_login(context: &AuthContext<'_>, args: &LoginArgs) -> Res
 
 /// Returns the pins of a trusted issuer, or fails if the command-line options conflict with them. The options may set a new CA for the
 /// identity provider, which is stored during the login.
-fn unchanged(
+fn apply_login_args(
     context: &AuthContext<'_>,
     mut pinned: TrustedIssuer,
     args: &LoginArgs,
 ) -> Result<TrustedIssuer, Error> {
     check_settings(context, &pinned)?;
     let idp = &mut pinned.identity_provider;
-    if let Some(other) = args.idp.as_ref().filter(|other| **other != idp.issuer) {
-        return Err(pin_changed(context, "the identity provider", &idp.issuer, other).into());
+    if let Some(requested_idp) = args.idp.as_ref().filter(|requested_idp| **requested_idp != idp.issuer) {
+        return Err(pin_changed(context, "the identity provider", &idp.issuer, requested_idp).into());
     }
     if let Some(path) = args.idp_ca.clone() {
         idp.certificate_authority = Some(read_pem(path)?);
@@ -141,38 +141,38 @@ pub(super) async fn refresh_pins(
     });
     // The new session replaces the one that other clusters share, so also request the scopes that they need. Include only scopes that the
     // old session had, because the provider might reject others and fail this login. A cluster that needs more starts its own login.
-    let mut requested = offered.clone();
-    let before = context.session(&updated).ok().flatten();
-    let before = before.map(|session| session.scopes).unwrap_or_default();
-    let sharing = context
+    let mut idp_settings = offered.clone();
+    let old_session = context.session(&updated).ok().flatten();
+    let old_scopes = old_session.map(|session| session.scopes).unwrap_or_default();
+    let issuers = context
         .trusted_issuers()
         .sharing_session(&updated.identity_provider)?
         .into_iter();
-    for scope in sharing.flat_map(|other| other.identity_provider.scopes) {
-        if before.contains(&scope) && !requested.scopes.contains(&scope) {
-            requested.scopes.push(scope);
+    for scope in issuers.flat_map(|other| other.identity_provider.scopes) {
+        if old_scopes.contains(&scope) && !idp_settings.scopes.contains(&scope) {
+            idp_settings.scopes.push(scope);
         }
     }
-    Ok((updated, requested, *get_tokens))
+    Ok((updated, idp_settings, *get_tokens))
 }
 
-/// Fetches an issuer's discovery document and builds its pins, without storing them. `ca` is the issuer's private CA. `before` holds the
-/// existing pins if the issuer is already trusted.
+/// Fetches an issuer's discovery document and builds its pins, without storing them. `ca` is the issuer's private CA. `existing` holds the
+/// current pins if the issuer is already trusted.
 pub async fn propose_pins(
     context: &AuthContext<'_>,
     ca: Option<String>,
     args: &LoginArgs,
-    before: Option<&TrustedIssuer>,
+    existing: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
     let (discovery, offset) = context.issuer_client(ca.as_deref())?.discovery().await?;
     let info = &discovery.cluster;
     let configured = context.settings.file.issuer_settings(context.issuer);
-    let in_use = before.map(|before| &before.identity_provider.issuer);
-    let named = args
+    let pinned_idp = existing.map(|existing| &existing.identity_provider.issuer);
+    let requested_idp = args
         .idp
         .as_ref()
         .or(configured.and_then(|configured| configured.identity_provider.as_ref()));
-    let idp = named.or(in_use.filter(|idp| {
+    let idp = requested_idp.or(pinned_idp.filter(|idp| {
         info.identity_providers
             .iter()
             .any(|offered| offered.issuer == **idp)
@@ -180,10 +180,10 @@ pub async fn propose_pins(
     let pins = match &context.settings.workload {
         Some(source) => TrustedIssuer {
             clock_offset_seconds: offset.whole_seconds(),
-            ..pins(
+            ..pins_for_idp(
                 context.issuer,
                 info,
-                source.provider(context.issuer, info, named)?,
+                source.provider(context.issuer, info, requested_idp)?,
             )?
         },
         None => pins_from_discovery(context.issuer, info, idp.map(String::as_str))?,
@@ -192,16 +192,16 @@ pub async fn propose_pins(
         certificate_authority: ca,
         ..pins
     };
-    if let Some(before) = before {
-        proposed.shown = before.shown.clone();
-        proposed.logins = before.logins.clone();
-        proposed.hosts = before.hosts.clone();
-        proposed.clock_offset_seconds = before.clock_offset_seconds;
-        proposed.longest_session_seconds = before.longest_session_seconds;
-        let (own, stored) = (&mut proposed.identity_provider, &before.identity_provider);
-        if own.issuer == stored.issuer && own.certificate_authority.is_none() {
-            own.certificate_authority
-                .clone_from(&stored.certificate_authority);
+    if let Some(existing) = existing {
+        proposed.shown = existing.shown.clone();
+        proposed.logins = existing.logins.clone();
+        proposed.hosts = existing.hosts.clone();
+        proposed.clock_offset_seconds = existing.clock_offset_seconds;
+        proposed.longest_session_seconds = existing.longest_session_seconds;
+        let (proposed_idp, existing_idp) = (&mut proposed.identity_provider, &existing.identity_provider);
+        if proposed_idp.issuer == existing_idp.issuer && proposed_idp.certificate_authority.is_none() {
+            proposed_idp.certificate_authority
+                .clone_from(&existing_idp.certificate_authority);
         }
     }
     if let Some(path) = args.idp_ca.clone() {
@@ -224,7 +224,7 @@ fn pins_from_discovery(
     let mut usable: Vec<_> = info
         .identity_providers
         .iter()
-        .filter(|offered| idp.is_none_or(|wanted| wanted == offered.issuer))
+        .filter(|offered| idp.is_none_or(|requested| requested == offered.issuer))
         .collect();
     if usable.is_empty() {
         return Err(no_idp(idp.map_or(
@@ -233,8 +233,8 @@ fn pins_from_discovery(
         )));
     }
     usable.retain(|offered| {
-        let is_known = FLOWS.iter().any(|(flow, _)| offered.flows.contains(flow));
-        is_known && offered.binding == Binding::Required
+        let has_supported_flow = FLOWS.iter().any(|(flow, _)| offered.flows.contains(flow));
+        has_supported_flow && offered.binding == Binding::Required
     });
     // If one provider has several clients, take the first: the issuer lists the preferred one first.
     usable.dedup_by(|later, first| later.issuer == first.issuer);
@@ -244,7 +244,7 @@ fn pins_from_discovery(
                 "the plugin needs a client with the `browser` or `device` flow and `binding: required` in the issuer's configuration",
             ));
         }
-        [one] => one,
+        [only] => only,
         several => {
             let choices = several.iter().map(|offered| Escaped(&offered.issuer).to_string());
             return Err(TrustError::AmbiguousIdp {
@@ -253,14 +253,14 @@ fn pins_from_discovery(
             });
         }
     };
-    pins(url, info, chosen)
+    pins_for_idp(url, info, chosen)
 }
 
 /// The pins for one of the issuer's identity providers.
-fn pins(url: &IssuerUrl, info: &ClusterInfo, chosen: &IdentityProvider) -> Result<TrustedIssuer, TrustError> {
+fn pins_for_idp(url: &IssuerUrl, info: &ClusterInfo, chosen: &IdentityProvider) -> Result<TrustedIssuer, TrustError> {
     let names = [&info.cluster_id, &chosen.issuer, &chosen.client_id];
-    let is_plain = names.into_iter().chain(&chosen.scopes).all(|name| is_plain(name));
-    if !is_plain || !chosen.issuer.starts_with("https://") {
+    let all_plain = names.into_iter().chain(&chosen.scopes).all(|name| is_plain(name));
+    if !all_plain || !chosen.issuer.starts_with("https://") {
         return Err(TrustError::NoIdp {
             url: url.clone(),
             problem: "the identity provider's URL is not https, or that URL, the cluster ID, the client ID or a scope contains control \
@@ -301,7 +301,7 @@ pub fn check_settings(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Res
 
 /// Returns the CA of an issuer that the configuration file lists. Fails if the settings specify a different CA, because a kubeconfig must
 /// not override the CA in the configuration file.
-fn ca_of(context: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Option<String>, Error> {
+fn configured_ca(context: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Option<String>, Error> {
     let ca = configured
         .certificate_authority
         .clone()
@@ -311,10 +311,10 @@ fn ca_of(context: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Optio
     Ok(ca)
 }
 
-fn check_ca(context: &AuthContext<'_>, in_use: Option<&str>) -> Result<(), TrustError> {
+fn check_ca(context: &AuthContext<'_>, current_ca: Option<&str>) -> Result<(), TrustError> {
     match context.settings.issuer_ca.as_deref() {
-        Some(given) if in_use != Some(given) => {
-            let was = in_use.map_or("a system CA", |_| "a private CA");
+        Some(requested_ca) if current_ca != Some(requested_ca) => {
+            let was = current_ca.map_or("a system CA", |_| "a private CA");
             let now = "a different CA, set by the kubeconfig, the configuration file or the command line";
             Err(pin_changed(context, "its CA", was, now))
         }
@@ -358,7 +358,7 @@ fn pin_changed(context: &AuthContext<'_>, what: &'static str, was: &str, now: &s
 
 pub fn show_pins(context: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer) {
     let idp = &trusted.identity_provider;
-    let ca = |ca: &Option<String>| match ca {
+    let describe_ca = |ca: &Option<String>| match ca {
         Some(_) => "a private CA",
         None => "the system's CAs",
     };
@@ -366,11 +366,11 @@ pub fn show_pins(context: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer
         "{title}\n  URL                {} ({})\n  cluster            {} (id {})\n  identity provider  {} ({})\n  \
          client id          {}\n  scopes             {}",
         Escaped(&trusted.url),
-        ca(&trusted.certificate_authority),
+        describe_ca(&trusted.certificate_authority),
         Escaped(&trusted.cluster_name),
         Escaped(&trusted.cluster_id),
         Escaped(&idp.issuer),
-        ca(&idp.certificate_authority),
+        describe_ca(&idp.certificate_authority),
         Escaped(&idp.client_id),
         Escaped(&idp.scopes.join(" ")),
     ));

@@ -62,13 +62,13 @@ impl CommandError for WorkloadError {
 
 /// The claims that the plugin needs. Only the issuer verifies the token.
 #[derive(Deserialize)]
-struct Unverified {
+struct UnverifiedClaims {
     iss: String,
     aud: Value,
     iat: i64,
 }
 
-impl Unverified {
+impl UnverifiedClaims {
     fn read(token: &Token) -> Result<Self, WorkloadError> {
         let payload = token.expose().split('.').nth(1).unwrap_or_default();
         let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap_or_default();
@@ -79,34 +79,34 @@ impl Unverified {
 }
 
 impl TokenSource {
-    /// Finds the issuer's identity provider for the workload's token. If `named` is set, only that provider is considered.
+    /// Finds the issuer's identity provider for the workload's token. If `requested_idp` is set, only that provider is considered.
     pub(super) fn provider<'i>(
         &self,
         url: &IssuerUrl,
         info: &'i ClusterInfo,
-        named: Option<&String>,
+        requested_idp: Option<&String>,
     ) -> Result<&'i IdentityProvider, Error> {
         let static_token = match self {
-            Self::Static(token) => Some(Unverified::read(token)?),
+            Self::Static(token) => Some(UnverifiedClaims::read(token)?),
             _ => None,
         };
         // Unless the identity provider was chosen explicitly, send a static token only if its audience is this issuer. A malicious issuer
         // could replay any other token to the service that it was meant for.
-        let has_issuer_audience = |token: &Unverified| {
+        let has_issuer_audience = |token: &UnverifiedClaims| {
             let issuer = url.as_str();
             token.aud == issuer
                 || token
                     .aud
                     .as_array()
-                    .is_some_and(|all| all.iter().any(|one| one == issuer))
+                    .is_some_and(|audiences| audiences.iter().any(|audience| audience == issuer))
         };
-        if named.is_none() && !static_token.as_ref().is_none_or(has_issuer_audience) {
+        if requested_idp.is_none() && !static_token.as_ref().is_none_or(has_issuer_audience) {
             let problem = format!("the audience (`aud`) of the job's token is not {url}");
             return Err(WorkloadError::Source(problem).into());
         }
-        let is_ours = |offered: &&IdentityProvider| {
+        let matches_job = |offered: &&IdentityProvider| {
             offered.flows.contains(&Flow::Workload)
-                && named.is_none_or(|named| *named == offered.issuer)
+                && requested_idp.is_none_or(|requested_idp| *requested_idp == offered.issuer)
                 && match self {
                     Self::GitHubActions { url, .. } => belongs_to_provider(url, &offered.issuer),
                     _ => static_token
@@ -114,17 +114,17 @@ impl TokenSource {
                         .is_none_or(|token| token.iss == offered.issuer),
                 }
         };
-        let found = info.identity_providers.iter().find(is_ours);
+        let found = info.identity_providers.iter().find(matches_job);
         Ok(found.ok_or_else(|| TrustError::NoIdp {
             url: url.clone(),
-            problem: "none of its providers with the `workload` flow issues this job's ID tokens".into(),
+            problem: "this job's ID token does not match any provider that allows the `workload` flow".into(),
         })?)
     }
 
     /// Obtains a token for this audience.
     async fn fetch(&self, audience: &str, trust: Trust<'_>) -> Result<Token, Error> {
         match self {
-            Self::GitHubActions { url, token } => Ok(request(url, token, audience, trust).await?),
+            Self::GitHubActions { url, token } => Ok(request_github_token(url, token, audience, trust).await?),
             Self::Static(token) => Ok(token.clone()),
             Self::Command(command) => {
                 // Run the command on another thread, because blocking this one would make concurrent requests to other clusters time out.
@@ -148,22 +148,22 @@ fn belongs_to_provider(url: &str, issuer: &str) -> bool {
     };
     // Also accept sibling hosts. For example, the provider token.actions.githubusercontent.com serves tokens from
     // pipelines.actions.githubusercontent.com.
-    let site = issuer
+    let domain_suffix = issuer
         .strip_prefix("token")
-        .filter(|site| site.starts_with(".actions."));
-    host == issuer || site.is_some_and(|site| host.ends_with(site))
+        .filter(|domain_suffix| domain_suffix.starts_with(".actions."));
+    host == issuer || domain_suffix.is_some_and(|domain_suffix| host.ends_with(domain_suffix))
 }
 
-async fn request(url: &str, token: &Token, audience: &str, trust: Trust<'_>) -> Result<Token, WorkloadError> {
+async fn request_github_token(url: &str, token: &Token, audience: &str, trust: Trust<'_>) -> Result<Token, WorkloadError> {
     #[derive(Default, Deserialize)]
     struct GitHubResponse {
         value: Option<Token>,
         message: Option<String>,
     }
-    let failed = |problem: String| WorkloadError::Source(format!("GitHub {problem}"));
-    let unreachable = |error: &HttpError| failed(format!("cannot be reached: {error}"));
+    let source_error = |problem: String| WorkloadError::Source(format!("GitHub {problem}"));
+    let unreachable = |error: &HttpError| source_error(format!("cannot be reached: {error}"));
     let mut url =
-        Url::parse(url).map_err(|error| failed(format!("provided an invalid token request URL: {error}")))?;
+        Url::parse(url).map_err(|error| source_error(format!("provided an invalid token request URL: {error}")))?;
     url.query_pairs_mut().append_pair("audience", audience);
     let client = http::client(trust).map_err(|error| unreachable(&error))?;
     let fetch = async || {
@@ -175,7 +175,7 @@ async fn request(url: &str, token: &Token, audience: &str, trust: Trust<'_>) -> 
         let status = response.status();
         Ok::<_, HttpError>((status, http::read(response).await?))
     };
-    let mut pauses = RETRY_DELAYS_MS.into_iter();
+    let mut delays = RETRY_DELAYS_MS.into_iter();
     loop {
         let (error, is_transient) = match fetch().await {
             Ok((status, body)) => {
@@ -185,13 +185,13 @@ async fn request(url: &str, token: &Token, audience: &str, trust: Trust<'_>) -> 
                 }
                 let reason = response.message.map(|reason| format!(": {}", Escaped(&reason)));
                 let problem = format!("returned {status} without a token{}", reason.unwrap_or_default());
-                let is_final = matches!(status.as_u16(), 400 | 401 | 404);
-                (failed(problem), !is_final)
+                let is_permanent = matches!(status.as_u16(), 400 | 401 | 404);
+                (source_error(problem), !is_permanent)
             }
             Err(error) => (unreachable(&error), !error.is_unknown_ca()),
         };
-        match pauses.next().filter(|_| is_transient) {
-            Some(pause) => tokio::time::sleep(Duration::from_millis(pause)).await,
+        match delays.next().filter(|_| is_transient) {
+            Some(delay) => tokio::time::sleep(Duration::from_millis(delay)).await,
             None => return Err(error),
         }
     }
@@ -199,7 +199,7 @@ async fn request(url: &str, token: &Token, audience: &str, trust: Trust<'_>) -> 
 
 /// Runs the configured program without a shell. Its standard error is passed through.
 fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadError> {
-    let failed = |problem: String| WorkloadError::Source(format!("idTokenCommand {problem}"));
+    let source_error = |problem: String| WorkloadError::Source(format!("idTokenCommand {problem}"));
     // The audience contains the client ID, which the issuer controls. Restrict its characters, so that a malicious issuer cannot inject an
     // option, a parameter or a command.
     if audience.starts_with('-')
@@ -207,12 +207,12 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "-._~:/".contains(c))
     {
-        return Err(failed(
+        return Err(source_error(
             "was not run: the audience begins with `-` or contains unsupported characters".into(),
         ));
     }
     let [program, arguments @ ..] = command else {
-        return Err(failed("is empty".into()));
+        return Err(source_error("is empty".into()));
     };
     let output = Command::new(program)
         .args(
@@ -226,42 +226,42 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
-        .map_err(|error| failed(format!("cannot run {program}: {error}")))?;
+        .map_err(|error| source_error(format!("cannot run {program}: {error}")))?;
     match String::from_utf8(output.stdout) {
-        _ if !output.status.success() => Err(failed(format!("failed: {program}: {}", output.status))),
+        _ if !output.status.success() => Err(source_error(format!("failed: {program}: {}", output.status))),
         Ok(token) => Ok(Token::new(token.trim().into())),
-        Err(_) => Err(failed(format!("failed: the output of {program} is not UTF-8"))),
+        Err(_) => Err(source_error(format!("failed: the output of {program} is not UTF-8"))),
     }
 }
 
 /// The value that a job's credential stores in place of a login fingerprint. Each of a job's certificates comes from a different login, and
 /// a constant value lets them reuse one key.
-const JOB: &str = "job";
+const JOB_FINGERPRINT: &str = "job";
 
 /// Obtains a credential with the platform's ID token.
 pub async fn credential(context: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
     if !context.settings.caches_credentials {
-        return issue(context, source).await;
+        return log_in(context, source).await;
     }
     let _lock = renewal::lock_credential(context).await?;
     if let Some(credential) = context.fresh_credential() {
         return Ok(credential);
     }
-    issue(context, source)
+    log_in(context, source)
         .await
         .inspect(|credential| context.save_credential(credential))
 }
 
-async fn issue(context: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
+async fn log_in(context: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
     let mut trusted = trust::trust_for_workload(context).await?;
     let idp = &trusted.identity_provider;
-    let mut begin = context.clock.now() + trusted.clock_offset();
+    let mut login_time = context.clock.now() + trusted.clock_offset();
     if let TokenSource::Static(token) = source {
         // Backdate the login to the token's `iat`, because the issuer rejects a login that began after its token was issued.
-        let issued = OffsetDateTime::from_unix_timestamp(Unverified::read(token)?.iat);
-        begin = begin.min(issued.unwrap_or(begin));
+        let issued_at = OffsetDateTime::from_unix_timestamp(UnverifiedClaims::read(token)?.iat);
+        login_time = login_time.min(issued_at.unwrap_or(login_time));
     }
-    let commitment = Commitment::new(begin)?;
+    let commitment = Commitment::new(login_time)?;
     let audience = format!("{}/{}", idp.client_id, commitment.nonce);
     let ca = idp.ca(context.settings)?;
     let token = source
@@ -285,13 +285,13 @@ async fn issue(context: &AuthContext<'_>, source: &TokenSource) -> Result<Creden
     // Mark the login as already recorded, so that it is not written to the trusted issuers file. That record is needed only for logouts,
     // and jobs do not log out.
     trusted.logins.push(session.fingerprint());
-    let (key, before) = renewal::key_for(context, JOB)?;
+    let (key, previous) = renewal::key_for(context, JOB_FINGERPRINT)?;
     let response = renewal::issue(context, &trusted, &session, key.csr()?, renewal::Scope::Standard).await;
     let response = response.map_err(|error| match error {
         Error::Issuer(error) if error.is_permanent() => WorkloadError::Refused(error).into(),
         error => error,
     })?;
-    renewal::build_credential(context, response, &key, JOB.into(), before)
+    renewal::build_credential(context, response, &key, JOB_FINGERPRINT.into(), previous)
 }
 
 #[cfg(test)]
@@ -302,34 +302,34 @@ mod tests {
     use crate::tests::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
 
     /// Requests a token from a fake GitHub with these responses. Returns the result and the number of requests.
-    async fn requested(responses: Vec<(u16, Value)>) -> (Result<Token, WorkloadError>, usize) {
+    async fn request_from_fake(responses: Vec<(u16, Value)>) -> (Result<Token, WorkloadError>, usize) {
         let github = fake_server(responses);
         let url = format!("{}/idtoken?api-version=2.0", github.url);
-        let token = request(
+        let token = request_github_token(
             &url,
             &Token::new("r".into()),
             "https://i/n",
             Trust::only(Some(&github.ca)),
         )
         .await;
-        let requested: Vec<_> = github
+        let paths: Vec<_> = github
             .requests
             .try_iter()
-            .map(|requested| requested.path)
+            .map(|request| request.path)
             .collect();
         let expected = "/idtoken?api-version=2.0&audience=https%3A%2F%2Fi%2Fn";
-        assert!(requested.iter().all(|path| path == expected), "{requested:?}");
-        (token, requested.len())
+        assert!(paths.iter().all(|path| path == expected), "{paths:?}");
+        (token, paths.len())
     }
 
     #[tokio::test]
     async fn retries_transient_github_failures() {
         let pending = json!({"message": "Can't issue ID_TOKEN for job in 'Pending' state."});
         for responses in [vec![(503, Value::Null), (403, pending)], vec![(429, Value::Null)]] {
-            let tries = responses.len() + 1;
-            let (token, requested) =
-                requested([responses, vec![(200, json!({"value": "t"}))]].concat()).await;
-            assert_eq!((token.unwrap().expose(), requested), ("t", tries));
+            let expected_count = responses.len() + 1;
+            let (token, request_count) =
+                request_from_fake([responses, vec![(200, json!({"value": "t"}))]].concat()).await;
+            assert_eq!((token.unwrap().expose(), request_count), ("t", expected_count));
         }
     }
 
@@ -337,21 +337,21 @@ mod tests {
     async fn retries_unanswered_github_request() {
         let github = [fake_server(vec![NO_RESPONSE, (200, json!({"value": "t"}))])];
         let (bearer, trust) = (Token::new("r".into()), Trust::only(Some(&github[0].ca)));
-        let token = request(&github[0].url, &bearer, "https://i/n", trust);
+        let token = request_github_token(&github[0].url, &bearer, "https://i/n", trust);
         let (token, ()) = tokio::join!(token, time_out_requests(&github, REQUEST_TIMEOUT));
         assert_eq!(token.unwrap().expose(), "t");
     }
 
     #[tokio::test]
     async fn reports_permanent_github_failure() {
-        let (refused, requested) =
-            requested(vec![(401, json!({"message": "the token has \u{1b}expired"}))]).await;
-        let refused = refused.unwrap_err().to_string();
+        let (result, request_count) =
+            request_from_fake(vec![(401, json!({"message": "the token has \u{1b}expired"}))]).await;
+        let error = result.unwrap_err().to_string();
         assert!(
-            refused.contains("returned 401 Unauthorized without a token: the token has \\u{1b}expired"),
-            "{refused}"
+            error.contains("returned 401 Unauthorized without a token: the token has \\u{1b}expired"),
+            "{error}"
         );
-        assert_eq!(requested, 1);
+        assert_eq!(request_count, 1);
     }
 
     #[cfg(unix)]
@@ -361,18 +361,18 @@ mod tests {
         let url = "https://gatepass.example.com/x-y_Z";
         assert_eq!(run_command(&echo, url).unwrap().expose(), url);
         for audience in ["sts.amazonaws.com&x=/n", "x; id", "$(id)", "x y", "--help"] {
-            let refused = run_command(&echo, audience).unwrap_err().to_string();
+            let error = run_command(&echo, audience).unwrap_err().to_string();
             assert!(
-                refused.contains("unsupported characters"),
-                "{audience}: {refused}"
+                error.contains("unsupported characters"),
+                "{audience}: {error}"
             );
         }
     }
 
     #[test]
-    fn sends_request_token_only_to_provider_site() {
+    fn sends_request_token_only_to_provider_domain() {
         let github = "https://token.actions.githubusercontent.com";
-        for (url, issuer, is_own) in [
+        for (url, issuer, expected) in [
             (
                 "https://pipelines.actions.githubusercontent.com/x?y=z",
                 github,
@@ -393,7 +393,7 @@ mod tests {
             ("https://evil.example.com/x", "https://git.example.com", false),
             ("https://evil.com/x", "https://token.com", false),
         ] {
-            assert_eq!(belongs_to_provider(url, issuer), is_own, "{url}");
+            assert_eq!(belongs_to_provider(url, issuer), expected, "{url}");
         }
     }
 

@@ -29,9 +29,9 @@ pub(super) async fn refresh(
     let Some(stored) = context.session(trusted)? else {
         return Ok(Some(NO_SESSION.into()));
     };
-    let is_new = !stored.is_same_login(session) || !stored.has_same_token(session);
+    let has_changed = !stored.is_same_login(session) || !stored.has_same_token(session);
     *session = stored;
-    if is_new {
+    if has_changed {
         return Ok(None);
     }
     if session.cannot_refresh.is_some() {
@@ -69,14 +69,14 @@ pub(super) async fn refresh(
         }
     };
     // Store a rotated refresh token even if the ID token is invalid, because the session cannot be refreshed again without it.
-    let left = session.remaining(context.clock.now());
-    if let Err(error) = context.store.save(&entry, &session.write(), Some(left)) {
+    let ttl = session.remaining(context.clock.now());
+    if let Err(error) = context.store.save(&entry, &session.write(), Some(ttl)) {
         context.warn_not_saved("refreshed session", LOG_IN_AGAIN, &error);
-        let is_spent = session
+        let was_rotated = session
             .refresh_token
             .as_ref()
             .is_some_and(|new| new.expose() != refresh_token.expose());
-        if is_spent && context.store.delete(&entry).is_err() {
+        if was_rotated && context.store.delete(&entry).is_err() {
             tracing::warn!("failed to delete a used refresh token from the keyring");
         }
     }

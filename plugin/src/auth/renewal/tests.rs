@@ -16,15 +16,15 @@ fn seconds_ago(seconds: i64) -> OffsetDateTime {
     SystemClock.now() - time::Duration::seconds(seconds)
 }
 
-/// A session for Alice that began `ago` seconds ago.
-fn session(ago: i64) -> Session {
-    test_session("alice", seconds_ago(ago).unix_timestamp(), "t")
+/// A session for Alice that began `age` seconds ago.
+fn session(age: i64) -> Session {
+    test_session("alice", seconds_ago(age).unix_timestamp(), "t")
 }
 
 /// A revocation response from an issuer with no clock offset. `login_after` is in seconds from now.
-pub(crate) fn revoked(login_after: Option<i64>) -> (u16, Value) {
-    let rfc3339 = |ago| {
-        let time = seconds_ago(ago).replace_nanosecond(0).unwrap();
+pub(crate) fn revoked_response(login_after: Option<i64>) -> (u16, Value) {
+    let rfc3339 = |age| {
+        let time = seconds_ago(age).replace_nanosecond(0).unwrap();
         time.format(&Rfc3339).unwrap()
     };
     let (status, mut body) = problem(403, "revoked", &rfc3339(0));
@@ -44,7 +44,7 @@ pub(crate) struct Revoked {
 
 impl Revoked {
     pub(crate) fn new(login_after: Option<i64>) -> Self {
-        let issuer = fake_server(vec![revoked(login_after)]);
+        let issuer = fake_server(vec![revoked_response(login_after)]);
         let home = FakeHome::new(&issuer.url, true);
         let trusted = home.trust(|trusted| trusted.certificate_authority = Some(issuer.ca.clone()));
         home.save_session(&trusted, &session(120));
@@ -64,7 +64,7 @@ impl Revoked {
     pub(crate) fn assert_only_the_credential_is_gone(&self) {
         let context = self.home.context();
         let session = context.session(&self.trusted).unwrap();
-        let session = session.expect("no response deletes a session");
+        let session = session.expect("a response from the issuer must never delete the session");
         assert!(context.credential().is_none());
         let recorded = context.trusted_issuers().all().unwrap().remove(0);
         assert_eq!(recorded.shown.get("default"), Some(&session.fingerprint()));
@@ -78,9 +78,9 @@ fn requests_login(outcome: &Result<Renewal, Error>) -> bool {
 
 #[tokio::test]
 async fn requests_login_if_revocation_allows_one() {
-    let machine = Revoked::new(Some(-60));
-    assert!(requests_login(&machine.renew().await));
-    machine.assert_only_the_credential_is_gone();
+    let client = Revoked::new(Some(-60));
+    assert!(requests_login(&client.renew().await));
+    client.assert_only_the_credential_is_gone();
 }
 
 #[tokio::test]
@@ -88,15 +88,15 @@ async fn retries_early_login_unless_cutoff_advances() {
     let now = SystemClock.now().unix_timestamp();
     // The earlier rejection's `loginAfter` is, in turn: later than in the current response, earlier than in it, and absent.
     for (login_after, expects_login) in [(Some(now), true), (Some(now - 90), false), (None, false)] {
-        let machine = Revoked::new(Some(-60));
-        let context = machine.home.context();
-        let session = context.session(&machine.trusted).unwrap().unwrap();
+        let client = Revoked::new(Some(-60));
+        let context = client.home.context();
+        let session = context.session(&client.trusted).unwrap().unwrap();
         Attempts::new(context.paths.state_dir(), seconds_ago(100)).record_rejected_login(
             &context.credential_entry(),
             &session,
             login_after,
         );
-        let outcome = machine.renew().await;
+        let outcome = client.renew().await;
         assert_eq!(requests_login(&outcome), expects_login, "{login_after:?}");
         assert_eq!(
             matches!(outcome, Err(Error::RejectedAfterLogin(_))),
@@ -106,7 +106,7 @@ async fn retries_early_login_unless_cutoff_advances() {
 }
 
 #[tokio::test]
-async fn records_session_use_without_response() {
+async fn records_session_use_even_if_issuer_is_unreachable() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let (context, trusted, session) = (home.context(), home.trust(|_| {}), session(0));
     home.save_session(&trusted, &session);
@@ -148,16 +148,17 @@ async fn huge_clock_offset_does_not_panic() {
 #[tokio::test]
 async fn discards_credential_if_session_changed() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
-    let (context, trusted, alice) = (home.context(), home.trust(|_| {}), fresh_credential("alice"));
+    let (context, trusted, credential) = (home.context(), home.trust(|_| {}), fresh_credential("alice"));
     let original = session(0);
-    let keep = async || {
-        let other =
-            save_unless_replaced(&context, &trusted, &original, || context.save_credential(&alice)).await;
-        (other.unwrap().is_some(), context.credential().is_some())
+    // Returns whether the session was replaced, and whether a credential is stored.
+    let try_save = async || {
+        let new_session =
+            save_unless_replaced(&context, &trusted, &original, || context.save_credential(&credential)).await;
+        (new_session.unwrap().is_some(), context.credential().is_some())
     };
-    assert_eq!(keep().await, (false, false), "logged out");
+    assert_eq!(try_save().await, (false, false), "logged out");
     home.save_session(&trusted, &session(0));
-    assert_eq!(keep().await, (true, false), "another login");
+    assert_eq!(try_save().await, (true, false), "another login");
     home.save_session(&trusted, &original);
-    assert_eq!(keep().await, (false, true));
+    assert_eq!(try_save().await, (false, true));
 }

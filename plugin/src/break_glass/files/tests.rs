@@ -27,11 +27,11 @@ pub(in crate::break_glass) fn without_blocking<T: Send + 'static>(
 #[test]
 fn rejects_special_files_without_blocking() {
     let dir = tempfile::tempdir().unwrap();
-    let at = |name: &str| dir.path().join(name);
-    make_fifo(&at("pipe"));
-    fs::create_dir(at("directory")).unwrap();
-    let _socket = UnixListener::bind(at("socket")).unwrap();
-    std::os::unix::fs::symlink("pipe", at("link to a pipe")).unwrap();
+    let path_to = |name: &str| dir.path().join(name);
+    make_fifo(&path_to("pipe"));
+    fs::create_dir(path_to("directory")).unwrap();
+    let _socket = UnixListener::bind(path_to("socket")).unwrap();
+    std::os::unix::fs::symlink("pipe", path_to("link to a pipe")).unwrap();
     for (name, kind) in [
         ("pipe", "a pipe, a socket or a device"),
         ("link to a pipe", "a pipe, a socket or a device"),
@@ -39,18 +39,18 @@ fn rejects_special_files_without_blocking() {
         ("socket", "a pipe, a socket or a device"),
     ] {
         for write in [false, true] {
-            let path = at(name);
+            let path = path_to(name);
             let opened =
                 without_blocking(move || open_regular(&path, OpenOptions::new().read(true).append(write)));
-            let refused = opened.unwrap_err().to_string();
-            assert!(refused.contains(&format!("it is {kind}")), "{name}: {refused}");
+            let error = opened.unwrap_err().to_string();
+            assert!(error.contains(&format!("it is {kind}")), "{name}: {error}");
         }
     }
-    let missing = read_regular(&at("missing"), 1).unwrap_err();
+    let missing = read_regular(&path_to("missing"), 1).unwrap_err();
     assert_eq!(missing.kind(), io::ErrorKind::NotFound);
-    fs::write(at("file"), "123").unwrap();
-    std::os::unix::fs::symlink("file", at("link")).unwrap();
-    assert_eq!(*read_regular(&at("link"), 2).unwrap(), b"12");
+    fs::write(path_to("file"), "123").unwrap();
+    std::os::unix::fs::symlink("file", path_to("link")).unwrap();
+    assert_eq!(*read_regular(&path_to("link"), 2).unwrap(), b"12");
 }
 
 #[test]
@@ -58,14 +58,14 @@ fn reads_pipes_but_not_oversized_files() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("pipe");
     make_fifo(&path);
-    let named = path.clone();
-    let reader = thread::spawn(move || read_text(&named));
+    let reader_path = path.clone();
+    let reader = thread::spawn(move || read_text(&reader_path));
     fs::write(&path, "from a shell").unwrap();
     assert_eq!(reader.join().unwrap().unwrap(), "from a shell");
-    let long = dir.path().join("long");
-    File::create(&long).unwrap().set_len(MAX_FILE_SIZE + 1).unwrap();
-    for refused in [read_text(&long), read_regular_text(&long)] {
-        assert!(refused.unwrap_err().to_string().contains("too large"));
+    let oversized = dir.path().join("long");
+    File::create(&oversized).unwrap().set_len(MAX_FILE_SIZE + 1).unwrap();
+    for result in [read_text(&oversized), read_regular_text(&oversized)] {
+        assert!(result.unwrap_err().to_string().contains("too large"));
     }
 }
 
@@ -74,8 +74,8 @@ fn writes_private_files_without_clobbering() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     write_new(&path, "first").unwrap();
-    let refused = write_new(&path, "second").unwrap_err();
-    assert!(matches!(refused, BreakGlassError::Exists(_)), "{refused}");
+    let error = write_new(&path, "second").unwrap_err();
+    assert!(matches!(error, BreakGlassError::Exists(_)), "{error}");
     assert_eq!(fs::read_to_string(&path).unwrap(), "first");
     write_atomically(&path, b"third").unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), "third");

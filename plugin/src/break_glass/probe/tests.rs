@@ -43,7 +43,7 @@ impl Ca {
 }
 
 /// Starts a fake API server that sends one response. If `client_cas` is `None`, it requests no client certificate.
-fn api_server(serving: &Ca, client_cas: Option<&[&Ca]>, response: &'static str) -> String {
+fn start_api_server(server_ca: &Ca, client_cas: Option<&[&Ca]>, response: &'static str) -> String {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
@@ -61,7 +61,7 @@ fn api_server(serving: &Ca, client_cas: Option<&[&Ca]>, response: &'static str) 
     };
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
-    let certificate = params.signed_by(&key, &serving.issuer).unwrap();
+    let certificate = params.signed_by(&key, &server_ca.issuer).unwrap();
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let config = builder
         .with_single_cert(vec![certificate.der().clone()], key)
@@ -88,10 +88,10 @@ fn api_server(serving: &Ca, client_cas: Option<&[&Ca]>, response: &'static str) 
     url
 }
 
-const REFUSED: &str =
+const UNAUTHORIZED: &str =
     "HTTP/1.1 401 Unauthorized\r\nDate: Sun, 22 Nov 2026 02:03:04 GMT\r\nContent-Length: 0\r\n\r\n";
 
-fn probe_now(url: &str, ca: &Ca) -> Result<ProbeResponse, ProbeError> {
+fn probe_blocking(url: &str, ca: &Ca) -> Result<ProbeResponse, ProbeError> {
     block_on(probe(url, Some(&ca.pem))).unwrap()
 }
 
@@ -99,14 +99,14 @@ fn probe_now(url: &str, ca: &Ca) -> Result<ProbeResponse, ProbeError> {
 fn reads_optional_date_from_any_response() {
     let ca = Ca::new("serving");
     let time = Some(datetime!(2026-11-22 02:03:04 UTC));
-    let elsewhere = "HTTP/1.1 302 Found\r\nDate: Sun, 22 Nov 2026 02:03:04 GMT\r\nLocation: https://127.0.0.1:1/\r\n\
+    let redirect = "HTTP/1.1 302 Found\r\nDate: Sun, 22 Nov 2026 02:03:04 GMT\r\nLocation: https://127.0.0.1:1/\r\n\
                      Content-Length: 0\r\n\r\n";
-    let none = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
-    let junk = "HTTP/1.1 200 OK\r\nDate: tomorrow\r\nContent-Length: 0\r\n\r\n";
-    for (response, expected) in [(REFUSED, time), (elsewhere, time), (none, None), (junk, None)] {
-        let url = api_server(&ca, None, response);
+    let no_date = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+    let invalid_date = "HTTP/1.1 200 OK\r\nDate: tomorrow\r\nContent-Length: 0\r\n\r\n";
+    for (response, expected) in [(UNAUTHORIZED, time), (redirect, time), (no_date, None), (invalid_date, None)] {
+        let url = start_api_server(&ca, None, response);
         assert_eq!(
-            probe_now(&url, &ca).unwrap().unverified_time,
+            probe_blocking(&url, &ca).unwrap().unverified_time,
             expected,
             "{response}"
         );
@@ -115,27 +115,27 @@ fn reads_optional_date_from_any_response() {
 
 #[test]
 fn reports_advertised_client_cas() {
-    let (serving, kit, other) = (Ca::new("serving"), Ca::new("kit"), Ca::new("other"));
+    let (server_ca, kit_ca, other_ca) = (Ca::new("serving"), Ca::new("kit"), Ca::new("other"));
     let trusts = |client_cas: Option<&[&Ca]>| {
-        let url = api_server(&serving, client_cas, REFUSED);
-        probe_now(&url, &serving).unwrap().trusts(&kit.subject())
+        let url = start_api_server(&server_ca, client_cas, UNAUTHORIZED);
+        probe_blocking(&url, &server_ca).unwrap().trusts(&kit_ca.subject())
     };
-    assert_eq!(trusts(Some(&[&other, &kit])), CaTrust::Yes);
-    assert_eq!(trusts(Some(&[&other])), CaTrust::No);
+    assert_eq!(trusts(Some(&[&other_ca, &kit_ca])), CaTrust::Yes);
+    assert_eq!(trusts(Some(&[&other_ca])), CaTrust::No);
     assert!(matches!(trusts(None), CaTrust::Unknown(_)));
-    let silent = ProbeResponse {
+    let empty_ca_list = ProbeResponse {
         is_gateway: false,
         unverified_time: None,
         client_cas: Some(Vec::new()),
     };
-    assert!(matches!(silent.trusts(&kit.subject()), CaTrust::Unknown(_)));
+    assert!(matches!(empty_ca_list.trusts(&kit_ca.subject()), CaTrust::Unknown(_)));
 }
 
 #[test]
 fn rejects_server_from_another_ca() {
-    let (serving, other) = (Ca::new("serving"), Ca::new("serving"));
-    let url = api_server(&serving, None, REFUSED);
-    assert!(probe_now(&url, &other).unwrap_err().is_unexpected_ca());
+    let (server_ca, other_ca) = (Ca::new("serving"), Ca::new("serving"));
+    let url = start_api_server(&server_ca, None, UNAUTHORIZED);
+    assert!(probe_blocking(&url, &other_ca).unwrap_err().is_unexpected_ca());
 }
 
 #[test]
@@ -143,8 +143,8 @@ fn times_out_on_silent_server() {
     let ca = Ca::new("serving");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
-    let probed = probe_within(&url, Some(&ca.pem), Duration::from_millis(200));
-    let error = block_on(probed).unwrap().unwrap_err();
+    let probe_future = probe_within(&url, Some(&ca.pem), Duration::from_millis(200));
+    let error = block_on(probe_future).unwrap().unwrap_err();
     assert!(matches!(error, ProbeError::Timeout { .. }), "{error}");
 }
 
@@ -160,12 +160,12 @@ fn rejects_invalid_url_or_ca() {
         "mailto:a",
         "\u{1b}",
     ] {
-        let error = probe_now(url, &ca).unwrap_err();
+        let error = probe_blocking(url, &ca).unwrap_err();
         assert!(matches!(error, ProbeError::Url(_)), "{url:?}");
         assert!(crate::text::escape::is_plain(&error.to_string()), "{error}");
     }
-    let none = block_on(probe("https://127.0.0.1:1", Some("no PEM"))).unwrap();
-    assert!(matches!(none, Err(ProbeError::Ca(..))));
+    let result = block_on(probe("https://127.0.0.1:1", Some("no PEM"))).unwrap();
+    assert!(matches!(result, Err(ProbeError::Ca(..))));
 }
 
 #[test]

@@ -12,7 +12,7 @@ const LAUNCH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Opens an https URL with the configured program. If none is configured, tries the commands in `BROWSER`, then the default browser. The
 /// URL is never passed through a shell.
-pub(super) fn open(configured: Option<&[String]>, variable: Option<&str>, url: &Url) -> io::Result<()> {
+pub(super) fn open(configured: Option<&[String]>, browser_env: Option<&str>, url: &Url) -> io::Result<()> {
     if url.scheme() != "https" {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -21,18 +21,18 @@ pub(super) fn open(configured: Option<&[String]>, variable: Option<&str>, url: &
     }
     match configured {
         Some([program, arguments @ ..]) => launch_browser(program, arguments, url.as_str(), LAUNCH_TIMEOUT),
-        _ if variable.is_some_and(|commands| try_commands(commands, url.as_str(), LAUNCH_TIMEOUT)) => Ok(()),
+        _ if browser_env.is_some_and(|commands| try_commands(commands, url.as_str(), LAUNCH_TIMEOUT)) => Ok(()),
         _ => open::that_detached(url.as_str()),
     }
 }
 
 /// Tries the commands in `BROWSER` until one works.
-fn try_commands(commands: &str, url: &str, wait: Duration) -> bool {
-    let opens = |command| match split_command(command, url).as_slice() {
-        [program, arguments @ .., last] => launch_browser(program, arguments, last, wait).is_ok(),
+fn try_commands(commands: &str, url: &str, timeout: Duration) -> bool {
+    let try_command = |command| match split_command(command, url).as_slice() {
+        [program, arguments @ .., last] => launch_browser(program, arguments, last, timeout).is_ok(),
         _ => false,
     };
-    commands.split(':').any(opens)
+    commands.split(':').any(try_command)
 }
 
 /// Splits a command from `BROWSER` as xdg-open and Python do: the URL replaces `%s`, or is appended.
@@ -71,28 +71,28 @@ mod tests {
         use std::{fs, os::unix::fs::symlink};
 
         let dir = tempfile::tempdir().unwrap();
-        let [with_space, short] = ["my browser", "browser"].map(|name| dir.path().join(name));
-        for link in [&with_space, &short] {
+        let [with_space, without_space] = ["my browser", "browser"].map(|name| dir.path().join(name));
+        for link in [&with_space, &without_space] {
             symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake/browser"), link).unwrap();
         }
-        let (with_space, short) = (with_space.display(), short.display());
-        let (url, opened) = ("https://idp.example/?a=%73&b=$(id)", dir.path().join("opened"));
-        for (variable, expected) in [
+        let (with_space, without_space) = (with_space.display(), without_space.display());
+        let (url, args_file) = ("https://idp.example/?a=%73&b=$(id)", dir.path().join("opened"));
+        for (browser_env, expected) in [
             (with_space.to_string(), url.to_owned()),
-            (format!("{short} --new-window"), format!("--new-window {url}")),
-            (format!("{short} '--app=%s' -x"), format!("--app={url} -x")),
-            (format!("/nonexistent %s::false:{short}"), url.to_owned()),
+            (format!("{without_space} --new-window"), format!("--new-window {url}")),
+            (format!("{without_space} '--app=%s' -x"), format!("--app={url} -x")),
+            (format!("/nonexistent %s::false:{without_space}"), url.to_owned()),
         ] {
             assert!(
-                try_commands(&variable, url, Duration::from_secs(60)),
-                "{variable}"
+                try_commands(&browser_env, url, Duration::from_secs(60)),
+                "{browser_env}"
             );
             assert_eq!(
-                fs::read_to_string(&opened).unwrap().trim(),
+                fs::read_to_string(&args_file).unwrap().trim(),
                 expected,
-                "{variable}"
+                "{browser_env}"
             );
-            fs::remove_file(&opened).unwrap();
+            fs::remove_file(&args_file).unwrap();
         }
         assert!(!try_commands("/nonexistent:false", url, Duration::from_secs(60)));
     }

@@ -53,7 +53,7 @@ pub(super) struct Loopback {
 
 /// The browser's request, waiting for the result page.
 pub(in crate::auth::login) struct PendingResponse {
-    page: oneshot::Sender<String>,
+    page_sender: oneshot::Sender<String>,
     connections: JoinSet<Delivered>,
 }
 
@@ -73,22 +73,22 @@ impl Loopback {
     }
 
     /// Waits for the redirect that carries `state`. The caller must apply a timeout.
-    pub(super) async fn callback(self, state: &str) -> io::Result<(Redirect, PendingResponse)> {
-        let (found, mut callback) = oneshot::channel();
-        let expected = Arc::new(Expected {
+    pub(super) async fn wait_for_redirect(self, state: &str) -> io::Result<(Redirect, PendingResponse)> {
+        let (sender, mut callback) = oneshot::channel();
+        let expected = Arc::new(ExpectedRequest {
             state: state.to_owned(),
             host: self.address.to_string(),
-            found: Mutex::new(Some(found)),
+            redirect_sender: Mutex::new(Some(sender)),
         });
-        let mut open: VecDeque<AbortHandle> = VecDeque::new();
+        let mut abort_handles: VecDeque<AbortHandle> = VecDeque::new();
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
                 // Check for the redirect first, so that a new connection cannot evict the connection that delivered it.
                 biased;
-                found = &mut callback => {
-                    let (redirect, page) = found.map_err(io::Error::other)?;
-                    return Ok((redirect, PendingResponse { page, connections }));
+                received = &mut callback => {
+                    let (redirect, page_sender) = received.map_err(io::Error::other)?;
+                    return Ok((redirect, PendingResponse { page_sender, connections }));
                 }
                 Some(_) = connections.join_next() => continue,
                 accepted = self.listener.accept() => accepted,
@@ -101,13 +101,13 @@ impl Loopback {
                     continue;
                 }
             };
-            open.retain(|connection| !connection.is_finished());
-            if open.len() >= MAX_CONNECTIONS
-                && let Some(oldest) = open.pop_front()
+            abort_handles.retain(|connection| !connection.is_finished());
+            if abort_handles.len() >= MAX_CONNECTIONS
+                && let Some(oldest) = abort_handles.pop_front()
             {
                 oldest.abort();
             }
-            open.push_back(connections.spawn(serve(stream, Arc::clone(&expected))));
+            abort_handles.push_back(connections.spawn(serve(stream, Arc::clone(&expected))));
             // Let the open connections make progress before the next one is accepted.
             tokio::task::yield_now().await;
         }
@@ -122,33 +122,33 @@ pub(super) fn redirect_uri(port: u16) -> Url {
 impl PendingResponse {
     /// Responds with an HTML page and waits briefly for the browser to receive it.
     pub(super) async fn respond(mut self, page: String) {
-        if self.page.send(page).is_ok() {
-            let taken = async { while let Some(Ok(false) | Err(_)) = self.connections.join_next().await {} };
-            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, taken).await;
+        if self.page_sender.send(page).is_ok() {
+            let delivery = async { while let Some(Ok(false) | Err(_)) = self.connections.join_next().await {} };
+            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, delivery).await;
         }
     }
 }
 
 /// A parsed redirect, and the channel on which to send the result page for it.
-type Found = (Redirect, oneshot::Sender<String>);
+type ReceivedRedirect = (Redirect, oneshot::Sender<String>);
 
 /// The request that a login waits for.
-struct Expected {
+struct ExpectedRequest {
     state: String,
     host: String,
     /// Passes the redirect to the login. The first matching request takes the sender, so later requests get a 404.
-    found: Mutex<Option<oneshot::Sender<Found>>>,
+    redirect_sender: Mutex<Option<oneshot::Sender<ReceivedRedirect>>>,
 }
 
-async fn serve(stream: TcpStream, expected: Arc<Expected>) -> Delivered {
+async fn serve(stream: TcpStream, expected: Arc<ExpectedRequest>) -> Delivered {
     let delivered = AtomicBool::new(false);
-    let (expected, flag) = (&*expected, &delivered);
+    let (expected, delivered_flag) = (&*expected, &delivered);
     let service = service_fn(|request| {
-        let redirect = expected.read(&request);
+        let redirect = expected.parse_redirect(&request);
         async move {
-            let page = expected.page(redirect).await;
-            flag.store(page.is_some(), Ordering::Relaxed);
-            Ok::<_, Infallible>(page.map_or_else(not_found, show))
+            let page = expected.wait_for_page(redirect).await;
+            delivered_flag.store(page.is_some(), Ordering::Relaxed);
+            Ok::<_, Infallible>(page.map_or_else(not_found, html_response))
         }
     });
     let connection = http1::Builder::new()
@@ -163,21 +163,21 @@ async fn serve(stream: TcpStream, expected: Arc<Expected>) -> Delivered {
     delivered.into_inner()
 }
 
-impl Expected {
+impl ExpectedRequest {
     /// Parses the redirect if the request matches this login.
-    fn read(&self, request: &Request<Incoming>) -> Option<Redirect> {
+    fn parse_redirect(&self, request: &Request<Incoming>) -> Option<Redirect> {
         let host = request.headers().get(header::HOST)?.to_str().ok()?;
-        let is_ours = request.method() == Method::GET && request.uri().path() == PATH && host == self.host;
-        is_ours.then(|| Redirect::read(request.uri().query()?, &self.state))?
+        let is_callback = request.method() == Method::GET && request.uri().path() == PATH && host == self.host;
+        is_callback.then(|| Redirect::read(request.uri().query()?, &self.state))?
     }
 
     /// Passes the first redirect to the login and waits for the result page. Returns `None` for any other request.
-    async fn page(&self, redirect: Option<Redirect>) -> Option<String> {
+    async fn wait_for_page(&self, redirect: Option<Redirect>) -> Option<String> {
         let redirect = redirect?;
-        let found = self.found.lock().ok()?.take()?;
-        let (page, receiver) = oneshot::channel();
-        found.send((redirect, page)).ok()?;
-        receiver.await.ok()
+        let redirect_sender = self.redirect_sender.lock().ok()?.take()?;
+        let (page_sender, page_receiver) = oneshot::channel();
+        redirect_sender.send((redirect, page_sender)).ok()?;
+        page_receiver.await.ok()
     }
 }
 
@@ -187,7 +187,7 @@ fn not_found() -> Response<Full<Bytes>> {
     response
 }
 
-fn show(page: String) -> Response<Full<Bytes>> {
+fn html_response(page: String) -> Response<Full<Bytes>> {
     let style = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
     Response::builder()
         .header(header::CONTENT_TYPE, "text/html; charset=utf-8")

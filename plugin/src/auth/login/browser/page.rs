@@ -8,16 +8,16 @@ use crate::text::escape::Escaped;
 pub(super) fn logged_in(user: &str, cluster: &str, idp: &str) -> String {
     let body = format!(
         "<p>You are <b>{}</b> on cluster <b>{}</b>.</p><p class=\"soft\">Identity provider: {}</p>",
-        text(user),
-        text(cluster),
-        text(idp)
+        escape_html(user),
+        escape_html(cluster),
+        escape_html(idp)
     );
     html("<path d=\"m4 12.5 5.5 5.5L20 7\"/>", "Logged in", &body)
 }
 
 /// The page after a failed login. kubectl shows the reason, too.
 pub(super) fn not_logged_in(reason: &str) -> String {
-    let body = format!("<p>{}</p>", text(reason));
+    let body = format!("<p>{}</p>", escape_html(reason));
     html(
         "<path class=\"bad\" d=\"m6 6 12 12M18 6 6 18\"/>",
         "Not logged in",
@@ -34,7 +34,7 @@ fn html(icon: &str, title: &str, body: &str) -> String {
     page::html(title, &body)
 }
 
-fn text(raw: &str) -> String {
+fn escape_html(raw: &str) -> String {
     page::text(&Escaped(raw).to_string())
 }
 

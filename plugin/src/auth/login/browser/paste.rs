@@ -8,10 +8,10 @@ use crate::clients::oidc::Redirect;
 /// The terminal truncates input lines to this length.
 const MAX_LINE_BYTES: usize = if cfg!(target_os = "macos") { 1023 } else { 4095 };
 
-/// Finds the redirect for the login with this `redirect` URI and `state` in the pasted text. The error is a message for the user.
-pub(super) fn read(text: &str, redirect: &Url, state: &str) -> Result<Redirect, String> {
+/// Finds the redirect for the login with this `redirect_uri` and `state` in the pasted text. The error is a message for the user.
+pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redirect, String> {
     if text.lines().any(|line| line.len() == MAX_LINE_BYTES) {
-        let port = redirect.port().unwrap_or_default();
+        let port = redirect_uri.port().unwrap_or_default();
         return Err(format!(
             "the terminal truncated this URL to {MAX_LINE_BYTES} characters\n  next: on the device with the browser, run \
              ssh -N -L {port}:127.0.0.1:{port} <this machine>, and reload the page"
@@ -23,42 +23,42 @@ pub(super) fn read(text: &str, redirect: &Url, state: &str) -> Result<Redirect, 
     if text.contains("%25") {
         candidates.reverse();
     }
-    let found: Vec<_> = candidates
+    let queries: Vec<_> = candidates
         .into_iter()
-        .filter_map(|text| query(text, redirect))
+        .filter_map(|text| extract_query(text, redirect_uri))
         .collect();
-    if found.is_empty() {
+    if queries.is_empty() {
         return Err(format!(
-            "this is not the redirect URL of this login, which begins with {redirect}?"
+            "this is not the redirect URL of this login, which begins with {redirect_uri}?"
         ));
     }
-    let mut redirects = found.iter().filter_map(|query| Redirect::read(query, state));
+    let mut redirects = queries.iter().filter_map(|query| Redirect::read(query, state));
     redirects
         .next()
         .ok_or_else(|| "this URL belongs to another login or is incomplete".into())
 }
 
 /// Extracts the query string of the URL in `text`. Host and port are ignored, because `state` identifies the login.
-fn query(text: &str, redirect: &Url) -> Option<String> {
-    let (_, rest) = text.split_once(redirect.path())?;
+fn extract_query(text: &str, redirect_uri: &Url) -> Option<String> {
+    let (_, rest) = text.split_once(redirect_uri.path())?;
     let rest = rest.strip_prefix('/').unwrap_or(rest).strip_prefix('?')?;
     let mut query = String::new();
     // Mail programs wrap long URLs, so a line with a single word is treated as a continuation.
     for line in rest.lines() {
         let mut words = line.split_whitespace();
-        let (Some(word), more) = (words.next(), words.next()) else {
+        let (Some(word), second_word) = (words.next(), words.next()) else {
             break;
         };
-        if query.is_empty() || more.is_none() {
+        if query.is_empty() || second_word.is_none() {
             query += word;
         }
-        if more.is_some() {
+        if second_word.is_some() {
             break;
         }
     }
     // Strip surrounding punctuation and the fragment, which a browser would not send.
-    let is_end = |c: char| !c.is_ascii_graphic() || "<>\"'`]#".contains(c);
-    let query = query.split(is_end).next()?.trim_end_matches(['/', '.', ',', ')']);
+    let ends_url = |c: char| !c.is_ascii_graphic() || "<>\"'`]#".contains(c);
+    let query = query.split(ends_url).next()?.trim_end_matches(['/', '.', ',', ')']);
     Some(query.replace("&amp;", "&"))
 }
 
@@ -70,8 +70,8 @@ mod tests {
 
     const VALID_URL: &str = "http://127.0.0.1:8000/callback?code=c-1%2F2&state=s&iss=https%3A%2F%2Fidp";
 
-    fn pasted(text: &str) -> Result<Redirect, String> {
-        read(text, &Url::parse("http://127.0.0.1:8000/callback").unwrap(), "s")
+    fn parse_pasted(text: &str) -> Result<Redirect, String> {
+        parse(text, &Url::parse("http://127.0.0.1:8000/callback").unwrap(), "s")
     }
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
             escaped.to_string(),
             format!("https://links.example.com/?url={escaped}&data=05%7C02"),
         ] {
-            let redirect = pasted(&text).unwrap_or_else(|problem| panic!("{text}: {problem}"));
+            let redirect = parse_pasted(&text).unwrap_or_else(|problem| panic!("{text}: {problem}"));
             assert_eq!(redirect.outcome.as_deref(), Ok("c-1/2"), "{text}");
             assert_eq!(redirect.iss.as_deref(), Some("https://idp"), "{text}");
         }
@@ -122,7 +122,7 @@ mod tests {
             (VALID_URL.replace("code=c-1%2F2&", ""), "is incomplete"),
             (format!("{VALID_URL:x<MAX_LINE_BYTES$}"), "truncated this URL"),
         ] {
-            let problem = pasted(&text).unwrap_err();
+            let problem = parse_pasted(&text).unwrap_err();
             assert!(problem.contains(expected), "{text}: {problem}");
         }
     }

@@ -34,14 +34,14 @@ fn rejects_control_characters_or_plain_http() {
 
 #[test]
 fn multiple_providers_require_a_choice() {
-    let mut two = info();
-    two.identity_providers.push(idp("https://second"));
-    let a = url("https://a");
-    let error = pins_from_discovery(&a, &two, None).unwrap_err();
+    let mut cluster = info();
+    cluster.identity_providers.push(idp("https://second"));
+    let issuer_url = url("https://a");
+    let error = pins_from_discovery(&issuer_url, &cluster, None).unwrap_err();
     assert!(error.hint().unwrap().contains("--idp"), "{error}");
-    let chosen = pins_from_discovery(&a, &two, Some("https://second")).unwrap();
+    let chosen = pins_from_discovery(&issuer_url, &cluster, Some("https://second")).unwrap();
     assert_eq!(chosen.identity_provider.issuer, "https://second");
-    assert!(pins_from_discovery(&a, &two, Some("https://third")).is_err());
+    assert!(pins_from_discovery(&issuer_url, &cluster, Some("https://third")).is_err());
 }
 
 #[test]
@@ -59,10 +59,10 @@ fn shows_private_provider_ca() {
 
 #[test]
 fn rejects_provider_with_unknown_flow() {
-    let mut other = info();
-    other.identity_providers[0].flows = vec![Flow::Other("telepathy".into())];
+    let mut cluster = info();
+    cluster.identity_providers[0].flows = vec![Flow::Other("telepathy".into())];
     assert!(matches!(
-        pins_from_discovery(&url("https://a"), &other, None),
+        pins_from_discovery(&url("https://a"), &cluster, None),
         Err(TrustError::NoIdp { .. })
     ));
 }
@@ -70,8 +70,8 @@ fn rejects_provider_with_unknown_flow() {
 #[tokio::test]
 async fn does_not_trust_issuer_from_environment() {
     let home = FakeHome::new(UNREACHABLE_URL, true);
-    let refused = trust_for_login(&home.context(), &LoginArgs::default()).await;
-    assert!(matches!(refused, Err(Error::Trust(TrustError::NotTrusted(_)))));
+    let result = trust_for_login(&home.context(), &LoginArgs::default()).await;
+    assert!(matches!(result, Err(Error::Trust(TrustError::NotTrusted(_)))));
 }
 
 #[tokio::test]
@@ -81,13 +81,13 @@ async fn stale_login_does_not_revert_new_pins() {
     response.server_time = SystemClock.now().format(&Rfc3339).unwrap();
     let issuer = fake_server(vec![(200, serde_json::to_value(response).unwrap())]);
     let home = FakeHome::new(&issuer.url, true);
-    let mut before = home.trust(|trusted| trusted.identity_provider.issuer = "https://idp".into());
-    before.certificate_authority = Some(issuer.ca.clone());
-    let after = home.trust(|trusted| trusted.identity_provider.issuer = "https://other".into());
-    refresh_pins(&home.context(), &before, &LoginArgs::default())
+    let mut old_pins = home.trust(|trusted| trusted.identity_provider.issuer = "https://idp".into());
+    old_pins.certificate_authority = Some(issuer.ca.clone());
+    let new_pins = home.trust(|trusted| trusted.identity_provider.issuer = "https://other".into());
+    refresh_pins(&home.context(), &old_pins, &LoginArgs::default())
         .await
         .unwrap();
-    assert_eq!(home.context().trusted_issuers().all().unwrap(), [after]);
+    assert_eq!(home.context().trusted_issuers().all().unwrap(), [new_pins]);
 }
 
 #[tokio::test]
@@ -149,13 +149,13 @@ async fn checks_existing_pins_against_configuration() {
         other_cluster,
         Err(Error::Trust(TrustError::ClusterMismatch { .. }))
     ));
-    let changed = async |home: &FakeHome| match ensure_trusted(&home.context()).await {
+    let changed_pin = async |home: &FakeHome| match ensure_trusted(&home.context()).await {
         Err(Error::Trust(TrustError::PinChanged { what, .. })) => what,
         other => panic!("{other:?}"),
     };
     home.settings.file.issuers = vec![entry("prod-1", "https://other")];
-    assert_eq!(changed(&home).await, "the identity provider");
+    assert_eq!(changed_pin(&home).await, "the identity provider");
     home.settings.file.issuers.clear();
     home.settings.issuer_ca = Some("OTHER".into());
-    assert_eq!(changed(&home).await, "its CA");
+    assert_eq!(changed_pin(&home).await, "its CA");
 }

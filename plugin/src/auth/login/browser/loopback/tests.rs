@@ -9,7 +9,7 @@ const STATE: &str = "right-state";
 
 struct RunningListener {
     address: SocketAddr,
-    waiting: JoinHandle<io::Result<(Redirect, PendingResponse)>>,
+    task: JoinHandle<io::Result<(Redirect, PendingResponse)>>,
 }
 
 impl RunningListener {
@@ -18,11 +18,11 @@ impl RunningListener {
         let address = listener.address;
         Self {
             address,
-            waiting: tokio::spawn(listener.callback(STATE)),
+            task: tokio::spawn(listener.wait_for_redirect(STATE)),
         }
     }
 
-    async fn raw(&self, request: &str) -> String {
+    async fn send_raw(&self, request: &str) -> String {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut response = String::new();
@@ -35,7 +35,7 @@ impl RunningListener {
     }
 
     async fn get(&self, target: &str) -> String {
-        self.raw(&format!(
+        self.send_raw(&format!(
             "GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n",
             self.address
         ))
@@ -53,8 +53,8 @@ impl RunningListener {
             stream.read_to_string(&mut response).await.unwrap();
             response
         });
-        let (redirect, waiting) = self.waiting.await.unwrap().unwrap();
-        waiting.respond("<p>page</p>".into()).await;
+        let (redirect, pending) = self.task.await.unwrap().unwrap();
+        pending.respond("<p>page</p>".into()).await;
         (redirect, browser.await.unwrap())
     }
 }
@@ -78,7 +78,7 @@ async fn serves_result_page_with_security_headers() {
 #[tokio::test]
 async fn responds_404_to_unexpected_requests() {
     let login = RunningListener::start().await;
-    let good = "/callback?code=c&state=right-state";
+    let valid_target = "/callback?code=c&state=right-state";
     for target in [
         "/",
         "/favicon.ico",
@@ -104,58 +104,58 @@ async fn responds_404_to_unexpected_requests() {
     }
     let port = login.address.port();
     for host in ["localhost", "evil.example", "127.0.0.1", "127.0.0.2"] {
-        let with_port = if host == "127.0.0.1" {
+        let host_header = if host == "127.0.0.1" {
             host.to_owned()
         } else {
             format!("{host}:{port}")
         };
         let response = login
-            .raw(&format!("GET {good} HTTP/1.1\r\nHost: {with_port}\r\n\r\n"))
+            .send_raw(&format!("GET {valid_target} HTTP/1.1\r\nHost: {host_header}\r\n\r\n"))
             .await;
         assert!(response.starts_with("HTTP/1.1 404"), "{host}: {response}");
     }
     for method in ["POST", "HEAD", "PUT", "OPTIONS"] {
         let response = login
-            .raw(&format!(
-                "{method} {good} HTTP/1.1\r\nHost: {}\r\n\r\n",
+            .send_raw(&format!(
+                "{method} {valid_target} HTTP/1.1\r\nHost: {}\r\n\r\n",
                 login.address
             ))
             .await;
         assert!(response.starts_with("HTTP/1.1 404"), "{method}: {response}");
     }
-    let response = login.raw(&format!("GET {good} HTTP/1.0\r\n\r\n")).await;
+    let response = login.send_raw(&format!("GET {valid_target} HTTP/1.0\r\n\r\n")).await;
     assert!(response.contains(" 404 Not Found\r\n"), "no host: {response}");
     let huge = "x".repeat(100_000);
     login
-        .raw(&format!(
-            "GET {good} HTTP/1.1\r\nHost: {}\r\nX: {huge}\r\n\r\n",
+        .send_raw(&format!(
+            "GET {valid_target} HTTP/1.1\r\nHost: {}\r\nX: {huge}\r\n\r\n",
             login.address
         ))
         .await;
-    login.raw("nonsense\r\n\r\n").await;
-    let (redirect, _) = login.complete(good).await;
+    login.send_raw("nonsense\r\n\r\n").await;
+    let (redirect, _) = login.complete(valid_target).await;
     assert_eq!(redirect.outcome.as_deref(), Ok("c"));
 }
 
 #[tokio::test]
 async fn ignores_second_code() {
-    let RunningListener { address, waiting } = RunningListener::start().await;
+    let RunningListener { address, task } = RunningListener::start().await;
     let request =
         |code| format!("GET /callback?code={code}&state=right-state HTTP/1.1\r\nHost: {address}\r\n\r\n");
     // Connect first, because the listener closes after the first redirect.
-    let mut early = TcpStream::connect(address).await.unwrap();
+    let mut second_connection = TcpStream::connect(address).await.unwrap();
     let mut browser = TcpStream::connect(address).await.unwrap();
     browser.write_all(request("first").as_bytes()).await.unwrap();
-    let (redirect, _waiting) = waiting.await.unwrap().unwrap();
+    let (redirect, _pending) = task.await.unwrap().unwrap();
     assert_eq!(redirect.outcome.as_deref(), Ok("first"));
-    early.write_all(request("second").as_bytes()).await.unwrap();
+    second_connection.write_all(request("second").as_bytes()).await.unwrap();
     let mut response = String::new();
-    early.read_to_string(&mut response).await.unwrap();
+    second_connection.read_to_string(&mut response).await.unwrap();
     assert!(response.starts_with("HTTP/1.1 404"), "{response}");
     // Retry, because a child process that another test is spawning can briefly hold a copy of the listening socket.
-    let refused = async { while TcpStream::connect(address).await.is_ok() {} };
-    let refused = tokio::time::timeout(Duration::from_secs(60), refused).await;
-    refused.expect("the listener is gone");
+    let listener_closed = async { while TcpStream::connect(address).await.is_ok() {} };
+    let listener_closed = tokio::time::timeout(Duration::from_secs(60), listener_closed).await;
+    listener_closed.expect("the listener must close after the first redirect");
 }
 
 #[tokio::test]
