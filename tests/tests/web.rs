@@ -79,28 +79,28 @@ fn dashboard_works_when_installed_by_chart() {
 #[ignore = "extended: needs Chromium and a node"]
 fn revocation_closes_dashboard_streams() {
     let fixture = Fixture::new("revoked");
-    let list = fixture.browser("rita", "shop", "/ui/c/main/pods?namespace=shop");
-    list.wait_for_text("till");
-    let (log, shell) = (
-        open_log(&list, &fixture.issuer.url),
-        open_shell(&list, &fixture.issuer.url),
+    let list_tab = fixture.browser("rita", "shop", "/ui/c/main/pods?namespace=shop");
+    list_tab.wait_for_text("till");
+    let (log_tab, shell_tab) = (
+        open_log(&list_tab, &fixture.issuer.url),
+        open_shell(&list_tab, &fixture.issuer.url),
     );
-    let loads = list.loads();
+    let loads = list_tab.loads();
     node_with_shop().revoke(
         "web-rita",
         &json!({"target": {"user": "rita"}, "reason": "laptop <b>stolen"}),
     );
-    let revoked = Instant::now();
+    let revoked_at = Instant::now();
     until("all streams are closed", || {
         (fixture.open_requests() == 0).then_some(())
     });
-    assert_prompt("the browser's streams are closed", revoked.elapsed());
-    for tab in [&list, &log, &shell] {
+    assert_prompt("the browser's streams are closed", revoked_at.elapsed());
+    for tab in [&list_tab, &log_tab, &shell_tab] {
         tab.wait_for_text("Access was revoked: laptop <b>stolen");
     }
     assert_eq!(
         (
-            list.inspect("revoked").loads(),
+            list_tab.inspect("revoked").loads(),
             fixture.idp.stats().requests("/token")
         ),
         (loads + 1, 1)
@@ -112,17 +112,17 @@ fn revocation_closes_dashboard_streams() {
 fn dashboard_works_behind_terminating_proxy() {
     // nginx replaces `Host`, so origin checks and redirects work only if they use the public URL.
     let fixture = Fixture::behind_ingress("nginx", IngressConfig::new(Product::Nginx, Mode::Terminate));
-    let list = fixture.browser("nina", "shop", "/ui/c/main/pods?namespace=shop");
-    list.wait_for_text("till");
+    let list_tab = fixture.browser("nina", "shop", "/ui/c/main/pods?namespace=shop");
+    list_tab.wait_for_text("till");
     let _tabs = (
-        open_log(&list, &fixture.issuer.url),
-        open_shell(&list, &fixture.issuer.url),
+        open_log(&list_tab, &fixture.issuer.url),
+        open_shell(&list_tab, &fixture.issuer.url),
     );
     node_with_shop().revoke("web-nina", &json!({"target": {"user": "nina"}}));
     until("all streams are closed", || {
         (fixture.open_requests() == 0).then_some(())
     });
-    list.wait_for_text("Access was revoked");
+    list_tab.wait_for_text("Access was revoked");
 }
 
 #[test]
@@ -131,12 +131,12 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
     let fixture = Fixture::at("hour", -3700);
     // Like Dex, the provider keeps one grant per user. If the browser login obtained a refresh token, kubectl's would become invalid.
     fixture.idp.set(&json!({"iatLag": 3700, "oneGrant": true}));
-    let list = fixture.browser("hugo", "shop", "/v1/people");
-    let expired = list.cookies();
+    let list_tab = fixture.browser("hugo", "shop", "/v1/people");
+    let expired_cookies = list_tab.cookies();
     fixture.clock.set(0);
     fixture.idp.set(&json!({"iatLag": 0, "ttl": {"IdToken": 2}}));
     until("the issuer has resynced after the clock change", || {
-        list.open(&fixture.url("/v1/people"))
+        list_tab.open(&fixture.url("/v1/people"))
             .wait_for_text("Access denied")
             .contains("permission to revoke")
             .then_some(())
@@ -150,25 +150,25 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
         (fixture.open_requests() == 1).then_some(())
     });
     fixture.idp.user("hugo", &json!({"groups": ["shop"]}));
-    list.open(&fixture.url("/ui/c/main/pods?namespace=shop"))
+    list_tab.open(&fixture.url("/ui/c/main/pods?namespace=shop"))
         .wait_for_text("till");
-    let shell = open_shell(&list, &fixture.issuer.url);
+    let shell_tab = open_shell(&list_tab, &fixture.issuer.url);
 
-    let (page, loads) = (list.url(), list.loads());
-    list.set_cookies(&expired);
+    let (page_url, loads) = (list_tab.url(), list_tab.loads());
+    list_tab.set_cookies(&expired_cookies);
     assert_eq!(
-        list.run("fetch('/ui/clusters/main/healthz').then(r => [r.status, r.headers.has('x-reload')])"),
+        list_tab.run("fetch('/ui/clusters/main/healthz').then(r => [r.status, r.headers.has('x-reload')])"),
         json!([401, false])
     );
-    shell.type_keys("echo $((6 * 8))th\n").wait_for_text("48th");
-    shell.open("about:blank");
+    shell_tab.type_keys("echo $((6 * 8))th\n").wait_for_text("48th");
+    shell_tab.open("about:blank");
     until("the page is loaded again", || {
-        (list.loads() > loads).then_some(())
+        (list_tab.loads() > loads).then_some(())
     });
-    list.wait_for_text("till");
+    list_tab.wait_for_text("till");
     assert_eq!(
-        (list.url(), list.loads(), fixture.idp.stats().logins()),
-        (page, loads + 1, 2)
+        (list_tab.url(), list_tab.loads(), fixture.idp.stats().logins()),
+        (page_url, loads + 1, 2)
     );
     assert!(watch.exit_status().is_none(), "{}", watch.stderr());
     watch.press("\x03");
@@ -211,23 +211,23 @@ fn browser_session_does_not_affect_kubectl() {
 #[ignore = "extended: needs Chromium and a node"]
 fn two_tabs_log_in_concurrently_with_200_groups() {
     let fixture = Fixture::new("groups");
-    let other = fixture.issuer.replica("other");
+    let other_replica = fixture.issuer.replica("other");
     let groups = (1..200).map(|number| format!("11111111-2222-3333-4444-{number:012}"));
     fixture.idp.user(
         "gina",
         &json!({"groups": groups.chain(["shop".into()]).collect::<Value>()}),
     );
-    let first = Tab::start(&fixture.dir, &fixture.url("/ui/c/main/pods?namespace=shop"));
-    let second = first.new_tab(&fixture.url("/ui/c/main/pods/shop/till"));
+    let first_tab = Tab::start(&fixture.dir, &fixture.url("/ui/c/main/pods?namespace=shop"));
+    let second_tab = first_tab.new_tab(&fixture.url("/ui/c/main/pods/shop/till"));
     let tracking_cookies: Vec<_> = (0..70)
         .map(|n| json!({"name": format!("tracker{n}"), "value": "ü", "url": fixture.issuer.url}))
         .collect();
-    first.set_cookies(&tracking_cookies);
-    second.log_in("gina").wait_for_text("busybox");
-    first.log_in("gina").wait_for_text("till");
-    assert!(first.cookies().len() > 2 && second.url().ends_with("/till"));
-    for replica in [fixture.issuer.upstream(), other.upstream.clone()] {
-        first
+    first_tab.set_cookies(&tracking_cookies);
+    second_tab.log_in("gina").wait_for_text("busybox");
+    first_tab.log_in("gina").wait_for_text("till");
+    assert!(first_tab.cookies().len() > 2 && second_tab.url().ends_with("/till"));
+    for replica in [fixture.issuer.upstream(), other_replica.upstream.clone()] {
+        first_tab
             .open(&format!("{replica}/ui/c/main/pods?namespace=shop"))
             .wait_for_text("till");
     }
@@ -239,13 +239,13 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
 fn people_page_manages_sessions_across_replicas() {
     let fixture = Fixture::new("people");
     let address = |url: &str| url.replace("https://localhost", "127.0.0.1");
-    let first = address(&fixture.issuer.upstream());
-    let other = fixture
+    let first_address = address(&fixture.issuer.upstream());
+    let other_replica = fixture
         .issuer
-        .replica_with("other", |config| config["listen"]["replicas"] = json!([first]));
-    let mut viewers = [
+        .replica_with("other", |config| config["listen"]["replicas"] = json!([first_address]));
+    let [(paul, mut paul_logs), (_pia, mut pia_logs)] = [
         ("paul", fixture.issuer.upstream()),
-        ("pia<i>", other.upstream.clone()),
+        ("pia<i>", other_replica.upstream.clone()),
     ]
     .map(|(name, replica)| {
         fixture
@@ -256,16 +256,14 @@ fn people_page_manages_sessions_across_replicas() {
         machine
             .kubectl(&["gatepass", "who"])
             .expect_refused(&["permission to list revocations"]);
-        (
-            machine.start_kubectl(&["logs", "-f", "-n", "shop", "till"]),
-            machine,
-        )
+        let logs = machine.start_kubectl(&["logs", "-f", "-n", "shop", "till"]);
+        (machine, logs)
     });
     let carol = fixture.browser("carol", "security", "/v1/people");
-    let page = format!("{}/v1/people", other.upstream);
+    let page_url = format!("{}/v1/people", other_replica.upstream);
     until("both logs are open", || {
         (carol
-            .open(&page)
+            .open(&page_url)
             .wait_for_text("Active users")
             .matches("log of shop/till")
             .count()
@@ -275,36 +273,35 @@ fn people_page_manages_sessions_across_replicas() {
 
     let auditor = fixture.browser("audrey", "auditors", "/v1/people");
     auditor
-        .open(&page)
+        .open(&page_url)
         .press("Revoke paul")
         .wait_for_text("cannot create resource");
     carol
         .press("Revoke and block paul")
         .wait_for_text("Revoked access for paul");
-    until("Paul's log stream is closed", || viewers[0].0.exit_status());
-    assert!(viewers[1].0.exit_status().is_none());
-    viewers[0]
-        .1
+    until("Paul's log stream is closed", || paul_logs.exit_status());
+    assert!(pia_logs.exit_status().is_none());
+    paul
         .gatepass(&["login"])
         .expect_refused(&["ended by carol", "logging in again will not help"]);
     assert!(
         carol
-            .open(&page)
+            .open(&page_url)
             .inspect("people")
             .wait_for_text("access was revoked: ended by carol")
             .contains("pia<i>")
     );
 
-    let terminal = fixture.machine("carol");
-    terminal.tunnel_to(&other.upstream);
+    let carol_machine = fixture.machine("carol");
+    carol_machine.tunnel_to(&other_replica.upstream);
     let who = || {
-        terminal
+        carol_machine
             .kubectl(&["gatepass", "who", "-o", "json"])
             .expect_ok()
             .json()
     };
-    let listed = who();
-    let users: Vec<_> = listed["sessions"]
+    let active_users = who();
+    let users: Vec<_> = active_users["sessions"]
         .as_array()
         .expect("a list")
         .iter()
@@ -312,16 +309,16 @@ fn people_page_manages_sessions_across_replicas() {
         .collect();
     assert_eq!(users, ["audrey", "carol", "carol", "pia<i>"]);
     assert_eq!(
-        (&listed["sessions"][3]["from"], &listed["refused"][0]["user"]),
+        (&active_users["sessions"][3]["from"], &active_users["refused"][0]["user"]),
         (&json!(["127.0.0.1"]), &json!("paul"))
     );
-    terminal
+    carol_machine
         .gatepass(&["lend", "--read", "--", "kubectl", "gatepass", "who"])
         .expect_refused(&["cannot list active users"]);
 
     carol.run("document.getElementById('filter').value = 'PIA'");
-    let filtered = carol.press("Apply filter").wait_for_text("pia<i>");
-    assert!(!filtered.contains("audrey"), "{filtered}");
+    let filtered_page = carol.press("Apply filter").wait_for_text("pia<i>");
+    assert!(!filtered_page.contains("audrey"), "{filtered_page}");
     carol.run("document.getElementById('user').value = 'ida'");
     carol.press("Block user").wait_for_text("Revoked access for ida");
     fixture.idp.user("ida", &json!({"groups": ["shop"]}));
@@ -331,9 +328,9 @@ fn people_page_manages_sessions_across_replicas() {
         output.stderr.contains("ended by carol").then_some(())
     });
 
-    viewers[1].0.press("\x03");
+    pia_logs.press("\x03");
     drop(fixture.issuer);
-    assert!(who()["missing"][0].to_string().contains(&first));
+    assert!(who()["missing"][0].to_string().contains(&first_address));
 }
 
 #[test]
@@ -342,22 +339,22 @@ fn approval_requires_fresh_login_on_real_form() {
     let fixture = Fixture::new("approval");
     let alice = fixture.machine("alice");
     let request_role = || {
-        let mut waiting = start_gatepass(&alice, "sudo --reason INC-42:<b>disk -- kubectl get nodes");
-        waiting.wait_for("or this link:");
-        waiting.wait_for(&fixture.issuer.url);
-        (waiting.wait_for("\n").trim().to_owned(), waiting)
+        let mut requester = start_gatepass(&alice, "sudo --reason INC-42:<b>disk -- kubectl get nodes");
+        requester.wait_for("or this link:");
+        requester.wait_for(&fixture.issuer.url);
+        (requester.wait_for("\n").trim().to_owned(), requester)
     };
-    let (link, mut waiting) = request_role();
+    let (link, mut requester) = request_role();
     let ben = fixture.browser("ben", "oncall", &link);
     assert!(
         ben.inspect("approval")
             .wait_for_text("alice requests the cluster-admin role")
             .contains("INC-42:<b>disk")
     );
-    let shown = ben.run("document.forms[0].shown.value");
-    let post = |tab: &Tab, shown: &Value| {
+    let form_token = ben.run("document.forms[0].shown.value");
+    let assert_post_refused = |tab: &Tab, form_token: &Value| {
         let form = format!(
-            "<form method=post action={link}><input name=agree value=yes><input name=shown value={shown}><button>Go</button></form>"
+            "<form method=post action={link}><input name=agree value=yes><input name=shown value={form_token}><button>Go</button></form>"
         );
         tab.open(&fixture.issuer.url)
             .run(&format!("document.body.innerHTML = '{form}'"));
@@ -365,19 +362,19 @@ fn approval_requires_fresh_login_on_real_form() {
     };
 
     // A script in Headlamp can neither read the approval page nor forge its form.
-    let script = ben.new_tab(&fixture.url("/ui/"));
-    assert_eq!(script.run(&format!("fetch('{link}').then(r => r.status)")), 403);
-    let read = "setInterval(() => (page.closed || page.document.forms.length) && done(!page.closed), 50)";
+    let dashboard_tab = ben.new_tab(&fixture.url("/ui/"));
+    assert_eq!(dashboard_tab.run(&format!("fetch('{link}').then(r => r.status)")), 403);
+    let poll_page = "setInterval(() => (page.closed || page.document.forms.length) && done(!page.closed), 50)";
     assert_eq!(
-        script.run(&format!(
-            "new Promise(done => {{ const page = open('{link}'); {read} }})"
+        dashboard_tab.run(&format!(
+            "new Promise(done => {{ const page = open('{link}'); {poll_page} }})"
         )),
         false
     );
-    post(&script, &json!("made.up"));
-    let own = fixture.browser("alice", "dev", &link);
-    own.wait_for_text("This is your own request");
-    post(&own, &shown);
+    assert_post_refused(&dashboard_tab, &json!("made.up"));
+    let requester_tab = fixture.browser("alice", "dev", &link);
+    requester_tab.wait_for_text("This is your own request");
+    assert_post_refused(&requester_tab, &form_token);
 
     // Simulate an attacker who removed `prompt` and `max_age` from the login URL.
     fixture.idp.set(
@@ -387,20 +384,20 @@ fn approval_requires_fresh_login_on_real_form() {
         .log_in("ben")
         .inspect("old-login")
         .wait_for_text("requires a recent login");
-    assert!(waiting.exit_status().is_none());
+    assert!(requester.exit_status().is_none());
     fixture.idp.set(&json!({"tamper": {}}));
     ben.open(&fixture.url(&link))
         .press("Approve")
         .log_in("ben")
         .inspect("granted")
         .wait_for_text("Granted until");
-    assert!(waiting.finish().expect_ok().output.contains("approved by ben"));
+    assert!(requester.finish().expect_ok().output.contains("approved by ben"));
 
-    let (link, mut waiting) = request_role();
+    let (link, mut requester) = request_role();
     ben.open(&fixture.url(&link))
         .press("Deny")
         .wait_for_text("This request is closed: denied");
-    waiting.wait_for("ben denied the request");
+    requester.wait_for("ben denied the request");
 }
 
 #[test]

@@ -12,11 +12,11 @@ use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("parallel");
 
-fn fifty_whoami(machine: &Machine) -> Vec<CommandOutput> {
-    let running: Vec<_> = (0..50)
+fn run_fifty_whoami(machine: &Machine) -> Vec<CommandOutput> {
+    let processes: Vec<_> = (0..50)
         .map(|_| machine.start_kubectl(&["auth", "whoami", "-o", "json"]))
         .collect();
-    running
+    processes
         .into_iter()
         .map(|kubectl| kubectl.finish(machine).expect_ok())
         .collect()
@@ -34,7 +34,7 @@ fn assert_one_credential(runs: &[CommandOutput]) {
 fn concurrent_cold_starts_share_one_login() {
     let world = World::new(&DIRS, "cold");
     let alice = world.machine("alice");
-    assert_one_credential(&fifty_whoami(&alice));
+    assert_one_credential(&run_fifty_whoami(&alice));
     assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
     assert_eq!((world.idp.stats().refreshes(), world.issuer.issued()), (0, 1));
 }
@@ -42,8 +42,8 @@ fn concurrent_cold_starts_share_one_login() {
 #[test]
 fn concurrent_renewals_share_one_refresh() {
     let world = World::at(&DIRS, "five-clusters", -3600);
-    let others: Vec<(&str, Cluster, Issuer)> = std::thread::scope(|scope| {
-        let starting = ["second", "third", "fourth", "fifth"].map(|name| {
+    let other_clusters: Vec<(&str, Cluster, Issuer)> = std::thread::scope(|scope| {
+        let threads = ["second", "third", "fourth", "fifth"].map(|name| {
             let world = &world;
             scope.spawn(move || {
                 let cluster = Cluster::start(&world.dir.join(format!("{name}-cluster")));
@@ -51,7 +51,7 @@ fn concurrent_renewals_share_one_refresh() {
                 (name, cluster, issuer)
             })
         });
-        let started = starting.map(|thread| thread.join().expect("every process starts"));
+        let started = threads.map(|thread| thread.join().expect("every process starts"));
         started.into_iter().collect()
     });
     let mut contexts = vec![Context {
@@ -59,13 +59,13 @@ fn concurrent_renewals_share_one_refresh() {
         cluster: &world.cluster,
         issuer: &world.issuer,
     }];
-    contexts.extend(others.iter().map(|(name, cluster, issuer)| Context {
+    contexts.extend(other_clusters.iter().map(|(name, cluster, issuer)| Context {
         name,
         cluster,
         issuer,
     }));
     let alice = world.machine("alice");
-    for (_, _, issuer) in &others {
+    for (_, _, issuer) in &other_clusters {
         alice.trust_issuer(issuer);
     }
     alice.kubeconfig(&contexts);
@@ -77,29 +77,29 @@ fn concurrent_renewals_share_one_refresh() {
     world.clock.as_ref().expect("the test has a fake clock").set(0);
     // The delay lets all fifty processes start before the first token refresh completes.
     world.idp.set(&json!({"latencyMs": {"/token": 3000}}));
-    let options: Vec<_> = contexts
+    let context_flags: Vec<_> = contexts
         .iter()
         .map(|context| format!("--context={}", context.name))
         .collect();
-    let running: Vec<_> = options
+    let processes: Vec<_> = context_flags
         .iter()
         .cycle()
         .take(50)
-        .map(|option| alice.start_kubectl(&[option, "auth", "whoami", "-o", "json"]))
+        .map(|flag| alice.start_kubectl(&[flag, "auth", "whoami", "-o", "json"]))
         .collect();
-    let runs: Vec<_> = running
+    let runs: Vec<_> = processes
         .into_iter()
         .map(|kubectl| kubectl.finish(&alice).expect_ok())
         .collect();
-    for number in 0..contexts.len() {
-        let in_context: Vec<_> = runs
+    for index in 0..contexts.len() {
+        let context_runs: Vec<_> = runs
             .iter()
-            .skip(number)
+            .skip(index)
             .step_by(contexts.len())
             .cloned()
             .collect();
-        assert_eq!(in_context.len(), 10);
-        assert_one_credential(&in_context);
+        assert_eq!(context_runs.len(), 10);
+        assert_one_credential(&context_runs);
     }
     assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
     assert_eq!(
@@ -107,8 +107,8 @@ fn concurrent_renewals_share_one_refresh() {
         1,
         "all processes share one refresh"
     );
-    let issued: Vec<_> = contexts.iter().map(|context| context.issuer.issued()).collect();
-    assert_eq!(issued, [2; 5], "each issuer issued one new certificate");
+    let issued_counts: Vec<_> = contexts.iter().map(|context| context.issuer.issued()).collect();
+    assert_eq!(issued_counts, [2; 5], "each issuer issued one new certificate");
 
     // The provider rotates refresh tokens, so this refresh succeeds only if the plugin stored the latest token and never reused an old one.
     let session = alice.stored_sessions().remove(0);
@@ -122,14 +122,14 @@ fn concurrent_renewals_share_one_card_prompt() {
     let world = World::new(&DIRS, "card");
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
     card.use_as_session_key(&alice);
-    assert_one_credential(&fifty_whoami(&alice));
+    assert_one_credential(&run_fifty_whoami(&alice));
     assert_eq!(card.sign_requests(), 1);
 
     card.shell("ssh-add -e $MODULE; ssh-add -c -s $MODULE");
     alice.forget_credential();
     // Simulate a user who takes so long to confirm that all fifty processes wait.
     card.agent().signal("STOP");
-    let running: Vec<_> = (0..50)
+    let processes: Vec<_> = (0..50)
         .map(|_| alice.start_kubectl(&["get", "--raw=/api"]))
         .collect();
     until("the other 49 processes wait for the lock", || {
@@ -137,7 +137,7 @@ fn concurrent_renewals_share_one_card_prompt() {
         (locks.matches("->").count() >= 49).then_some(())
     });
     card.agent().signal("CONT");
-    for kubectl in running {
+    for kubectl in processes {
         kubectl
             .finish(&alice)
             .expect_refused(&["the request was not confirmed"]);

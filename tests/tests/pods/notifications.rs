@@ -32,16 +32,16 @@ fn chart_reaches_webhook_through_network_policy() {
     // The pod becomes ready although the Secret does not exist yet.
     let (release, _) = install("notified", 30_478, &format!("--wait --values {dir}/values.yaml"));
     let (values, url) = (release.values(), receiver.url());
-    let pasted = format!("helm template deploy/chart {values} --set-string 'notifications.secret={url}'");
-    let error = combined_output(&release.try_shell(&pasted));
+    let render_with_url = format!("helm template deploy/chart {values} --set-string 'notifications.secret={url}'");
+    let error = combined_output(&release.try_shell(&render_with_url));
     assert!(
         error.contains("must be the name of a Secret") && !error.contains(URL_SECRET),
         "{error}"
     );
     receiver.start();
     let check = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml || true";
-    let checked = release.kubectl(check);
-    assert!(checked.contains("FAILED   notifications.urlFile"), "{checked}");
+    let check_output = release.kubectl(check);
+    assert!(check_output.contains("FAILED   notifications.urlFile"), "{check_output}");
 
     let create_secret = code_blocks("docs/notifications.md", "sh")
         .pop()
@@ -51,7 +51,7 @@ fn chart_reaches_webhook_through_network_policy() {
     // Any change to a pod makes the kubelet update its volumes at once.
     release.kubectl("annotate pods --all secret=created");
     release.idp.user("nora", &json!({"groups": ["dev"]}));
-    let nora = set_up_user(&release, "nora", &checked);
+    let nora = set_up_user(&release, "nora", &check_output);
     nora.gatepass(&["sudo", "--reason=INC-1", "--", "true"])
         .expect_ok();
 
@@ -62,7 +62,7 @@ fn chart_reaches_webhook_through_network_policy() {
         (&json!("sudo.granted"), &json!("nora"))
     );
     assert!(received.headers.contains_key("webhook-signature"));
-    let visible =
+    let manifests_and_logs =
         release.kubectl("get configmap,deployment -o yaml") + &release.kubectl("logs deploy/gatepass");
-    assert!(!visible.contains(URL_SECRET));
+    assert!(!manifests_and_logs.contains(URL_SECRET));
 }

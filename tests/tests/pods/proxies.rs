@@ -48,14 +48,14 @@ fn kubectl_works_through_every_proxy() {
             ("haproxy-passthrough", Product::Haproxy, Mode::Passthrough),
         ] {
             let (thread, idp) = (std::thread::Builder::new().name(name.into()), &idp);
-            let run = move || use_cluster(node, idp, name, IngressConfig::new(product, mode));
+            let run = move || check_kubectl_through_proxy(node, idp, name, IngressConfig::new(product, mode));
             thread.spawn_scoped(scope, run).expect("a thread starts");
         }
     });
     node.admin_ok(&["delete", "pod", POD, "--now", "--wait=false"]);
 }
 
-fn use_cluster(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<'_>) {
+fn check_kubectl_through_proxy(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<'_>) {
     let dir = DIRS.dir(name);
     let prepared = IssuerSetup::init(&dir.join("issuer"), name, idp);
     let _ingress = prepared.behind_ingress(proxy);
@@ -73,7 +73,7 @@ fn use_cluster(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<
     write_atomically(&user.dir.join("home/object.json"), &object.to_string());
     assert!(kubectl(&["apply", "-f", "object.json"]).contains("created"));
 
-    let start = |args: &[&str], websockets: &str| {
+    let spawn_kubectl = |args: &[&str], websockets: &str| {
         let mut command = user.command("kubectl");
         command
             .args(args)
@@ -86,7 +86,7 @@ fn use_cluster(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<
             StopSignal::Kill,
         )
     };
-    let mut logs = start(&["logs", "--follow", "--tail=0", POD], "true");
+    let mut logs = spawn_kubectl(&["logs", "--follow", "--tail=0", POD], "true");
     let line = BufReader::new(logs.take_stdout().expect("a pipe")).lines().next();
     assert_eq!(line.expect("a line").expect("text"), "tick");
     drop(logs);
@@ -96,7 +96,7 @@ fn use_cluster(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<
             .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets);
         assert_eq!(user.run(&mut exec).expect_ok().stdout, "executed\n");
         let port = free_port();
-        let _forward = start(&["port-forward", POD, &format!("{port}:8080")], websockets);
+        let _forward = spawn_kubectl(&["port-forward", POD, &format!("{port}:8080")], websockets);
         let page = until("the port is forwarded (see kubectl.log)", || {
             Http::plain()
                 .send("GET", &format!("http://127.0.0.1:{port}/"), &[], Vec::new())
@@ -105,13 +105,13 @@ fn use_cluster(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<
         assert_eq!(page.body, b"hello\n");
     }
 
-    let certificates = || {
+    let issued_count = || {
         let records = issuer.audit().into_iter();
         records
             .filter(|record| record["event"] == "certificate.issued")
             .count()
     };
-    until("the credential is renewed", || (certificates() > 1).then_some(()));
+    until("the credential is renewed", || (issued_count() > 1).then_some(()));
     // If the renewal broke the watch or the log stream, client-go would report it within milliseconds, before this request completes.
     kubectl(&["delete", "configmap", name]);
     assert_eq!(

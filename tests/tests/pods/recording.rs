@@ -77,7 +77,7 @@ impl Fixture {
     }
 
     /// Starts another replica, and returns it with a user who connects only to it.
-    fn replica(&self, name: &str, mode: &str) -> (Replica, Machine) {
+    fn replica_and_user(&self, name: &str, mode: &str) -> (Replica, Machine) {
         let user = self.user(name);
         let replica = self.issuer.replica_with(&format!("{name}-replica"), |config| {
             config["recording"]["mode"] = mode.into()
@@ -86,10 +86,10 @@ impl Fixture {
         (replica, user)
     }
 
-    fn closing_record(&self, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    fn wait_for_audit_record(&self, predicate: impl Fn(&Value) -> bool) -> Value {
         until("the stream is audited", || {
             let mut records = self.issuer.audit().into_iter();
-            records.find(|record| record["event"] == "gateway.passed" && is_wanted(record))
+            records.find(|record| record["event"] == "gateway.passed" && predicate(record))
         })
     }
 
@@ -133,7 +133,7 @@ fn kubectl(user: &Machine, arguments: &str) -> Command {
     command
 }
 
-fn pipe(command: &mut Command, input: &[u8]) -> Output {
+fn run_with_stdin(command: &mut Command, input: &[u8]) -> Output {
     let piped = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -174,11 +174,11 @@ fn replay_matches_client_output() {
     terminal.resize(120, 40);
     terminal.wait_for("Password: ");
     terminal.type_line("hunter2");
-    let shown = terminal.finish().output;
+    let terminal_output = terminal.finish().output;
     let (id, replay) = fixture.check_terminal("kubectl-terminal");
     assert!(
-        shown.contains(&(replay.replace("\r\n", "\n") + "command terminated with exit code 7")),
-        "{shown}"
+        terminal_output.contains(&(replay.replace("\r\n", "\n") + "command terminated with exit code 7")),
+        "{terminal_output}"
     );
     let row = auditor.run(&[
         "list",
@@ -195,7 +195,7 @@ fn replay_matches_client_output() {
             .all(|cell| row.contains(cell)),
         "{row}"
     );
-    let record = fixture.closing_record(|record| record["recording"] == id);
+    let record = fixture.wait_for_audit_record(|record| record["recording"] == id);
     let members = ["container", "tty", "exitCode"].map(|member| &record[member]);
     assert_eq!(json!(members), json!(["recorded", true, 7]));
 
@@ -203,7 +203,7 @@ fn replay_matches_client_output() {
         fixture.issuer.dir().join("audit.jsonl"),
         fixture.issuer.dir().join("session.cast"),
     );
-    let verified = auditor.run(&[
+    let verified_cast = auditor.run(&[
         "export",
         &id,
         "-o",
@@ -211,27 +211,27 @@ fn replay_matches_client_output() {
         "--audit-log",
         &log.to_string_lossy(),
     ]);
-    fs::write(&cast, verified).expect("the directory is writable");
+    fs::write(&cast, verified_cast).expect("the directory is writable");
     let mut asciinema = Command::new(seaweedfs("asciinema"));
     asciinema
         .arg("play")
         .arg(&cast)
         .env("HOME", fixture.issuer.dir())
         .env("LANG", "C.UTF-8");
-    let played = Terminal::start(&asciinema).finish().expect_ok().output;
+    let asciinema_output = Terminal::start(&asciinema).finish().expect_ok().output;
     assert!(
-        played.replace('\r', "").contains(&replay.replace('\r', "")),
-        "{played}"
+        asciinema_output.replace('\r', "").contains(&replay.replace('\r', "")),
+        "{asciinema_output}"
     );
 
-    let piped = pipe(
+    let piped = run_with_stdin(
         &mut kubectl(&rosa, "exec -i recorded -- sh -s kubectl-pipe"),
         PIPED_SCRIPT.as_bytes(),
     );
     fixture.check_pipe("kubectl-pipe", &String::from_utf8_lossy(&piped.stdout));
     let binary: Vec<u8> = (0..=255).cycle().take(40_000).collect();
     assert!(
-        pipe(
+        run_with_stdin(
             &mut kubectl(&rosa, "exec -i recorded -- sh -c cat binary"),
             &binary
         )
@@ -255,11 +255,11 @@ fn replay_matches_client_output() {
     assert_eq!(fixture.check_terminal("python-terminal").1, received[0]);
     fixture.check_pipe("python-pipe", received[1].as_str().expect("a string"));
 
-    let mut attached = Terminal::start(&kubectl(&rosa, "attach -i recorded"));
-    attached.type_line("echo $((6 * 7))nd");
-    attached.wait_for("42nd");
-    drop(attached);
-    let record = fixture.closing_record(|record| record["path"].to_string().contains("attach"));
+    let mut attach_terminal = Terminal::start(&kubectl(&rosa, "attach -i recorded"));
+    attach_terminal.type_line("echo $((6 * 7))nd");
+    attach_terminal.wait_for("42nd");
+    drop(attach_terminal);
+    let record = fixture.wait_for_audit_record(|record| record["path"].to_string().contains("attach"));
     until("the attach is recorded", || {
         let text = auditor.run(&["export", record["recording"].as_str().expect("an ID")]);
         text.contains("[input] echo $((6 * 7))nd\n42nd\n").then_some(())
@@ -271,15 +271,15 @@ fn replay_matches_client_output() {
 fn shells_are_recorded_or_refused_with_the_reason() {
     let fixture = Fixture::new("refusals", None);
     let ruth = fixture.user("ruth");
-    let spdy = || {
+    let spdy_exec = || {
         let mut command = kubectl(&ruth, "exec recorded -- touch /tmp/unrecorded");
         command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false");
         command
     };
-    assert_refused(&mut spdy(), "not SPDY");
-    let run = "/api/v1/nodes/node/proxy/run/default/recorded/recorded?cmd=touch+/tmp/unrecorded";
+    assert_refused(&mut spdy_exec(), "not SPDY");
+    let kubelet_run_path = "/api/v1/nodes/node/proxy/run/default/recorded/recorded?cmd=touch+/tmp/unrecorded";
     assert_refused(
-        &mut kubectl(&ruth, &format!("create -f /dev/null --raw {run}")),
+        &mut kubectl(&ruth, &format!("create -f /dev/null --raw {kubelet_run_path}")),
         "nodes/proxy",
     );
     assert_refused(
@@ -319,7 +319,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
         .edit(|config| config["recording"]["only"] = json!({"namespaces": ["payments"]}));
     fixture.issuer.send_sighup();
     until("the setting applies", || {
-        spdy()
+        spdy_exec()
             .output()
             .expect("kubectl runs")
             .status
@@ -330,7 +330,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
         kubectl(&ruth, "exec recorded -- sh -c").arg("exit 5"),
         "exit code 5",
     );
-    let record = fixture.closing_record(|record| record["exitCode"] == 5);
+    let record = fixture.wait_for_audit_record(|record| record["exitCode"] == 5);
     assert_eq!(
         (&record["command"], &record["recording"]),
         (&json!(["sh", "-c", "exit 5"]), &Value::Null)
@@ -344,7 +344,7 @@ type Fault<'a> = (&'a str, &'a dyn Fn(), Option<&'a dyn Fn()>);
 fn open_shell(user: &Machine, auditor: &Auditor, label: &str) -> (Terminal, String) {
     let mut shell = Terminal::start(&kubectl(user, &format!("exec -it recorded -- sh -s {label}")));
     shell.wait_for("# ");
-    calculate(&mut shell, "before");
+    assert_shell_responds(&mut shell, "before");
     let id = until("the shell is listed", || auditor.find(label))["id"].take();
     let id = id.as_str().expect("an ID").to_owned();
     until("the shell's output is stored", || {
@@ -353,7 +353,8 @@ fn open_shell(user: &Machine, auditor: &Auditor, label: &str) -> (Terminal, Stri
     (shell, id)
 }
 
-fn calculate(shell: &mut Terminal, prefix: &str) {
+/// Makes the shell print `prefix` followed by 42. The shell computes the number, so the echo of the typed line cannot match.
+fn assert_shell_responds(shell: &mut Terminal, prefix: &str) {
     shell.type_line(&format!("echo {prefix}$((6 * 7))"));
     shell.wait_for(&format!("{prefix}42"));
 }
@@ -364,17 +365,17 @@ fn storage_failure_closes_shells_only_in_required_mode() {
     let bucket = Bucket::start(&DIRS.dir("seaweedfs"));
     let fixture = Fixture::new("failures", Some(&bucket));
     let auditor = &fixture.auditor;
-    let (mut strict, rene) = fixture.replica("rene", "required");
-    let (mut lenient, bert) = fixture.replica("bert", "bestEffort");
-    let failures = |replica: &Replica, outcome: &str| -> usize {
+    let (mut required_replica, rene) = fixture.replica_and_user("rene", "required");
+    let (mut best_effort_replica, bert) = fixture.replica_and_user("bert", "bestEffort");
+    let failure_count = |replica: &Replica, outcome: &str| -> usize {
         let name = format!(r#"gatepass_recording_failures_total{{outcome="{outcome}"}}"#);
         crate::gateway::metric(&replica.metrics(), &name)
     };
 
     // A killed replica leaves a readable recording.
     for (replica, user, label) in [
-        (&mut strict, &rene, "killed-required"),
-        (&mut lenient, &bert, "killed-best-effort"),
+        (&mut required_replica, &rene, "killed-required"),
+        (&mut best_effort_replica, &bert, "killed-best-effort"),
     ] {
         let (shell, id) = open_shell(user, auditor, label);
         replica.crash(|| drop(shell.finish()));
@@ -388,11 +389,11 @@ fn storage_failure_closes_shells_only_in_required_mode() {
         });
     }
     // This large recording also makes the bucket exceed the quota that the "full" fault sets below.
-    let large = pipe(
+    let large_upload = run_with_stdin(
         &mut kubectl(&rene, "exec -i recorded -- wc -c"),
         &vec![b'x'; 1_200_000],
     );
-    assert_eq!(large.stdout, b"1200000\n");
+    assert_eq!(large_upload.stdout, b"1200000\n");
 
     let faults: [Fault<'_>; 3] = [
         ("slow", &|| bucket.signal("STOP"), Some(&|| bucket.signal("CONT"))),
@@ -403,22 +404,22 @@ fn storage_failure_closes_shells_only_in_required_mode() {
         ),
         ("down", &|| bucket.signal("KILL"), None),
     ];
-    for (fault, start, repair) in faults {
+    for (fault, inject, repair) in faults {
         let labels = ["required", "best-effort"].map(|mode| format!("{fault}-{mode}"));
-        let (mut required, _) = open_shell(&rene, auditor, &labels[0]);
-        let (mut best_effort, _) = open_shell(&bert, auditor, &labels[1]);
-        let before = [failures(&strict, "closed"), failures(&lenient, "continued")];
-        start();
-        calculate(&mut required, "during");
-        calculate(&mut best_effort, "during");
+        let (mut required_shell, _) = open_shell(&rene, auditor, &labels[0]);
+        let (mut best_effort_shell, _) = open_shell(&bert, auditor, &labels[1]);
+        let failures_before = [failure_count(&required_replica, "closed"), failure_count(&best_effort_replica, "continued")];
+        inject();
+        assert_shell_responds(&mut required_shell, "during");
+        assert_shell_responds(&mut best_effort_shell, "during");
         until("both replicas report the failure", || {
-            (failures(&strict, "closed") > before[0] && failures(&lenient, "continued") > before[1])
+            (failure_count(&required_replica, "closed") > failures_before[0] && failure_count(&best_effort_replica, "continued") > failures_before[1])
                 .then_some(())
         });
-        let shown = required.finish().output;
+        let output = required_shell.finish().output;
         assert!(
-            shown.contains("the shell was closed because it must be recorded"),
-            "{fault}: {shown}"
+            output.contains("the shell was closed because it must be recorded"),
+            "{fault}: {output}"
         );
         let touch = format!("exec recorded -- touch /tmp/{fault}");
         assert_refused(&mut kubectl(&rene, &touch), "unavailable or full");
@@ -426,12 +427,12 @@ fn storage_failure_closes_shells_only_in_required_mode() {
             &mut kubectl(&bert, &format!("exec recorded -- ls /tmp/{fault}")),
             "No such file",
         );
-        calculate(&mut best_effort, "still");
+        assert_shell_responds(&mut best_effort_shell, "still");
 
         // Both recordings catch up when the storage recovers.
         let Some(repair) = repair else { break };
         repair();
-        best_effort.type_line("exit");
+        best_effort_shell.type_line("exit");
         for (label, last_output) in labels.iter().zip(["during42", "still42"]) {
             let (id, _) = auditor.wait_for_end(label);
             assert!(auditor.run(&["play", &id]).contains(last_output), "{label}");

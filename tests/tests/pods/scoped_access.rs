@@ -18,7 +18,7 @@ use crate::scopes::sudo::{answer_prompt, sample_sudo_config, start_approval, sta
 static DIRS: TestDirs = TestDirs::new("scoped_access");
 
 /// A logged-in user who is bound to the ClusterRole `role`.
-fn bound_user(release: &Release<'_>, name: &'static str, group: &str, role: &str) -> Machine {
+fn user_with_cluster_role(release: &Release<'_>, name: &'static str, group: &str, role: &str) -> Machine {
     release.idp.user(name, &json!({"groups": [group]}));
     release.kubectl(&format!(
         "create clusterrolebinding {name} --clusterrole={role} --user={name}"
@@ -33,10 +33,10 @@ fn bound_user(release: &Release<'_>, name: &'static str, group: &str, role: &str
 #[ignore = "extended: needs a node"]
 fn container_with_lent_directory_can_only_read() {
     let (release, _) = install("lent", 30_460, "--wait --set replicas=1");
-    let lena = bound_user(&release, "lena", "lenders", "cluster-admin");
-    let mut lending = start_gatepass(&lena, "lend --read --namespace lent");
-    lending.wait_for(" -v ");
-    let directory = lending.wait_for(":/k8s:ro");
+    let lena = user_with_cluster_role(&release, "lena", "lenders", "cluster-admin");
+    let mut lend = start_gatepass(&lena, "lend --read --namespace lent");
+    lend.wait_for(" -v ");
+    let directory = lend.wait_for(":/k8s:ro");
     release.node.apply(&json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "agent", "namespace": "lent"},
         "spec": {
@@ -51,13 +51,13 @@ fn container_with_lent_directory_can_only_read() {
         },
     }));
     release.kubectl("wait --for=condition=Ready pod/agent --timeout=120s");
-    let agent = |script: &str| release.kubectl(&format!("exec agent -- sh -c '{script}' 2>&1 || true"));
+    let run_in_agent = |script: &str| release.kubectl(&format!("exec agent -- sh -c '{script}' 2>&1 || true"));
 
-    let found = agent(
+    let readable_data = run_in_agent(
         "cat /proc/*/environ; find / -path /proc -prune -o -path /sys -prune -o -path /bin -prune -o -type f -print | xargs cat",
     );
     assert_eq!(
-        found.matches("PRIVATE KEY-----").count(),
+        readable_data.matches("PRIVATE KEY-----").count(),
         2,
         "the only private key is the delegated one, which has a BEGIN and an END line"
     );
@@ -71,10 +71,10 @@ fn container_with_lent_directory_can_only_read() {
             .secrets()
             .iter()
             .chain([&session_key])
-            .all(|secret| !found.contains(secret))
+            .all(|secret| !readable_data.contains(secret))
     );
-    assert!(agent("kubectl get pods -o name").contains("pod/agent"));
-    assert!(agent("kubectl logs deploy/gatepass").contains(r#""lentTo":"a folder""#));
+    assert!(run_in_agent("kubectl get pods -o name").contains("pod/agent"));
+    assert!(run_in_agent("kubectl logs deploy/gatepass").contains(r#""lentTo":"a folder""#));
     for command in [
         "kubectl get secret gatepass-keys",
         "kubectl get pods --all-namespaces",
@@ -85,16 +85,16 @@ fn container_with_lent_directory_can_only_read() {
         "timeout 30 kubectl port-forward agent 8080",
         "kubectl get --raw /api/v1/nodes/node/proxy/pods",
     ] {
-        let output = agent(command);
+        let output = run_in_agent(command);
         assert!(
             output.contains("this access was lent to a folder"),
             "{command}: {output}"
         );
     }
-    agent("cp -r /k8s /tmp/copy");
-    lending.press("\x03");
-    lending.finish().expect_ok();
-    assert!(agent("kubectl --kubeconfig /tmp/copy/config get pods").contains("revoked"));
+    run_in_agent("cp -r /k8s /tmp/copy");
+    lend.press("\x03");
+    lend.finish().expect_ok();
+    assert!(run_in_agent("kubectl --kubeconfig /tmp/copy/config get pods").contains("revoked"));
 }
 
 #[test]
@@ -112,24 +112,24 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
         &format!("--wait --values {}", values.display()),
     );
     let (erin, omar) = (
-        bound_user(&release, "erin", "dev", "view"),
-        bound_user(&release, "omar", "oncall", "cluster-admin"),
+        user_with_cluster_role(&release, "erin", "dev", "view"),
+        user_with_cluster_role(&release, "omar", "oncall", "cluster-admin"),
     );
     release.kubectl("run web --image=busybox:1");
     release.kubectl("wait --for=condition=Ready pod/web --timeout=120s");
     let mut k9s = K9s::with(&erin, erin.dir.join("kubeconfig"));
     k9s.wait_for_text(&["K8s Rev: v1"]);
-    let open_shell = |time: &str| {
+    let open_shell = |duration: &str| {
         let mut shell = start_gatepass(
             &erin,
-            &format!("sudo --reason INC-42 --for {time} -- kubectl -n elevated exec -i web -- sh"),
+            &format!("sudo --reason INC-42 --for {duration} -- kubectl -n elevated exec -i web -- sh"),
         );
         answer_prompt(start_approval(&omar, &mut shell), "yes");
         shell.wait_for("approved by omar");
         shell.type_line("echo $((6 * 7))nd");
         shell.wait_for("42nd");
-        let listed = omar.gatepass(&["requests", "-o", "json"]).expect_ok();
-        (shell, listed.json()[0].take())
+        let requests = omar.gatepass(&["requests", "-o", "json"]).expect_ok();
+        (shell, requests.json()[0].take())
     };
 
     let (mut shell, request) = open_shell("30m");
@@ -142,31 +142,31 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
         .expect_refused(&["forbidden"]);
     shell.type_line("echo $((6 * 8))th");
     shell.wait_for("48th");
-    let text = |name: &str| request[name].as_str().expect("a string");
-    omar.kubectl(&["delete", "sudorequest", text("id")])
+    let request_field = |name: &str| request[name].as_str().expect("a string");
+    omar.kubectl(&["delete", "sudorequest", request_field("id")])
         .expect_refused(&["only the issuer may modify sudo requests"]);
-    let revoked = Instant::now();
+    let revoked_at = Instant::now();
     let revoke = start_gatepass(
         &omar,
-        &format!("revoke --session {} --reason enough", text("session")),
+        &format!("revoke --session {} --reason enough", request_field("session")),
     );
     shell.finish();
     println!(
         "the shell closed {:?} after `revoke` was typed",
-        revoked.elapsed()
+        revoked_at.elapsed()
     );
     revoke.finish().expect_ok();
 
     let (mut shell, request) = open_shell("20s");
     shell.type_line("while usleep 50000; do adjtimex | awk '/tv_sec/ { s = $2 } /tv_usec/ { printf \"at %d.%06d\\n\", s, $2 }'; done");
     until("the access has expired", || shell.exit_status());
-    let shown = shell.finish().output;
-    let last = shown
+    let output = shell.finish().output;
+    let last_output_at = output
         .lines()
         .rev()
         .find_map(|line| line.strip_prefix("at ")?.trim().parse::<f64>().ok());
-    let end = release.get(&format!("sudorequest {}", request["id"]))["spec"]["until"].as_f64();
-    let overrun = last.expect("a line") - end.expect("a time");
+    let expires_at = release.get(&format!("sudorequest {}", request["id"]))["spec"]["until"].as_f64();
+    let overrun = last_output_at.expect("a line") - expires_at.expect("a time");
     assert_prompt(
         "the last byte after expiry",
         Duration::from_secs_f64(overrun.max(0.0)),

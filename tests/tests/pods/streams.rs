@@ -32,12 +32,12 @@ struct Gateway {
 }
 
 impl Gateway {
-    fn new(name: &'static str, change: impl FnOnce(&mut Value)) -> Self {
+    fn new(name: &'static str, edit_config: impl FnOnce(&mut Value)) -> Self {
         let (dir, node) = (DIRS.dir(name), Node::shared());
         let idp = Idp::start(&dir.join("idp"));
         let prepared = IssuerSetup::init(&dir.join("issuer"), name, &idp);
         prepared.enable_gateway();
-        prepared.edit(change);
+        prepared.edit(edit_config);
         node.trust_client_ca(&prepared.client_ca());
         let issuer = prepared.for_cluster(node).serve();
         Self { issuer, idp, node }
@@ -48,11 +48,11 @@ impl Gateway {
         let machine = Machine::new(&self.issuer.dir().join(user), user, &self.idp);
         machine.trust_issuer(&self.issuer);
         machine.write_kubeconfig(&kubeconfig(vec![self.issuer.gateway_entry("here")]));
-        self.allow_all(user);
+        self.grant_cluster_admin(user);
         machine
     }
 
-    fn allow_all(&self, user: &str) {
+    fn grant_cluster_admin(&self, user: &str) {
         let binding = json!({
             "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": format!("gateway-{user}")},
             "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
@@ -61,8 +61,7 @@ impl Gateway {
         self.node.apply(&binding);
     }
 
-    /// The number of certificates issued to a user.
-    fn issued_to(&self, user: &str) -> usize {
+    fn certificates_issued_to(&self, user: &str) -> usize {
         let records = self.issuer.audit().into_iter();
         let issued = records.filter(|record| record["username"] == user && !record["credentialId"].is_null());
         issued.count()
@@ -80,7 +79,7 @@ impl Gateway {
         config["users"][0]["user"]["exec"]["env"] =
             json!([{"name": "GATEPASS_ID_TOKEN_FILE", "value": token}]);
         machine.write_kubeconfig(&config);
-        self.allow_all("pod:controller");
+        self.grant_cluster_admin("pod:controller");
         machine
     }
 }
@@ -99,11 +98,11 @@ impl Scenario<'_> {
         command
     }
 
-    /// Runs kubectl with `input` on stdin, and records its exit code and output.
-    fn run(&mut self, args: &[&str], input: &str, protocol: &str) {
+    /// Runs kubectl with `input` on stdin, and records its exit code and output. `websockets` is "true", or "false" for SPDY.
+    fn run(&mut self, args: &[&str], input: &str, websockets: &str) {
         let mut command = self.command(args);
-        command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", protocol);
-        self.record(command, &format!("{args:?} websocket={protocol}"), input);
+        command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets);
+        self.record(command, &format!("{args:?} websocket={websockets}"), input);
     }
 
     fn helm(&mut self, args: &[&str]) {
@@ -112,7 +111,7 @@ impl Scenario<'_> {
         self.record(command, &format!("helm {}", args[0]), "");
     }
 
-    fn record(&mut self, mut command: Command, what: &str, input: &str) {
+    fn record(&mut self, mut command: Command, label: &str, input: &str) {
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -136,19 +135,19 @@ impl Scenario<'_> {
         let is_stable = |line: &&str| {
             !["diff ", "--- ", "+++ ", "tar: ", "LAST DEPLOYED: "]
                 .iter()
-                .any(|start| line.starts_with(start))
+                .any(|prefix| line.starts_with(prefix))
         };
         let text = text.lines().filter(is_stable).chain(errors);
         let text = text.collect::<Vec<_>>().join("\n");
-        let output = format!("{what}: {:?}\n{text}", out.status.code());
+        let output = format!("{label}: {:?}\n{text}", out.status.code());
         self.outputs.push(output.replace(self.namespace, "NAMESPACE"));
     }
 
     /// Starts a command that listens on a local port, and records its response.
-    fn serve(&mut self, args: &[&str], protocol: &str, port: u16, path: &str) {
+    fn fetch_through(&mut self, args: &[&str], websockets: &str, port: u16, path: &str) {
         let mut command = self.command(args);
         command
-            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", protocol)
+            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", websockets)
             .stdout(Stdio::null());
         let mut child = command.spawn().expect("kubectl runs");
         let url = format!("http://127.0.0.1:{port}{path}");
@@ -175,11 +174,11 @@ impl Scenario<'_> {
                 "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: settings}}, data: {{a: '{value}'}}}}"
             )
         };
-        let write = |value| std::fs::write(file, settings(value)).expect("the home directory is writable");
+        let write_settings = |value| std::fs::write(file, settings(value)).expect("the home directory is writable");
         self.run(&["create", "namespace", self.namespace], "", "true");
-        write(1);
+        write_settings(1);
         self.run(&["apply", "-f", file], "", "true");
-        write(2);
+        write_settings(2);
         self.run(&["diff", "-f", file], "", "true");
         self.run(&["apply", "-f", file], "", "true");
         self.run(
@@ -240,13 +239,13 @@ impl Scenario<'_> {
         self.helm(&["uninstall", "gatepass"]);
         self.run(&["api-resources", "-o", "name"], "", "true");
         let home = self.machine.dir.join("home");
-        for protocol in ["true", "false"] {
+        for websockets in ["true", "false"] {
             self.run(
                 &["exec", "web", "--", "sh", "-c", "echo out; echo err >&2; exit 7"],
                 "",
-                protocol,
+                websockets,
             );
-            self.run(&["exec", "-i", "web", "--", "cat"], "typed", protocol);
+            self.run(&["exec", "-i", "web", "--", "cat"], "typed", websockets);
             let cat = [
                 "run",
                 "cat",
@@ -260,26 +259,26 @@ impl Scenario<'_> {
                 "-c",
                 "read a; echo got $a",
             ];
-            self.run(&cat, "attached\n", protocol);
-            self.run(&["cp", file, "web:/tmp/copy"], "", protocol);
-            let back = home.join("back");
+            self.run(&cat, "attached\n", websockets);
+            self.run(&["cp", file, "web:/tmp/copy"], "", websockets);
+            let download_path = home.join("back");
             self.run(
-                &["cp", "web:/tmp/copy", back.to_str().expect("a path")],
+                &["cp", "web:/tmp/copy", download_path.to_str().expect("a path")],
                 "",
-                protocol,
+                websockets,
             );
-            let copied = std::fs::read_to_string(&back).unwrap_or_default();
+            let copied = std::fs::read_to_string(&download_path).unwrap_or_default();
             self.outputs.push(copied);
             let port = free_port();
-            self.serve(
+            self.fetch_through(
                 &["port-forward", "pod/web", &format!("{port}:8080")],
-                protocol,
+                websockets,
                 port,
                 "/",
             );
         }
         let port = free_port();
-        self.serve(&["proxy", "--port", &port.to_string()], "true", port, "/version");
+        self.fetch_through(&["proxy", "--port", &port.to_string()], "true", port, "/version");
         self.run(&["delete", "pod", "web", "count", "--now"], "", "true");
         self.outputs
     }
@@ -292,7 +291,7 @@ fn kubectl_behaves_the_same_through_gateway() {
     let alice = gateway.administrator("alice");
     symlink(node("helm"), alice.dir.join("bin/helm")).expect("the scratch directory is new");
     alice.whoami();
-    let through = Scenario {
+    let via_gateway = Scenario {
         machine: &alice,
         namespace: "through",
         outputs: Vec::new(),
@@ -309,8 +308,8 @@ fn kubectl_behaves_the_same_through_gateway() {
         outputs: Vec::new(),
     }
     .run_all();
-    for (through, direct) in through.iter().zip(&direct) {
-        assert_eq!(through, direct);
+    for (via_gateway, direct) in via_gateway.iter().zip(&direct) {
+        assert_eq!(via_gateway, direct);
     }
     for expected in [
         "Some(7)\nout",
@@ -327,8 +326,8 @@ fn kubectl_behaves_the_same_through_gateway() {
         "gitVersion",
     ] {
         assert!(
-            through.iter().any(|output| output.contains(expected)),
-            "{expected}: {through:#?}"
+            via_gateway.iter().any(|output| output.contains(expected)),
+            "{expected}: {via_gateway:#?}"
         );
     }
 }
@@ -341,33 +340,33 @@ fn revocation_closes_all_streams() {
     bob.kubectl(&["run", "shell", "--image=busybox:1"]).expect_ok();
     bob.kubectl(&["wait", "--for=condition=Ready", "pod/shell", "--timeout=60s"])
         .expect_ok();
-    let start = |args: &[&str], protocol: &str| -> Child {
+    let spawn_kubectl = |args: &[&str], websockets: &str| -> Child {
         let mut command = bob.command("kubectl");
         command
             .args(args)
-            .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", protocol)
-            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", protocol)
+            .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets)
+            .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", websockets)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
         command.spawn().expect("kubectl runs")
     };
     // Wait for each shell's first output, because kubectl hangs for 30 s if the connection closes while it is creating its SPDY streams.
-    let shell = |protocol| {
-        let mut shell = start(&["exec", "-i", "shell", "--", "sh", "-c", "echo; cat"], protocol);
+    let open_shell = |websockets| {
+        let mut shell = spawn_kubectl(&["exec", "-i", "shell", "--", "sh", "-c", "echo; cat"], websockets);
         let output = shell.stdout.as_mut().expect("a pipe");
         output.read_exact(&mut [0]).expect("the shell works");
         shell
     };
-    let port = format!("{}:8080", free_port());
-    let mut open = vec![
-        start(&["get", "pods", "--watch"], "true"),
-        start(&["logs", "-f", "shell"], "true"),
-        shell("true"),
-        shell("false"),
-        start(&["attach", "-i", "shell"], "true"),
+    let port_mapping = format!("{}:8080", free_port());
+    let mut streams = vec![
+        spawn_kubectl(&["get", "pods", "--watch"], "true"),
+        spawn_kubectl(&["logs", "-f", "shell"], "true"),
+        open_shell("true"),
+        open_shell("false"),
+        spawn_kubectl(&["attach", "-i", "shell"], "true"),
     ];
-    let mut forward = start(&["port-forward", "shell", &port], "true");
+    let mut forward = spawn_kubectl(&["port-forward", "shell", &port_mapping], "true");
     until("all six streams are open", || {
         gateway
             .issuer
@@ -375,7 +374,7 @@ fn revocation_closes_all_streams() {
             .contains("gatepass_gateway_open_requests 6\n")
             .then_some(())
     });
-    let revoked = Instant::now();
+    let revoked_at = Instant::now();
     gateway
         .node
         .revoke("gateway-bob", &json!({"target": {"user": "bob"}}));
@@ -386,19 +385,19 @@ fn revocation_closes_all_streams() {
             .contains("gatepass_gateway_open_requests 0\n")
             .then_some(())
     });
-    for child in &mut open {
+    for child in &mut streams {
         until("kubectl has exited", || {
             child.try_wait().expect("waitpid succeeds")
         });
     }
-    assert_prompt("shells, logs and watches are closed", revoked.elapsed());
+    assert_prompt("shells, logs and watches are closed", revoked_at.elapsed());
     forward.kill().expect("the child process can be killed");
     forward.wait().expect("the process exits");
-    let shell = until("the exec request is audited", || {
+    let record = until("the exec request is audited", || {
         let mut records = gateway.issuer.audit().into_iter();
         records.find(|record| record["path"] == "/api/v1/namespaces/default/pods/shell/exec")
     });
-    assert!(shell["seconds"].is_u64(), "{shell}");
+    assert!(record["seconds"].is_u64(), "{record}");
 }
 
 #[test]
@@ -415,8 +414,8 @@ fn client_libraries_exec_in_a_pod() {
         .kubectl(&["wait", "--for=condition=Ready", "pod/libraries", "--timeout=300s"])
         .expect_ok();
     for library in [Library::Python, Library::Node] {
-        let printed = library.start(&carol).run("exec libraries");
-        assert!(printed.contains("output hello"), "{library:?}: {printed}");
+        let output = library.start(&carol).run("exec libraries");
+        assert!(output.contains("output hello"), "{library:?}: {output}");
     }
 }
 
@@ -427,7 +426,7 @@ fn streams_survive_renewal_until_groups_change() {
     let gateway = Gateway::new("renewals", |config| {
         config["certificate"]["ttl"] = "1m".into();
         let url = config["cluster"]["url"].clone();
-        let pods = json!({
+        let pod_provider = json!({
             "issuer": {"url": platform.provider.issuer, "audiences": [url], "certificateAuthority": platform.provider.ca},
             "claimMappings": {"username": {"claim": "sub", "prefix": "pod:"}},
             "claimValidationRules": [{"claim": "sub", "requiredValue": "controller"}],
@@ -435,7 +434,7 @@ fn streams_survive_renewal_until_groups_change() {
             "maxTokenAge": "1h",
         });
         let providers = config["authentication"]["jwt"].as_array_mut();
-        providers.expect("init wrote a list of providers").push(pods);
+        providers.expect("init wrote a list of providers").push(pod_provider);
     });
     gateway.idp.set(&json!({"ttl": {"IdToken": 60}}));
     let alice = gateway.administrator("alice");
@@ -453,11 +452,11 @@ fn streams_survive_renewal_until_groups_change() {
     alice
         .kubectl(&["wait", "--for=condition=Ready", "pod/talker", "--timeout=60s"])
         .expect_ok();
-    let first = gateway.issued_to("alice");
+    let issued_before = gateway.certificates_issued_to("alice");
     let mut client = GoClient::start(&alice, &["1", "talker"]);
     let mut controller = GoClient::start(&gateway.controller(&platform), &["1", ""]);
     within(Duration::from_secs(300), "both clients renewed 3 times", || {
-        (gateway.issued_to("alice") >= first + 3 && gateway.issued_to("pod:controller") >= 4).then_some(())
+        (gateway.certificates_issued_to("alice") >= issued_before + 3 && gateway.certificates_issued_to("pod:controller") >= 4).then_some(())
     });
     for client in [&mut client, &mut controller] {
         assert_eq!(
@@ -483,16 +482,16 @@ fn rolling_restart_fails_no_client_request() {
     let mut gateway = Gateway::new("rolling", |_| {});
     let alice = gateway.administrator("alice");
     alice.whoami();
-    let mut other = gateway.issuer.replica("other");
+    let mut other_replica = gateway.issuer.replica("other");
     let client = GoClient::start(&alice, &["50"]);
     let request_count = |metrics: String| -> usize { metric(&metrics, "gatepass_gateway_seconds_count") };
     for _ in 0..2 {
-        let before = request_count(other.metrics());
+        let before = request_count(other_replica.metrics());
         gateway.issuer.restart();
         until("all clients use the other replica", || {
-            (request_count(other.metrics()) > before + 500).then_some(())
+            (request_count(other_replica.metrics()) > before + 500).then_some(())
         });
-        other.restart();
+        other_replica.restart();
         until("the clients return to the first replica", || {
             (request_count(gateway.issuer.metrics()) > 500).then_some(())
         });

@@ -22,20 +22,20 @@ fn partitioned_replica_does_not_delay_revocation() {
     let world = World::with_webhooks(&DIRS, "partition", |_| {});
     let connected_api = &world.cluster;
     connected_api.allow_list_pods("dev");
-    let (connection, kubeconfig) = connected_api.link();
-    let behind_link = |mode: &'static str, config: &mut Value| {
+    let (link, kubeconfig) = connected_api.link();
+    let use_link = |mode: &'static str, config: &mut Value| {
         config["revocation"] = json!({"mode": mode, "kubeconfig": kubeconfig});
     };
-    let replica = world
+    let best_effort_replica = world
         .issuer
-        .replica_with("replica", |config| behind_link("best-effort", config));
-    let strict = world
+        .replica_with("replica", |config| use_link("best-effort", config));
+    let strict_replica = world
         .issuer
-        .replica_with("strict", |config| behind_link("strict", config));
+        .replica_with("strict", |config| use_link("strict", config));
     let best_effort_api =
-        connected_api.another_api_server(&world.dir.join("best-effort-api"), &replica.api_server_files);
+        connected_api.another_api_server(&world.dir.join("best-effort-api"), &best_effort_replica.api_server_files);
     let strict_api =
-        connected_api.another_strict_api_server(&world.dir.join("strict-api"), &strict.api_server_files);
+        connected_api.another_strict_api_server(&world.dir.join("strict-api"), &strict_replica.api_server_files);
     let login = ManualLogin::new(&world.idp, "alice");
     let request_credential = |upstream: &str| login.credential_at(upstream, &world.issuer);
     let alice = CertClient::new(
@@ -46,14 +46,14 @@ fn partitioned_replica_does_not_delay_revocation() {
         alice.at(cluster).wait_for_status(200, Instant::now());
     }
 
-    connection.disconnect();
-    let disconnected = Instant::now();
+    link.disconnect();
+    let disconnected_at = Instant::now();
     let operator = Operator::new(&world);
     operator
         .run(&["revoke", "--user", "alice", "--reason", "stolen"])
         .expect_ok();
-    let (time, _) = alice.wait_for_status(403, Instant::now());
-    assert_prompt("the first denial", time);
+    let (latency, _) = alice.wait_for_status(403, Instant::now());
+    assert_prompt("the first denial", latency);
     assert_eq!(
         alice.at(&best_effort_api).list_pods().status,
         200,
@@ -61,7 +61,7 @@ fn partitioned_replica_does_not_delay_revocation() {
     );
     // The partitioned replica still issues a new certificate, but the connected replica must deny requests that use it.
     let renewed =
-        request_credential(&replica.upstream).expect("the partitioned replica has not seen the revocation");
+        request_credential(&best_effort_replica.upstream).expect("the partitioned replica has not seen the revocation");
     let renewed = CertClient::new(renewed, connected_api);
     let response = renewed.list_pods();
     assert_eq!(
@@ -76,31 +76,31 @@ fn partitioned_replica_does_not_delay_revocation() {
         .expect_err("the connected replica refuses")
         .expect_refused(&Code::Revoked);
 
-    let state = |replica: &Replica| replica.readiness().json()["revocation"].clone();
+    let revocation_state = |replica: &Replica| replica.readiness().json()["revocation"].clone();
     until("the strict replica becomes unready", || {
-        (strict.readiness().status == 503).then_some(())
+        (strict_replica.readiness().status == 503).then_some(())
     });
-    request_credential(&strict.upstream)
+    request_credential(&strict_replica.upstream)
         .expect_err("the strict replica refuses")
         .expect_refused(&Code::RevocationViewStale);
     // The webhook call fails, so the API server applies `failurePolicy: Deny` and returns a server error.
     assert_eq!(alice.at(&strict_api).list_pods().status, 500);
     until("the best-effort replica reports stale revocations", || {
-        (state(&replica)["stale"] == true).then_some(())
+        (revocation_state(&best_effort_replica)["stale"] == true).then_some(())
     });
-    assert_eq!(replica.readiness().status, 200);
+    assert_eq!(best_effort_replica.readiness().status, 200);
     until("a minute has passed", || {
-        (disconnected.elapsed() > Duration::from_secs(60)).then_some(())
+        (disconnected_at.elapsed() > Duration::from_secs(60)).then_some(())
     });
     assert!(
-        state(&replica)["ageSeconds"].as_i64().expect("a number") > 50,
+        revocation_state(&best_effort_replica)["ageSeconds"].as_i64().expect("a number") > 50,
         "{}",
-        state(&replica)
+        revocation_state(&best_effort_replica)
     );
-    connection.reconnect();
-    let reconnected = Instant::now();
+    link.reconnect();
+    let reconnected_at = Instant::now();
     for cluster in [&best_effort_api, &strict_api] {
-        let (_, response) = alice.at(cluster).wait_for_status(403, reconnected);
+        let (_, response) = alice.at(cluster).wait_for_status(403, reconnected_at);
         assert!(
             response.message.ends_with("access was revoked: stolen"),
             "{response:?}"
@@ -108,6 +108,6 @@ fn partitioned_replica_does_not_delay_revocation() {
         assert_eq!(renewed.at(cluster).list_pods().status, 403);
     }
     until("both replicas have recovered", || {
-        (state(&replica)["stale"] == false && strict.readiness().status == 200).then_some(())
+        (revocation_state(&best_effort_replica)["stale"] == false && strict_replica.readiness().status == 200).then_some(())
     });
 }

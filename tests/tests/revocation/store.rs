@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 
 use fixture::{DIRS, Fixture, apply, apply_rejected, cluster_with_crd, delete, install_crd, revocation};
 
-const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
-const REVOCATIONS: &str = "/apis/gatepass.dev/v1alpha1/revocations";
+const HALF_SESSION_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
+const REVOCATIONS_PATH: &str = "/apis/gatepass.dev/v1alpha1/revocations";
 
 #[test]
 fn crd_rejects_invalid_revocations() {
     let cluster = cluster_with_crd();
-    let long = "r".repeat(1025);
-    let wide = "ü".repeat(513);
+    let too_long = "r".repeat(1025);
+    let too_long_in_bytes = "ü".repeat(513);
     for (name, spec, phrase) in [
         (
             "two-targets",
@@ -68,7 +68,7 @@ fn crd_rejects_invalid_revocations() {
         ),
         (
             "short-session",
-            json!({"target": {"session": ID}}),
+            json!({"target": {"session": HALF_SESSION_ID}}),
             "a session ID must be two groups",
         ),
         (
@@ -78,17 +78,17 @@ fn crd_rejects_invalid_revocations() {
         ),
         (
             "long-reason",
-            json!({"target": {"user": "alice"}, "reason": long}),
+            json!({"target": {"user": "alice"}, "reason": too_long}),
             "spec.reason: Too long: may not be more than 1024 bytes",
         ),
         (
             "long-user",
-            json!({"target": {"user": long}}),
+            json!({"target": {"user": too_long}}),
             "spec.target.user: Too long: may not be more than 1024 bytes",
         ),
         (
             "wide-reason",
-            json!({"target": {"user": "alice"}, "reason": wide}),
+            json!({"target": {"user": "alice"}, "reason": too_long_in_bytes}),
             "must not be longer than 1024 bytes",
         ),
         (
@@ -148,7 +148,7 @@ fn kubectl_describes_revocations() {
     apply(cluster, "shown", &spec);
     let out = cluster.admin(&["get", "revocation", "shown"]);
     let table = String::from_utf8_lossy(&out.stdout).into_owned();
-    let [head, row]: [Vec<&str>; 2] = table
+    let [header, row]: [Vec<&str>; 2] = table
         .lines()
         .map(|line| {
             line.split("  ")
@@ -160,7 +160,7 @@ fn kubectl_describes_revocations() {
         .try_into()
         .expect("two lines");
     assert_eq!(
-        head,
+        header,
         [
             "NAME",
             "TARGET",
@@ -197,21 +197,21 @@ fn kubectl_describes_revocations() {
 #[test]
 fn replicas_follow_revocation_changes_promptly() {
     let fixture = Fixture::new("written", cluster_with_crd(), |_| {});
-    let other = fixture.replica("other");
+    let other_webhook = fixture.start_replica("other");
     // Make an untimed write first, because the API server delays writes by two seconds just after a CRD is established.
     apply(fixture.cluster, "first", &json!({"target": {"user": "nobody"}}));
     let uid = json!({"uid": "written-uid"});
     let group = json!({"group": "written-group"});
-    let certificate = format!("X509SHA256={}", "0".repeat(64));
+    let credential_id = format!("X509SHA256={}", "0".repeat(64));
     for (name, target) in [
         ("written-user", json!({"user": "written"})),
         ("written-uid", uid),
         ("written-group", group),
-        ("written-certificate", json!({"credentialId": certificate})),
+        ("written-certificate", json!({"credentialId": credential_id})),
     ] {
-        for replica_webhook in [&fixture.webhook, &other] {
+        for replica_webhook in [&fixture.webhook, &other_webhook] {
             assert_eq!(
-                replica_webhook.denied("written", "written-uid", "written-group", &certificate),
+                replica_webhook.denied("written", "written-uid", "written-group", &credential_id),
                 None
             );
         }
@@ -221,9 +221,9 @@ fn replicas_follow_revocation_changes_promptly() {
             name,
             &json!({"target": target, "reason": "laptop stolen, ticket 4711"}),
         );
-        for replica_webhook in [&fixture.webhook, &other] {
+        for replica_webhook in [&fixture.webhook, &other_webhook] {
             let reason =
-                replica_webhook.until_denied("written", "written-uid", "written-group", &certificate);
+                replica_webhook.until_denied("written", "written-uid", "written-group", &credential_id);
             assert_prompt(name, start.elapsed());
             assert_eq!(
                 reason, "Gatepass: access was revoked: laptop stolen, ticket 4711",
@@ -241,19 +241,19 @@ fn replicas_follow_revocation_changes_promptly() {
             name,
             &json!({"target": target, "reason": "found again"}),
         );
-        // A change that takes longer than this limit has waited for a cache to expire or for a retry timer.
+        // The timeout is short enough to fail the test if the change depends on a cache expiry or a retry timer.
         within(PROPAGATION_TIMEOUT, "the new reason is reported", || {
-            let output = fixture
+            let reason = fixture
                 .webhook
-                .denied("written", "written-uid", "written-group", &certificate);
-            (output? == "Gatepass: access was revoked: found again").then_some(())
+                .denied("written", "written-uid", "written-group", &credential_id);
+            (reason? == "Gatepass: access was revoked: found again").then_some(())
         });
-        fixture.until_accepted(name, "True");
+        fixture.wait_for_accepted_condition(name, "True");
         delete(fixture.cluster, name);
-        for replica_webhook in [&fixture.webhook, &other] {
-            // A change that takes longer than this limit has waited for a cache to expire or for a retry timer.
+        for replica_webhook in [&fixture.webhook, &other_webhook] {
+            // The timeout is short enough to fail the test if the change depends on a cache expiry or a retry timer.
             within(PROPAGATION_TIMEOUT, "access is restored", || {
-                let denied = replica_webhook.denied("written", "written-uid", "written-group", &certificate);
+                let denied = replica_webhook.denied("written", "written-uid", "written-group", &credential_id);
                 denied.is_none().then_some(())
             });
         }
@@ -266,14 +266,14 @@ fn loads_existing_revocations_at_startup() {
     apply(cluster, "before", &json!({"target": {"user": "before"}}));
     let fixture = Fixture::new("starts", cluster, |_| {});
     fixture.webhook.until_denied("before", "", "", "");
-    fixture.until_accepted("before", "True");
+    fixture.wait_for_accepted_condition("before", "True");
     // Either replica may write the status, but neither rewrites it afterwards.
-    let _other = fixture.replica("another");
+    let _other_webhook = fixture.start_replica("another");
     let version = || revocation(cluster, "before")["metadata"]["resourceVersion"].take();
-    let first = version();
+    let first_version = version();
     apply(cluster, "after", &json!({"target": {"user": "after"}}));
-    fixture.until_accepted("after", "True");
-    assert_eq!(version(), first, "the status was not rewritten");
+    fixture.wait_for_accepted_condition("after", "True");
+    assert_eq!(version(), first_version, "the status was not rewritten");
     delete(cluster, "before");
     delete(cluster, "after");
 }
@@ -284,12 +284,12 @@ fn reads_all_list_pages_before_serving() {
     install_crd(cluster);
     let name = |number| format!("left-{number:04}");
     // Test two list lengths, because the issuer reads a longer list in larger pages.
-    for (world, numbers) in [("small-pages", 0..450), ("large-pages", 450..2450)] {
+    for (fixture_name, numbers) in [("small-pages", 0..450), ("large-pages", 450..2450)] {
         let names = numbers.clone().map(name);
         let objects =
             names.map(|name| e2e::kubernetes::cluster::revocation(&name, &json!({"target": {"user": name}})));
-        cluster.write_to_etcd("gatepass.dev/revocations", REVOCATIONS, objects);
-        let fixture = Fixture::new(world, cluster, |_| {});
+        cluster.write_to_etcd("gatepass.dev/revocations", REVOCATIONS_PATH, objects);
+        let fixture = Fixture::new(fixture_name, cluster, |_| {});
         for user in (0..numbers.end).step_by(100).chain([numbers.end - 1]).map(name) {
             assert!(fixture.webhook.denied(&user, "", "", "").is_some(), "{user}");
         }
@@ -303,42 +303,42 @@ fn revocation_applies_promptly_after_apiserver_restart() {
     let fixture = Fixture::new("restarted", cluster, |_| {});
     let administrator = &cluster.administrator;
     let http = Http::with_client_cert(&cluster.ca, &administrator.certificate, &administrator.key);
-    let (url, json) = (
-        format!("{}{REVOCATIONS}", cluster.url),
+    let (url, headers) = (
+        format!("{}{REVOCATIONS_PATH}", cluster.url),
         [("content-type", "application/json")],
     );
     cluster.without_api_server(|| {});
     for name in ["first", "second", "third"] {
         let object = e2e::kubernetes::cluster::revocation(name, &json!({"target": {"user": name}}));
         until("the API server has stored the revocation", || {
-            let response = http.send("POST", &url, &json, object.to_string().into_bytes());
+            let response = http.send("POST", &url, &headers, object.to_string().into_bytes());
             [201, 409].contains(&response.ok()?.status).then_some(())
         });
-        let stored = Instant::now();
+        let stored_at = Instant::now();
         fixture.webhook.until_denied(name, "", "", "");
-        assert_prompt("a revocation just after a restart", stored.elapsed());
+        assert_prompt("a revocation just after a restart", stored_at.elapsed());
     }
 }
 
 #[test]
 fn partition_fails_closed_only_in_strict_mode() {
     let cluster = cluster_with_crd();
-    let (connection, kubeconfig) = cluster.link();
-    let behind_link = |mode: &'static str| {
+    let (link, kubeconfig) = cluster.link();
+    let use_link = |mode: &'static str| {
         let kubeconfig = kubeconfig.clone();
         move |config: &mut Value| config["revocation"] = json!({"mode": mode, "kubeconfig": kubeconfig})
     };
-    let strict = Fixture::new("strict", cluster, behind_link("strict"));
-    let lenient = Fixture::new("lenient", cluster, behind_link("best-effort"));
+    let strict = Fixture::new("strict", cluster, use_link("strict"));
+    let best_effort = Fixture::new("lenient", cluster, use_link("best-effort"));
     apply(
         cluster,
         "before-partition",
         &json!({"target": {"user": "before-partition"}}),
     );
-    for fixture in [&strict, &lenient] {
+    for fixture in [&strict, &best_effort] {
         fixture.webhook.until_denied("before-partition", "", "", "");
     }
-    connection.disconnect();
+    link.disconnect();
     let outage_start = Instant::now();
     let refused = until("the strict replica returns 503", || {
         let response = strict.webhook.review("before-partition", "", "", "");
@@ -353,7 +353,7 @@ fn partition_fails_closed_only_in_strict_mode() {
         String::from_utf8_lossy(&refused.body).contains("revocation"),
         "{refused:?}"
     );
-    assert!(lenient.webhook.denied("before-partition", "", "", "").is_some());
+    assert!(best_effort.webhook.denied("before-partition", "", "", "").is_some());
     // Another client keeps writing during the partition.
     apply(
         cluster,
@@ -361,9 +361,9 @@ fn partition_fails_closed_only_in_strict_mode() {
         &json!({"target": {"user": "during-partition"}}),
     );
     delete(cluster, "before-partition");
-    assert!(lenient.webhook.denied("during-partition", "", "", "").is_none());
-    connection.reconnect();
-    for fixture in [&strict, &lenient] {
+    assert!(best_effort.webhook.denied("during-partition", "", "", "").is_none());
+    link.reconnect();
+    for fixture in [&strict, &best_effort] {
         until("the revocation is seen after the partition", || {
             let response = fixture.webhook.review("during-partition", "", "", "");
             (response.status == 200 && response.json()["status"]["denied"] == true).then_some(())
@@ -412,8 +412,8 @@ fn idle_store_stays_fresh_while_etcd_responds() {
     });
     // The issuer deletes expired revocations once a minute, and needs the API server's time to do so.
     until("the expired revocation is deleted", || {
-        let found = cluster.admin(&["get", "revocation", "expired"]);
-        (!found.status.success()).then_some(())
+        let output = cluster.admin(&["get", "revocation", "expired"]);
+        (!output.status.success()).then_some(())
     });
 }
 
@@ -444,7 +444,7 @@ fn ignores_reserved_target_that_bypassed_admission() {
         .success()
         .then_some(())
     });
-    fixture.until_accepted("unvalidated", "False");
+    fixture.wait_for_accepted_condition("unvalidated", "False");
     let condition = revocation(cluster, "unvalidated")["status"]["conditions"][0].take();
     assert_eq!(
         condition["message"],
@@ -454,8 +454,8 @@ fn ignores_reserved_target_that_bypassed_admission() {
     // A malformed object does not keep other revocations from loading, even at replicas that start later.
     fixture::try_apply(cluster, "malformed", &json!("malformed"));
     fixture::try_apply(cluster, "valid", &json!({"target": {"user": "valid"}}));
-    let other = fixture.replica("later");
-    for replica_webhook in [&fixture.webhook, &other] {
+    let later_webhook = fixture.start_replica("later");
+    for replica_webhook in [&fixture.webhook, &later_webhook] {
         replica_webhook.until_denied("valid", "", "", "");
         assert_eq!(replica_webhook.denied("x", "", "system:authenticated", ""), None);
     }

@@ -27,41 +27,41 @@ struct Statuses {
 #[test]
 fn issuer_outage_blocks_users_only_in_strict_mode() {
     let mut world = World::with_webhooks(&DIRS, "outage", |_| {});
-    let best_effort = &world.cluster;
-    let files = world.issuer.dir().join("apiserver");
-    let strict = best_effort.another_strict_api_server(&world.dir.join("strict-api"), &files);
+    let best_effort_api = &world.cluster;
+    let api_server_files = world.issuer.dir().join("apiserver");
+    let strict_api = best_effort_api.another_strict_api_server(&world.dir.join("strict-api"), &api_server_files);
     for group in ["dev", "gatepass:break-glass"] {
-        best_effort.allow_list_pods(group);
+        best_effort_api.allow_list_pods(group);
     }
-    let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, best_effort);
-    let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, best_effort);
-    let revoked = json!({"target": {"user": "bob"}, "loggedInBefore": "2100-01-01T00:00:00Z"});
-    best_effort.revoke("bob", &revoked);
-    let (_, output) = bob.wait_for_status(403, Instant::now());
+    let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, best_effort_api);
+    let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, best_effort_api);
+    let spec = json!({"target": {"user": "bob"}, "loggedInBefore": "2100-01-01T00:00:00Z"});
+    best_effort_api.revoke("bob", &spec);
+    let (_, response) = bob.wait_for_status(403, Instant::now());
     assert!(
-        output.message.ends_with("Gatepass: access was revoked"),
-        "{output:?}"
+        response.message.ends_with("Gatepass: access was revoked"),
+        "{response:?}"
     );
 
     let probe = |cluster: &Cluster| {
-        let signed = |name: &str, groups: &[&str]| CertClient::new(cluster.sign_for(name, groups), cluster);
-        let node = signed("system:node:n1", &["system:nodes"]);
+        let client_for = |name: &str, groups: &[&str]| CertClient::new(cluster.sign_for(name, groups), cluster);
+        let node = client_for("system:node:n1", &["system:nodes"]);
         Statuses {
             user: alice.at(cluster).list_pods().status,
             revoked: bob.at(cluster).list_pods().status,
             // The kubelet's own Node does not exist, so an authorized request gets 404.
             node: node.get("/api/v1/nodes/n1").status,
-            scheduler: signed("system:kube-scheduler", &[]).get("/api/v1/pods").status,
-            controller_manager: signed("system:kube-controller-manager", &[])
+            scheduler: client_for("system:kube-scheduler", &[]).get("/api/v1/pods").status,
+            controller_manager: client_for("system:kube-controller-manager", &[])
                 .get("/api/v1/namespaces/default/secrets")
                 .status,
-            break_glass: signed("break-glass:carol", &["gatepass:break-glass"])
+            break_glass: client_for("break-glass:carol", &["gatepass:break-glass"])
                 .list_pods()
                 .status,
-            unprivileged: signed("mallory", &["nobody"]).list_pods().status,
+            unprivileged: client_for("mallory", &["nobody"]).list_pods().status,
         }
     };
-    let check = |phase: &str, statuses: &Statuses, user, revoked, unprivileged| {
+    let assert_statuses = |phase: &str, statuses: &Statuses, user, revoked, unprivileged| {
         let control_plane = (statuses.node, statuses.scheduler, statuses.controller_manager);
         assert_eq!(
             control_plane,
@@ -75,19 +75,19 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
             "{phase}: a user without permissions"
         );
     };
-    check("issuer running", &probe(best_effort), 200, 403, 403);
-    check("issuer running, strict", &probe(&strict), 200, 403, 403);
+    assert_statuses("issuer running", &probe(best_effort_api), 200, 403, 403);
+    assert_statuses("issuer running, strict", &probe(&strict_api), 200, 403, 403);
     // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out after three seconds.
     world.issuer.halt();
-    check("issuer stopped", &probe(best_effort), 200, 200, 500);
-    check("issuer stopped, strict", &probe(&strict), 500, 500, 500);
+    assert_statuses("issuer stopped", &probe(best_effort_api), 200, 200, 500);
+    assert_statuses("issuer stopped, strict", &probe(&strict_api), 500, 500, 500);
     world.issuer.resume();
     world.issuer.signal("STOP");
-    check("issuer hung", &probe(best_effort), 200, 200, 500);
-    check("issuer hung, strict", &probe(&strict), 500, 500, 500);
+    assert_statuses("issuer hung", &probe(best_effort_api), 200, 200, 500);
+    assert_statuses("issuer hung, strict", &probe(&strict_api), 500, 500, 500);
     world.issuer.signal("CONT");
     bob.wait_for_status(403, Instant::now());
-    check("issuer recovered", &probe(best_effort), 200, 403, 403);
+    assert_statuses("issuer recovered", &probe(best_effort_api), 200, 403, 403);
 }
 
 #[test]
@@ -102,24 +102,24 @@ fn oversized_request_cannot_bypass_revocation() {
     // The API server copies selectors into the SubjectAccessReview, where JSON escaping expands `<` to six bytes. These selectors are
     // as long as the API server's header limit allows.
     for selector in ["a", "%3C", "%22"] {
-        let many = selector.repeat(900_000 / selector.len());
-        let path = format!("/api/v1/namespaces/default/pods?fieldSelector=metadata.name={many}");
-        assert_eq!(long_get(&world, &alice, &path), "403", "{selector}");
+        let value = selector.repeat(900_000 / selector.len());
+        let path = format!("/api/v1/namespaces/default/pods?fieldSelector=metadata.name={value}");
+        assert_eq!(status_of_long_get(&world, &alice, &path), "403", "{selector}");
     }
-    let with_selectors = |count: usize| {
-        let many: Vec<_> = (0..count).map(|n| format!("metadata.name!={n}")).collect();
-        let path = format!("/api/v1/namespaces/default/pods?fieldSelector={}", many.join(","));
-        long_get(&world, &alice, &path)
+    let status_with_selectors = |count: usize| {
+        let selectors: Vec<_> = (0..count).map(|n| format!("metadata.name!={n}")).collect();
+        let path = format!("/api/v1/namespaces/default/pods?fieldSelector={}", selectors.join(","));
+        status_of_long_get(&world, &alice, &path)
     };
-    assert_eq!([3_000, 30_000].map(with_selectors), ["403", "403"]);
+    assert_eq!([3_000, 30_000].map(status_with_selectors), ["403", "403"]);
     // Without the revocation, only a request whose SubjectAccessReview exceeds 1 MiB is denied.
     world.cluster.admin_ok(&["delete", "revocation", "alice"]);
     alice.wait_for_status(200, Instant::now());
-    assert_eq!([3_000, 30_000].map(with_selectors), ["200", "403"]);
+    assert_eq!([3_000, 30_000].map(status_with_selectors), ["200", "403"]);
 }
 
 /// Returns the status of a request whose URL is too long for most clients.
-fn long_get(world: &World, client: &CertClient, path: &str) -> String {
+fn status_of_long_get(world: &World, client: &CertClient, path: &str) -> String {
     const SCRIPT: &str = "import http.client, ssl, sys\n\
         directory, port = sys.argv[1:]\n\
         context = ssl._create_unverified_context()\n\
@@ -151,8 +151,8 @@ fn revoke_works_for_each_target_kind() {
     let certificate = world.dir.join("alice.crt").display().to_string();
     alice.wait_for_status(200, Instant::now());
     let operator = Operator::new(&world);
-    let mut worst = Duration::ZERO;
-    for selector in [
+    let mut max_latency = Duration::ZERO;
+    for target_flags in [
         &["--user", "alice"][..],
         &["--uid", &info.uid],
         &["--group", "ops"],
@@ -161,39 +161,39 @@ fn revoke_works_for_each_target_kind() {
         &["--certificate", &certificate],
         &["--subject", "alice", "--subject-issuer", &world.idp.issuer],
     ] {
-        let reason = format!("laptop stolen, {}", selector[0]);
+        let reason = format!("laptop stolen, {}", target_flags[0]);
         // The command returns once an issuer has confirmed the revocation.
         operator
-            .run(&[&["revoke", "--reason", &reason], selector].concat())
+            .run(&[&["revoke", "--reason", &reason], target_flags].concat())
             .expect_ok();
-        let (time, output) = alice.wait_for_status(403, Instant::now());
-        worst = worst.max(time);
+        let (latency, response) = alice.wait_for_status(403, Instant::now());
+        max_latency = max_latency.max(latency);
         let expected = format!("Gatepass: access was revoked: {reason}");
-        assert!(output.message.ends_with(&expected), "{selector:?}: {output:?}");
+        assert!(response.message.ends_with(&expected), "{target_flags:?}: {response:?}");
         assert_eq!(
             bob.list_pods().status,
             200,
-            "{selector:?}: other users are unaffected"
+            "{target_flags:?}: other users are unaffected"
         );
-        operator.run(&[&["unrevoke"], selector].concat()).expect_ok();
+        operator.run(&[&["unrevoke"], target_flags].concat()).expect_ok();
         alice.wait_for_status(200, Instant::now());
     }
-    assert_prompt("the slowest first denial", worst);
+    assert_prompt("the slowest first denial", max_latency);
 }
 
 /// Measures the time from sending a Revocation to the first denied request. The test avoids kubectl, whose overhead exceeds that time.
 #[test]
 fn denial_latency_is_low_for_each_target_kind() {
-    const OBJECTS: &str = "/apis/gatepass.dev/v1alpha1/revocations";
+    const REVOCATIONS_PATH: &str = "/apis/gatepass.dev/v1alpha1/revocations";
     let world = World::with_webhooks(&DIRS, "latency", |_| {});
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let operator = CertClient::new(world.cluster.administrator.clone(), &world.cluster);
     let info = alice.certificate_info();
-    let mut times = Vec::new();
+    let mut latencies = Vec::new();
     // Make an untimed write first, because the API server delays writes by two seconds just after a CRD is established.
-    let first = revocation("first", &json!({"target": {"user": "nobody"}})).to_string();
-    operator.send("POST", OBJECTS, first.into_bytes());
+    let warm_up = revocation("first", &json!({"target": {"user": "nobody"}})).to_string();
+    operator.send("POST", REVOCATIONS_PATH, warm_up.into_bytes());
     for target in [
         json!({"user": "alice"}),
         json!({"uid": info.uid}),
@@ -205,22 +205,22 @@ fn denial_latency_is_low_for_each_target_kind() {
         for _ in 0..5 {
             alice.wait_for_status(200, Instant::now());
             let start = Instant::now();
-            let text = revocation("timed", &json!({"target": target})).to_string();
-            let written = operator.send("POST", OBJECTS, text.into_bytes());
-            assert_eq!(written.status, 201, "{written:?}");
-            let (time, _) = alice.wait_for_status(403, start);
-            times.push(time);
-            operator.send("DELETE", &format!("{OBJECTS}/timed"), Vec::new());
+            let body = revocation("timed", &json!({"target": target})).to_string();
+            let response = operator.send("POST", REVOCATIONS_PATH, body.into_bytes());
+            assert_eq!(response.status, 201, "{response:?}");
+            let (latency, _) = alice.wait_for_status(403, start);
+            latencies.push(latency);
+            operator.send("DELETE", &format!("{REVOCATIONS_PATH}/timed"), Vec::new());
         }
     }
-    times.sort_unstable();
+    latencies.sort_unstable();
     assert_prompt(
         "revocation sent → first request denied, median",
-        times[times.len() / 2],
+        latencies[latencies.len() / 2],
     );
     assert_prompt(
         "revocation sent → first request denied, slowest of 30",
-        times[times.len() - 1],
+        latencies[latencies.len() - 1],
     );
 }
 
@@ -245,14 +245,14 @@ fn new_login_restores_access_unless_blocked() {
         .expect_refused(&["(Forbidden)", "Gatepass: access was revoked: ticket 4711"]);
 
     // The renewal is rejected with the reason. No cached credential is served, and no browser opens yet.
-    let browsers = alice.opened_urls().len();
+    let opened_before = alice.opened_urls().len();
     alice.forget_credential();
     alice
         .get_credential(&world.issuer)
         .expect_refused(&["revoked", "ticket 4711"]);
     assert_eq!(
         alice.opened_urls().len(),
-        browsers,
+        opened_before,
         "no browser opens while the revocation would also cover a new login"
     );
     bob.kubectl(&["get", "pods"]).expect_ok();
@@ -262,7 +262,7 @@ fn new_login_restores_access_unless_blocked() {
     alice.kubectl(&["get", "pods"]).expect_ok();
     assert_eq!(
         alice.opened_urls().len(),
-        browsers + 1,
+        opened_before + 1,
         "Alice logged in once more"
     );
 
@@ -275,9 +275,9 @@ fn new_login_restores_access_unless_blocked() {
     alice.get_credential(&world.issuer).expect_refused(&["left"]);
     alice.gatepass(&["login", &world.issuer.url]).expect_refused(&[]);
 
-    let undone = operator.run(&["unrevoke", "--user", "alice"]).expect_ok();
+    let unrevoke = operator.run(&["unrevoke", "--user", "alice"]).expect_ok();
     assert!(
-        !undone.stdout.is_empty(),
+        !unrevoke.stdout.is_empty(),
         "unrevoke lists the deleted revocations"
     );
     until("Alice has access again", || {
@@ -294,14 +294,14 @@ fn logout_revokes_stolen_certificates() {
     let attacker = CertClient::from_machine(&alice, &world.issuer, &world.cluster);
     attacker.wait_for_status(200, Instant::now());
     let info = attacker.certificate_info();
-    let done = alice.gatepass(&["logout"]).expect_ok();
-    let (time, output) = attacker.wait_for_status(403, Instant::now());
-    assert_prompt("the first denial", time);
+    let logout = alice.gatepass(&["logout"]).expect_ok();
+    let (latency, response) = attacker.wait_for_status(403, Instant::now());
+    assert_prompt("the first denial", latency);
     assert!(
-        output.message.ends_with("access was revoked: logged out"),
-        "{output:?}"
+        response.message.ends_with("access was revoked: logged out"),
+        "{response:?}"
     );
-    assert!(done.stderr.contains(&world.issuer.url), "{}", done.stderr);
+    assert!(logout.stderr.contains(&world.issuer.url), "{}", logout.stderr);
     let name = format!("logout-{}", info.session);
     let object = world
         .cluster
@@ -321,12 +321,12 @@ fn revoking_unknown_name_suggests_similar_ones() {
     let world = World::with_webhooks(&DIRS, "unknown", |_| {});
     let operator = Operator::new(&world);
     // `revoke --certificate` creates two revocations, for the certificate and for its session, but must print only one warning.
-    let bob = world
+    let credential = world
         .machine("bob")
         .get_credential(&world.issuer)
         .expect_ok()
         .json();
-    let certificate = bob["status"]["clientCertificateData"].as_str().expect("PEM");
+    let certificate = credential["status"]["clientCertificateData"].as_str().expect("PEM");
     let file = world.dir.join("bob.crt");
     std::fs::write(&file, certificate).expect("the scratch directory is writable");
     let file = file.display().to_string();
@@ -342,7 +342,7 @@ fn revoking_unknown_name_suggests_similar_ones() {
     );
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
     // This replica also watches revocations, but receives no requests, so it has no usernames to suggest.
-    let _other = world.issuer.replica("other");
+    let _other_replica = world.issuer.replica("other");
     let output = operator.run(&["revoke", "--user", "Alice"]).expect_ok().stderr;
     assert!(output.contains("Similar names: alice.\n"), "{output}");
     let output = operator.run(&["revoke", "--user", "alice"]).expect_ok().stderr;
@@ -355,16 +355,16 @@ fn revocation_commands_require_rbac_permission() {
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let kubeconfig = world.cluster.kubeconfig_for(&alice.identity);
-    let user = Operator::with(&world.dir.join("user"), &world.idp, kubeconfig);
+    let unprivileged = Operator::with(&world.dir.join("user"), &world.idp, kubeconfig);
     for args in [
         &["revoke", "--user", "bob"][..],
         &["unrevoke", "some-name"],
         &["revocations"],
     ] {
-        user.run(args).expect_refused(&["forbidden"]);
+        unprivileged.run(args).expect_refused(&["forbidden"]);
     }
-    let none = world.cluster.admin_ok(&["get", "revocations", "-o", "name"]);
-    assert_eq!(none, "");
+    let revocations = world.cluster.admin_ok(&["get", "revocations", "-o", "name"]);
+    assert_eq!(revocations, "");
     // Reserved and invalid targets are rejected even for users who may create revocations.
     let operator = Operator::new(&world);
     for target in [

@@ -19,7 +19,7 @@ use crate::clients::k9s::K9s;
 static DIRS: TestDirs = TestDirs::new("lend");
 
 /// A gateway, and Alice, who has `cluster-admin`.
-fn world(name: &'static str, ttl: &str) -> (World, Machine) {
+fn gateway_and_admin(name: &'static str, ttl: &str) -> (World, Machine) {
     let world = World::with_setup(&DIRS, name, |prepared| {
         prepared.enable_gateway();
         prepared.edit(|config| config["certificate"] = json!({"ttl": ttl}));
@@ -49,26 +49,26 @@ struct CredentialDir {
 
 impl CredentialDir {
     fn read(copy: &Path, world: &World) -> Self {
-        let file = |name: &str| fs::read_to_string(copy.join(name)).expect("a credential file");
+        let read_file = |name: &str| fs::read_to_string(copy.join(name)).expect("a credential file");
         Self {
             copy: copy.to_owned(),
-            original: file("original").trim().into(),
-            token: file("token"),
-            http: Http::with_client_cert(&world.issuer.serving_ca, &file("tls.crt"), &file("tls.key")),
+            original: read_file("original").trim().into(),
+            token: read_file("token"),
+            http: Http::with_client_cert(&world.issuer.serving_ca, &read_file("tls.crt"), &read_file("tls.key")),
         }
     }
 
     /// Sends a request, and returns the response's status and body.
     fn request(&self, url: &str, method: &str, path: &str, headers: &[(&str, &str)]) -> (u16, String) {
         let authorization = format!("Bearer {}", self.token);
-        let mut all = vec![
+        let mut all_headers = vec![
             ("authorization", authorization.as_str()),
             ("content-type", "application/json"),
         ];
-        all.extend(headers);
+        all_headers.extend(headers);
         let response = self
             .http
-            .send(method, &format!("{url}{path}"), &all, b"{}".to_vec())
+            .send(method, &format!("{url}{path}"), &all_headers, b"{}".to_vec())
             .expect("a response");
         (
             response.status,
@@ -78,26 +78,26 @@ impl CredentialDir {
 }
 
 /// Runs a program under `lend`, passes its directory to `inspect`, and then lets the program exit.
-fn lend<T>(world: &World, alice: &Machine, options: &[&str], inspect: impl FnOnce(&CredentialDir) -> T) -> T {
-    let (copy, end) = (world.dir.join("copy"), world.dir.join("end"));
-    for old in [&copy, &end] {
-        let _ = fs::remove_dir_all(old);
-        let _ = fs::remove_file(old);
+fn with_delegation<T>(world: &World, alice: &Machine, options: &[&str], inspect: impl FnOnce(&CredentialDir) -> T) -> T {
+    let (copy, exit_file) = (world.dir.join("copy"), world.dir.join("end"));
+    for stale_path in [&copy, &exit_file] {
+        let _ = fs::remove_dir_all(stale_path);
+        let _ = fs::remove_file(stale_path);
     }
     let script = format!(
-        "cp -r \"$(dirname \"$KUBECONFIG\")\" {copy}.new && dirname \"$KUBECONFIG\" >{copy}.new/original && mv {copy}.new {copy} && until [ -e {end} ]; do sleep 0.05; done",
+        "cp -r \"$(dirname \"$KUBECONFIG\")\" {copy}.new && dirname \"$KUBECONFIG\" >{copy}.new/original && mv {copy}.new {copy} && until [ -e {exit_file} ]; do sleep 0.05; done",
         copy = copy.display(),
-        end = end.display()
+        exit_file = exit_file.display()
     );
     /// Lets the program exit, even if the test panics.
-    struct End<'a>(&'a Path);
-    impl Drop for End<'_> {
+    struct ExitGuard<'a>(&'a Path);
+    impl Drop for ExitGuard<'_> {
         fn drop(&mut self) {
             fs::write(self.0, "").expect("the test directory is writable");
         }
     }
     std::thread::scope(|scope| {
-        let _end = End(&end);
+        let _exit_guard = ExitGuard(&exit_file);
         let program = scope.spawn(|| {
             let command = [&["lend", "--read"], options, &["--", "sh", "-c", &script]].concat();
             alice.gatepass(&command).expect_ok();
@@ -112,10 +112,10 @@ fn lend<T>(world: &World, alice: &Machine, options: &[&str], inspect: impl FnOnc
 
 #[test]
 fn delegated_kubectl_reads_only_within_scope() {
-    let (world, alice) = world("reads", "10m");
+    let (world, alice) = gateway_and_admin("reads", "10m");
     world.cluster.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "greeting", "namespace": "default"}}));
-    let run = |script: &str| alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script]);
-    let output = run("kubectl get configmaps && kubectl auth whoami -o json").expect_ok();
+    let run_delegated = |script: &str| alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script]);
+    let output = run_delegated("kubectl get configmaps && kubectl auth whoami -o json").expect_ok();
     assert!(
         output
             .stderr
@@ -128,7 +128,7 @@ fn delegated_kubectl_reads_only_within_scope() {
     );
     // The kubeconfig's paths must be absolute, because `kubernetes-mcp-server` resolves relative paths against its working directory.
     let files =
-        run(r#"cd / && cat $(grep -Eo '/[^"]*/(tls[.]crt|tls[.]key|token)' "$KUBECONFIG")"#).expect_ok();
+        run_delegated(r#"cd / && cat $(grep -Eo '/[^"]*/(tls[.]crt|tls[.]key|token)' "$KUBECONFIG")"#).expect_ok();
     assert!(files.stdout.contains("PRIVATE KEY"), "{files:?}");
     for (command, expected) in [
         (
@@ -142,7 +142,7 @@ fn delegated_kubectl_reads_only_within_scope() {
         ("kubectl delete configmap greeting", "this access was lent to sh"),
         ("kubectl get configmaps --as=bob", "this access was lent to sh"),
     ] {
-        run(command).expect_refused(&[expected]);
+        run_delegated(command).expect_refused(&[expected]);
     }
     for (action, expected) in [
         ("get pods", "yes"),
@@ -151,14 +151,14 @@ fn delegated_kubectl_reads_only_within_scope() {
         ("create pods", "no"),
         ("get pods --subresource=exec", "no"),
     ] {
-        let output = run(&format!("kubectl auth can-i {action}; true")).expect_ok();
+        let output = run_delegated(&format!("kubectl auth can-i {action}; true")).expect_ok();
         assert_eq!(
             output.stdout.trim().split(" - ").next(),
             Some(expected),
             "{action}: {output:?}"
         );
     }
-    let output = run("kubectl auth can-i --list").expect_ok();
+    let output = run_delegated("kubectl auth can-i --list").expect_ok();
     assert!(
         output.stderr.contains("listed permissions do not apply"),
         "{output:?}"
@@ -179,31 +179,31 @@ fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
     };
     let mut versions = vec!["/api/v1".to_owned()];
     for group in get("/apis")["groups"].as_array().expect("a list") {
-        let named = group["versions"].as_array().expect("a list").iter();
+        let group_versions = group["versions"].as_array().expect("a list").iter();
         versions.extend(
-            named.map(|version| format!("/apis/{}", version["groupVersion"].as_str().expect("a name"))),
+            group_versions.map(|version| format!("/apis/{}", version["groupVersion"].as_str().expect("a name"))),
         );
     }
-    let mut all = Vec::new();
+    let mut resources = Vec::new();
     for version in versions {
         for resource in get(&version)["resources"].as_array().expect("a list") {
             let name = resource["name"].as_str().expect("a name");
-            let ends = match name.contains('/') {
+            let suffixes = match name.contains('/') {
                 true => vec![name.replace('/', "/x/")],
                 false => vec![name.to_owned(), format!("{name}/x")],
             };
-            let places = ["", "/namespaces/default", "/namespaces/kube-system"];
-            let places = &places[..if resource["namespaced"] == true { 3 } else { 1 }];
-            let paths = places
+            let prefixes = ["", "/namespaces/default", "/namespaces/kube-system"];
+            let prefixes = &prefixes[..if resource["namespaced"] == true { 3 } else { 1 }];
+            let paths = prefixes
                 .iter()
-                .flat_map(|place| ends.iter().map(move |end| format!("{place}/{end}")));
-            all.push((
+                .flat_map(|prefix| suffixes.iter().map(move |suffix| format!("{prefix}/{suffix}")));
+            resources.push((
                 name.to_owned(),
                 paths.map(|path| format!("{version}{path}")).collect(),
             ));
         }
     }
-    all
+    resources
 }
 
 /// Adds a resource that holds credentials although it is not a Secret.
@@ -238,7 +238,7 @@ fn grant_read(world: &World, group: &str, resources: &[&str], namespace: Option<
 #[test]
 #[ignore = "extended: needs Helm"]
 fn helm_error_explains_that_secrets_are_denied() {
-    let (_world, alice) = world("helm", "10m");
+    let (_world, alice) = gateway_and_admin("helm", "10m");
     let helm = node("helm").display().to_string();
     alice
         .gatepass(&["lend", "--read", "-n", "default", "--", &helm, "list"])
@@ -249,7 +249,7 @@ fn helm_error_explains_that_secrets_are_denied() {
 /// exactly when RBAC allows it for both that role and the delegating user.
 #[test]
 fn delegation_matches_rbac_intersection() {
-    let (world, alice) = world("rbac", "10m");
+    let (world, alice) = gateway_and_admin("rbac", "10m");
     install_rancher_tokens(&world);
     let all_resources = all_resources(&world);
     let names = all_resources.iter().map(|(name, _)| name.as_str());
@@ -263,7 +263,7 @@ fn delegation_matches_rbac_intersection() {
     world.idp.user("bob", &json!({"groups": ["few"]}));
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "secrets"]).expect_ok();
-    for (lender, groups, options, at_least) in [
+    for (delegator, groups, options, min_allowed) in [
         (&alice, ["scope-all", "lenders-rbac"], &[][..], 250),
         (&alice, ["scope-default", "lenders-rbac"], &["-n", "default"], 70),
         (&bob, ["scope-default", "few"], &["-n", "default"], 2),
@@ -282,7 +282,7 @@ fn delegation_matches_rbac_intersection() {
                     != 403
             })
         };
-        lend(&world, lender, options, |credentials| {
+        with_delegation(&world, delegator, options, |credentials| {
             let (mut tried, mut allowed) = (0, 0);
             for path in all_resources.iter().flat_map(|(_, paths)| paths) {
                 // Skip a POST to a path such as `selfsubjectreviews/x`. RBAC allows it, but no such endpoint exists.
@@ -290,21 +290,21 @@ fn delegation_matches_rbac_intersection() {
                 for method in methods.filter(|method| !(*method == "POST" && path.ends_with("reviews/x"))) {
                     // A dry run changes nothing if the gateway wrongly forwards the request.
                     let path = format!("{path}?dryRun=All&limit=1");
-                    let (status, text) = credentials.request(&world.issuer.url, method, &path, &[]);
+                    let (status, body) = credentials.request(&world.issuer.url, method, &path, &[]);
                     assert_eq!(
                         status != 403,
                         is_allowed(method, &path),
-                        "{groups:?} {method} {path}: {text}"
+                        "{groups:?} {method} {path}: {body}"
                     );
                     (tried, allowed) = (tried + 1, allowed + usize::from(status != 403));
                 }
             }
             // Generated clients percent-encode names, and end discovery paths with a slash.
-            let named = all_resources.iter().flat_map(|(_, paths)| paths);
+            let object_paths = all_resources.iter().flat_map(|(_, paths)| paths);
             // Skip namespace names. The gateway compares them with the scope, and a valid one never needs percent-encoding.
-            let named = named.filter(|path| path.contains("/x") && !path.contains("/namespaces/x"));
-            let encoded = named.map(|path| path.replace("/x", "/%78%3Ay"));
-            let discovery = [
+            let object_paths = object_paths.filter(|path| path.contains("/x") && !path.contains("/namespaces/x"));
+            let encoded_paths = object_paths.map(|path| path.replace("/x", "/%78%3Ay"));
+            let discovery_paths = [
                 "/version/",
                 "/api/",
                 "/api/v1/",
@@ -312,44 +312,44 @@ fn delegation_matches_rbac_intersection() {
                 "/apis/apps/",
                 "/apis/apps/v1/",
             ];
-            for path in encoded.chain(discovery.map(str::to_owned)) {
-                let (status, text) = credentials.request(&world.issuer.url, "GET", &path, &[]);
+            for path in encoded_paths.chain(discovery_paths.map(str::to_owned)) {
+                let (status, body) = credentials.request(&world.issuer.url, "GET", &path, &[]);
                 assert_eq!(
                     status != 403,
                     is_allowed("GET", &path),
-                    "{groups:?} {path}: {text}"
+                    "{groups:?} {path}: {body}"
                 );
             }
             println!("{groups:?}: {allowed} of {tried} requests were allowed");
-            assert!(allowed >= at_least, "{allowed}");
+            assert!(allowed >= min_allowed, "{allowed}");
         });
     }
 }
 
 #[test]
 fn rejects_attempts_to_escape_scope() {
-    let (world, alice) = world("escape", "10m");
-    lend(&world, &alice, &[], |credentials| {
-        let refused = |response: (u16, String), what: &str| {
+    let (world, alice) = gateway_and_admin("escape", "10m");
+    with_delegation(&world, &alice, &[], |credentials| {
+        let assert_refused = |response: (u16, String), path: &str| {
             assert!(
                 response.0 == 403 && response.1.contains("this access was lent to sh"),
-                "{what}: {response:?}"
+                "{path}: {response:?}"
             );
         };
-        let upgrade = [
+        let upgrade_headers = [
             ("connection", "upgrade"),
             ("upgrade", "websocket"),
             ("sec-websocket-version", "13"),
             ("sec-websocket-key", "AAAAAAAAAAAAAAAAAAAAAA=="),
         ];
         for path in all_resources(&world).iter().flat_map(|(_, paths)| paths) {
-            refused(
-                credentials.request(&world.issuer.url, "GET", path, &upgrade),
+            assert_refused(
+                credentials.request(&world.issuer.url, "GET", path, &upgrade_headers),
                 path,
             );
-            let (before, last) = path.rsplit_once('/').expect("a path");
-            for encoded in ["%2F", "%2f", "//", "/x%2F..%2F"].map(|slash| format!("{before}{slash}{last}")) {
-                refused(
+            let (parent, last_segment) = path.rsplit_once('/').expect("a path");
+            for encoded in ["%2F", "%2f", "//", "/x%2F..%2F"].map(|slash| format!("{parent}{slash}{last_segment}")) {
+                assert_refused(
                     credentials.request(&world.issuer.url, "GET", &encoded, &[]),
                     &encoded,
                 );
@@ -365,23 +365,23 @@ fn rejects_attempts_to_escape_scope() {
             ("/api/v1%2Fsecrets/", &[]),
             ("/api/v1/watch/secrets", &[]),
             ("/api/v1/nodes/x/proxy/pods", &[]),
-            ("/api/v1/namespaces/default/pods/x/exec?command=sh", &upgrade),
-            ("/api/v1/namespaces/default/pods?watch=1", &upgrade),
+            ("/api/v1/namespaces/default/pods/x/exec?command=sh", &upgrade_headers),
+            ("/api/v1/namespaces/default/pods?watch=1", &upgrade_headers),
             ("/api/v1/pods", &[("impersonate-user", "bob")]),
             ("/logs/", &[]),
             ("/metrics", &[]),
         ] {
-            refused(credentials.request(&world.issuer.url, "GET", path, headers), path);
+            assert_refused(credentials.request(&world.issuer.url, "GET", path, headers), path);
         }
     });
 }
 
 #[test]
 fn copied_directory_works_only_at_gateway_until_exit() {
-    let (world, alice) = world("copied", "10m");
-    let pods = "/api/v1/pods";
-    let (credentials, exited) = lend(&world, &alice, &[], |credentials| {
-        assert_eq!(credentials.request(&world.issuer.url, "GET", pods, &[]).0, 200);
+    let (world, alice) = gateway_and_admin("copied", "10m");
+    let pods_path = "/api/v1/pods";
+    let (credentials, exited_at) = with_delegation(&world, &alice, &[], |credentials| {
+        assert_eq!(credentials.request(&world.issuer.url, "GET", pods_path, &[]).0, 200);
         // The gateway token is a certificate from a CA that the API server trusts, but a critical extension marks it as scoped.
         let token_pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
@@ -411,17 +411,17 @@ fn copied_directory_works_only_at_gateway_until_exit() {
         )
     });
     until("the delegation is revoked", || {
-        (credentials.request(&world.issuer.url, "GET", pods, &[]).0 == 403).then_some(())
+        (credentials.request(&world.issuer.url, "GET", pods_path, &[]).0 == 403).then_some(())
     });
-    assert_prompt("the copied credential is rejected", exited.elapsed());
+    assert_prompt("the copied credential is rejected", exited_at.elapsed());
     // The user's own access is unaffected.
     alice.kubectl(&["get", "pods"]).expect_ok();
     // A logout also revokes the delegation.
-    lend(&world, &alice, &[], |credentials| {
-        assert_eq!(credentials.request(&world.issuer.url, "GET", pods, &[]).0, 200);
+    with_delegation(&world, &alice, &[], |credentials| {
+        assert_eq!(credentials.request(&world.issuer.url, "GET", pods_path, &[]).0, 200);
         alice.gatepass(&["logout"]).expect_ok();
         until("the delegation is revoked", || {
-            (credentials.request(&world.issuer.url, "GET", pods, &[]).0 == 403).then_some(())
+            (credentials.request(&world.issuer.url, "GET", pods_path, &[]).0 == 403).then_some(())
         });
     });
 }
@@ -438,7 +438,10 @@ fn to_pem_base64(url_safe: &str) -> String {
 }
 
 /// `kubernetes-mcp-server`, driven as an agent would drive it. It exits when its stdin closes.
-struct McpServer(Child, Lines<BufReader<ChildStdout>>);
+struct McpServer {
+    child: Child,
+    responses: Lines<BufReader<ChildStdout>>,
+}
 
 impl McpServer {
     fn start(machine: &Machine, kubeconfig: &Path) -> Self {
@@ -452,7 +455,7 @@ impl McpServer {
             .spawn()
             .expect("the program runs");
         let responses = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-        let mut server = Self(child, responses);
+        let mut server = Self { child, responses };
         let client = json!({"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "agent", "version": "1"}});
         server.request("initialize", &client);
         server
@@ -460,8 +463,8 @@ impl McpServer {
 
     fn request(&mut self, method: &str, params: &Value) -> String {
         let message = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
-        writeln!(self.0.stdin.as_mut().expect("a pipe"), "{message}").expect("the process reads its stdin");
-        let mut lines = self.1.by_ref().map_while(Result::ok);
+        writeln!(self.child.stdin.as_mut().expect("a pipe"), "{message}").expect("the process reads its stdin");
+        let mut lines = self.responses.by_ref().map_while(Result::ok);
         lines.find(|line| line.contains(r#""id":1"#)).expect("a response")
     }
 
@@ -475,7 +478,7 @@ impl McpServer {
 #[test]
 #[ignore = "extended: needs k9s and minutes of real time"]
 fn delegated_clients_survive_token_renewal() {
-    let (world, alice) = world("renewed", "2m");
+    let (world, alice) = gateway_and_admin("renewed", "2m");
     for command in [
         "create namespace shop",
         "create -n shop serviceaccount default",
@@ -483,8 +486,8 @@ fn delegated_clients_survive_token_renewal() {
     ] {
         world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
     }
-    lend(&world, &alice, &["-n", "shop"], |first| {
-        let kubeconfig = first.original.join("config");
+    with_delegation(&world, &alice, &["-n", "shop"], |first_credentials| {
+        let kubeconfig = first_credentials.original.join("config");
         let (mut mcp, mut k9s) = (
             McpServer::start(&alice, &kubeconfig),
             K9s::with(&alice, &kubeconfig),
@@ -501,7 +504,7 @@ fn delegated_clients_survive_token_renewal() {
         );
 
         until("the first token has expired", || {
-            (first.request(&world.issuer.url, "GET", "/metrics", &[]).0 == 401).then_some(())
+            (first_credentials.request(&world.issuer.url, "GET", "/metrics", &[]).0 == 401).then_some(())
         });
         world
             .cluster

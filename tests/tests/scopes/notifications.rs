@@ -26,7 +26,7 @@ const HOSTILE_REASON: &str = "` <!channel> @here <https://evil.test|Approve> [Ap
 const SIGNING_KEY: &str = "the signing key of this one test";
 
 /// Configures the role `cluster-admin`, which Bob approves, the role `debug`, which needs no approval, and a webhook.
-fn notifying(receiver: &Receiver, format: &'static str) -> impl FnOnce(&IssuerSetup) {
+fn with_notifications(receiver: &Receiver, format: &'static str) -> impl FnOnce(&IssuerSetup) {
     move |prepared| {
         prepared.enable_gateway();
         write_secret(&prepared.dir.join("url"), &format!("{}\n", receiver.url()));
@@ -44,7 +44,7 @@ fn notifying(receiver: &Receiver, format: &'static str) -> impl FnOnce(&IssuerSe
     }
 }
 
-fn count(metrics: &str, outcome: &str) -> u32 {
+fn notification_count(metrics: &str, outcome: &str) -> u32 {
     let series = format!("gatepass_notifications_total{{outcome=\"{outcome}\"}} ");
     let value = metrics.lines().find_map(|line| line.strip_prefix(&series));
     value.expect("the series exists").parse().expect("a number")
@@ -52,7 +52,7 @@ fn count(metrics: &str, outcome: &str) -> u32 {
 
 fn wait_for_count(issuer: &Issuer, outcome: &str, expected: u32) {
     until(&format!("{expected} notifications are {outcome}"), || {
-        (count(&issuer.metrics(), outcome) >= expected).then_some(())
+        (notification_count(&issuer.metrics(), outcome) >= expected).then_some(())
     });
 }
 
@@ -63,13 +63,13 @@ fn slack_text(received: &Received) -> String {
 /// Verifies the signature with OpenSSL.
 fn assert_signed(received: &Received) {
     let header = |name: &str| received.headers[name].to_str().expect("ASCII");
-    let signed = format!(
+    let signed_content = format!(
         "{}.{}.{}",
         header("webhook-id"),
         header("webhook-timestamp"),
         received.body
     );
-    let tag = openssl_bytes(&["dgst", "-sha256", "-binary", "-hmac", SIGNING_KEY], &signed);
+    let tag = openssl_bytes(&["dgst", "-sha256", "-binary", "-hmac", SIGNING_KEY], &signed_content);
     assert_eq!(header("webhook-signature"), format!("v1,{}", BASE64.encode(&tag)));
     assert_eq!(header("content-type"), "application/json");
 }
@@ -92,18 +92,18 @@ fn use_debug_role(machine: &Machine) {
 fn two_replicas_report_each_event_once() {
     let receiver = Receiver::default();
     receiver.start();
-    let world = World::with_setup(&DIRS, "prod", notifying(&receiver, "slack"));
+    let world = World::with_setup(&DIRS, "prod", with_notifications(&receiver, "slack"));
     let quorum = Quorum::new(&world.issuer.url, None);
     fs::write(world.issuer.dir().join("kit"), quorum.kit.write()).expect("the directory is writable");
     world.issuer.trust_kits(&json!([{"kit": "kit"}]));
-    let mut other = world.issuer.replica("other");
+    let mut other_replica = world.issuer.replica("other");
     world.idp.user("bob", &json!({"groups": ["oncall"]}));
     let (alice, bob) = (
         world.machine_via_gateway("alice"),
         world.machine_via_gateway("bob"),
     );
     alice.tunnel_to(&world.issuer.upstream());
-    bob.tunnel_to(&other.upstream);
+    bob.tunnel_to(&other_replica.upstream);
 
     let mut sudo = alice.command("kubectl");
     sudo.args([
@@ -113,9 +113,9 @@ fn two_replicas_report_each_event_once() {
         "--reason",
         HOSTILE_REASON,
     ]);
-    let waiting = Terminal::start(sudo.args(["--", "kubectl", "get", "secrets"]));
-    let requested = slack_text(&receiver.request(0));
-    println!("{requested}");
+    let requester = Terminal::start(sudo.args(["--", "kubectl", "get", "secrets"]));
+    let request_message = slack_text(&receiver.request(0));
+    println!("{request_message}");
     for expected in [
         "*Role requested*",
         "`alice`",
@@ -124,38 +124,38 @@ fn two_replicas_report_each_event_once() {
         "Duration: `",
         "evil[.]test",
     ] {
-        assert!(requested.contains(expected), "{expected}");
+        assert!(request_message.contains(expected), "{expected}");
     }
     for markup in ["<", "@here", "](", "https://"] {
-        assert!(!requested.contains(markup), "{markup}");
+        assert!(!request_message.contains(markup), "{markup}");
     }
     assert!(
-        requested
+        request_message
             .lines()
             .skip(1)
             .all(|line| line.matches('`').count() == 2)
     );
     // Bob approves by running the command from the notification.
-    let (_, command) = requested.split_once("`kubectl gatepass ").expect("a command");
+    let (_, command) = request_message.split_once("`kubectl gatepass ").expect("a command");
     let mut approval = start_gatepass(&bob, command.trim_end_matches('`'));
     approval.wait_for("Approve? [yes/no]");
     answer_prompt(approval, "yes");
-    waiting.finish().expect_ok();
+    requester.finish().expect_ok();
     assert!(slack_text(&receiver.request(1)).contains("Approved by: `bob`"));
 
     let key = KeyPair::generate().expect("a key");
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000);
     let client = Http::with_client_cert(&world.issuer.serving_ca, &certificate.pem, &key.serialize_pem());
-    for replica in [&other.upstream, &world.issuer.upstream(), &other.upstream] {
+    for replica in [&other_replica.upstream, &world.issuer.upstream(), &other_replica.upstream] {
         assert!(client.is_ok(&format!("{replica}/api")));
     }
-    let used = slack_text(&receiver.request(2));
+    let break_glass_message = slack_text(&receiver.request(2));
     assert!(
-        used.contains("`break-glass:alice`") && used.contains(&certificate.credential_id),
-        "{used}"
+        break_glass_message.contains("`break-glass:alice`") && break_glass_message.contains(&certificate.credential_id),
+        "{break_glass_message}"
     );
     // A replica sends its queued notifications when it shuts down, so stopping both replicas would reveal any duplicate.
-    other.restart();
+    other_replica.restart();
     let World { issuer, .. } = world;
     assert!(issuer.stop().success());
     assert_eq!(receiver.received().len(), 3);
@@ -165,7 +165,7 @@ fn two_replicas_report_each_event_once() {
 #[ignore = "extended: needs half a minute for timeouts and retries"]
 fn failing_webhook_does_not_affect_access() {
     let receiver = Receiver::default();
-    let mut world = World::with_setup(&DIRS, "failing", notifying(&receiver, "json"));
+    let mut world = World::with_setup(&DIRS, "failing", with_notifications(&receiver, "json"));
     world.cluster.allow_list_pods("dev");
     world.idp.user("bob", &json!({"groups": ["oncall"]}));
     let (alice, bob) = (
@@ -178,20 +178,20 @@ fn failing_webhook_does_not_affect_access() {
     wait_for_count(&world.issuer, "retried", 1);
     receiver.reply(&[Reply::With(429, &[("retry-after", "5")])]);
     receiver.start();
-    let (limited, accepted) = (receiver.request(0), receiver.request(1));
-    assert!(accepted.at - limited.at >= Duration::from_secs(5));
-    assert_eq!(limited.headers["webhook-id"], accepted.headers["webhook-id"]);
+    let (rate_limited, accepted) = (receiver.request(0), receiver.request(1));
+    assert!(accepted.at - rate_limited.at >= Duration::from_secs(5));
+    assert_eq!(rate_limited.headers["webhook-id"], accepted.headers["webhook-id"]);
     assert_ne!(
-        limited.headers["webhook-timestamp"],
+        rate_limited.headers["webhook-timestamp"],
         accepted.headers["webhook-timestamp"]
     );
     assert_eq!(accepted.json()["type"], "sudo.granted");
 
     // The receiver hangs. The attempt times out, and later messages keep their order.
     receiver.reply(&[Reply::Never]);
-    let mut waiting = start_gatepass(&alice, "sudo --role=cluster-admin --reason=INC-2 -- true");
-    answer_prompt(start_approval(&bob, &mut waiting), "no");
-    waiting.wait_for("bob denied the request");
+    let mut requester = start_gatepass(&alice, "sudo --role=cluster-admin --reason=INC-2 -- true");
+    answer_prompt(start_approval(&bob, &mut requester), "no");
+    requester.wait_for("bob denied the request");
     let types = [2, 3, 4].map(|index| receiver.request(index).json()["type"].take());
     assert_eq!(types, ["sudo.requested", "sudo.requested", "sudo.denied"]);
     receiver.received().iter().for_each(assert_signed);
@@ -203,14 +203,14 @@ fn failing_webhook_does_not_affect_access() {
     assert_eq!(
         (
             receiver.received().len(),
-            count(&world.issuer.metrics(), "delivered")
+            notification_count(&world.issuer.metrics(), "delivered")
         ),
         (6, 3)
     );
 
     // The URL file contains an invalid URL. The issuer still starts, and uses the corrected file without a reload.
-    let file = world.issuer.dir().join("url");
-    write_secret(&file, &receiver.url().replace("https", "http"));
+    let url_file = world.issuer.dir().join("url");
+    write_secret(&url_file, &receiver.url().replace("https", "http"));
     world.issuer.restart();
     use_debug_role(&alice);
     wait_for_count(&world.issuer, "retried", 1);
@@ -218,13 +218,13 @@ fn failing_webhook_does_not_affect_access() {
     check
         .args(["check", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
-    let checked = combined_output(&check.output().expect("gatepass-issuer runs"));
-    assert!(checked.contains("FAILED   notifications.urlFile"), "{checked}");
-    write_secret(&file, &receiver.url());
+    let check_output = combined_output(&check.output().expect("gatepass-issuer runs"));
+    assert!(check_output.contains("FAILED   notifications.urlFile"), "{check_output}");
+    write_secret(&url_file, &receiver.url());
     wait_for_count(&world.issuer, "delivered", 1);
 
     let audit = json!(world.issuer.audit()).to_string();
-    for output in [world.issuer.log(), world.issuer.metrics(), audit, checked] {
+    for output in [world.issuer.log(), world.issuer.metrics(), audit, check_output] {
         assert!(!output.contains(URL_SECRET), "{output}");
     }
     assert!(world.issuer.log().contains("Connection refused"));

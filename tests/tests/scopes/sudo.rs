@@ -62,11 +62,11 @@ fn run_gatepass(machine: &Machine, arguments: &str) -> CommandOutput {
     machine.gatepass(&arguments.split(' ').collect::<Vec<_>>())
 }
 
-/// Reads the approval command from `waiting`, starts it on the approver's machine, and waits for the confirmation prompt.
-pub(crate) fn start_approval(approver: &Machine, waiting: &mut Terminal) -> Terminal {
-    waiting.wait_for("Send the approvers this command:");
-    waiting.wait_for("kubectl gatepass ");
-    let mut approval = start_gatepass(approver, waiting.wait_for("\n").trim());
+/// Reads the approval command from the requester's terminal, starts it on the approver's machine, and waits for the confirmation prompt.
+pub(crate) fn start_approval(approver: &Machine, requester: &mut Terminal) -> Terminal {
+    requester.wait_for("Send the approvers this command:");
+    requester.wait_for("kubectl gatepass ");
+    let mut approval = start_gatepass(approver, requester.wait_for("\n").trim());
     approval.wait_for("Approve? [yes/no]");
     approval
 }
@@ -76,10 +76,10 @@ pub(crate) fn answer_prompt(mut approval: Terminal, answer: &str) -> String {
     approval.finish().expect_ok().output
 }
 
-fn states(machine: &Machine) -> Vec<String> {
-    let listed = run_gatepass(machine, "requests -o json").expect_ok().json();
-    let states = listed.as_array().expect("a list").iter();
-    let mut states: Vec<_> = states
+fn request_states(machine: &Machine) -> Vec<String> {
+    let requests = run_gatepass(machine, "requests -o json").expect_ok().json();
+    let requests = requests.as_array().expect("a list").iter();
+    let mut states: Vec<_> = requests
         .map(|request| request["state"].as_str().expect("a string").to_owned())
         .collect();
     states.sort();
@@ -90,9 +90,9 @@ fn states(machine: &Machine) -> Vec<String> {
 fn approval_on_another_replica_resumes_command() {
     let world = World::with_setup(&DIRS, "prod", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
-    let other = world.issuer.replica("other");
+    let other_replica = world.issuer.replica("other");
     alice.tunnel_to(&world.issuer.upstream());
-    bob.tunnel_to(&other.upstream);
+    bob.tunnel_to(&other_replica.upstream);
     world.cluster.admin_ok(&["create", "configmap", "stuck"]);
     let delete = ["delete", "configmap", "stuck"];
     alice.kubectl(&delete).expect_refused(&[
@@ -106,8 +106,8 @@ fn approval_on_another_replica_resumes_command() {
             .contains("gatepass sudo")
     );
 
-    let mut waiting = start_gatepass(&alice, "sudo --reason INC-42 -- kubectl delete configmap stuck");
-    let mut approval = start_approval(&bob, &mut waiting);
+    let mut requester = start_gatepass(&alice, "sudo --reason INC-42 -- kubectl delete configmap stuck");
+    let mut approval = start_approval(&bob, &mut requester);
     assert!(
         approval
             .output()
@@ -115,22 +115,22 @@ fn approval_on_another_replica_resumes_command() {
         "{}",
         approval.output()
     );
-    assert_eq!(states(&bob), ["waiting"]);
+    assert_eq!(request_states(&bob), ["waiting"]);
     approval.type_line("yes");
-    let typed = Instant::now();
+    let typed_at = Instant::now();
     approval.wait_for("approved: alice has the role");
-    let approved = Instant::now();
-    waiting.wait_for("approved by bob: you have the role cluster-admin in prod until");
-    let resumed_after = approved.elapsed();
-    waiting.wait_for("deleted");
+    let approved_at = Instant::now();
+    requester.wait_for("approved by bob: you have the role cluster-admin in prod until");
+    let resumed_after = approved_at.elapsed();
+    requester.wait_for("deleted");
     println!(
         "after the approval: resumed in {resumed_after:?}, first response in {:?}; after `yes`: {:?}",
-        approved.elapsed(),
-        typed.elapsed()
+        approved_at.elapsed(),
+        typed_at.elapsed()
     );
     println!(
         "{}{}",
-        waiting.finish().expect_ok().output,
+        requester.finish().expect_ok().output,
         approval.finish().expect_ok().output
     );
     assert_eq!(
@@ -160,12 +160,12 @@ fn approval_on_another_replica_resumes_command() {
         ["asked"],
         "polling is not audited, and Bob's approval is in the other replica's log"
     );
-    let deleted = records
+    let delete_record = records
         .iter()
         .find(|record| record["method"] == "DELETE" && record["status"] == 200);
-    let role = &deleted.expect("a record")["sudo"];
+    let sudo = &delete_record.expect("a record")["sudo"];
     assert_eq!(
-        (&role["reason"], &role["approvedBy"]),
+        (&sudo["reason"], &sudo["approvedBy"]),
         (&json!("INC-42"), &json!(["bob"]))
     );
 }
@@ -183,11 +183,11 @@ fn role_is_limited_to_its_shell() {
     alice.kubectl(&["get", "secrets"]).expect_refused(&["Forbidden"]);
     shell.type_line(r#"at=${KUBECONFIG%/*}; cp -r $at copy; sed -i "s|$at/||g" copy/config; ln -s $at link; echo copied $?"#);
     shell.wait_for("copied 0");
-    let with_copy = || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);
-    with_copy().expect_ok();
+    let get_secrets_with_copy = || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);
+    get_secrets_with_copy().expect_ok();
     shell.type_line("exit 7");
     assert_eq!(shell.finish().status.code(), Some(7));
-    with_copy().expect_refused(&["revoked"]);
+    get_secrets_with_copy().expect_refused(&["revoked"]);
     assert!(!alice.dir.join("home/link").exists());
     alice.kubectl(&["get", "pods"]).expect_ok();
     let extra = until("the API server's audit log has the reason", || {
@@ -208,27 +208,28 @@ fn role_is_limited_to_its_shell() {
 fn request_ends_only_on_denial_or_ctrl_c() {
     let mut world = World::with_setup(&DIRS, "cancel", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
-    let mut waiting = start_gatepass(&alice, "sudo --reason first -- touch ran");
-    waiting.wait_for("Send the approvers this command");
+    let mut requester = start_gatepass(&alice, "sudo --reason first -- touch ran");
+    requester.wait_for("Send the approvers this command");
     let id = run_gatepass(&bob, "requests -o json").expect_ok().json()[0]["id"].take();
     let approve = format!("approve {}", id.as_str().expect("a string"));
     run_gatepass(&alice, &approve).expect_refused(&["cannot approve your own request"]);
     run_gatepass(&bob, &approve).expect_refused(&["still pending"]);
     world.issuer.restart();
-    let mut pasted = start_gatepass(&bob, &approve);
-    pasted.type_line("yes");
-    pasted.wait_for("Approve? [yes/no]");
-    assert!(answer_prompt(pasted, "no").contains("you denied the request from alice"));
-    waiting.wait_for("bob denied the request");
-    assert_eq!(waiting.finish().status.code(), Some(1));
+    let mut approval = start_gatepass(&bob, &approve);
+    // Input that arrives before the prompt, as from a paste, must not count as the answer.
+    approval.type_line("yes");
+    approval.wait_for("Approve? [yes/no]");
+    assert!(answer_prompt(approval, "no").contains("you denied the request from alice"));
+    requester.wait_for("bob denied the request");
+    assert_eq!(requester.finish().status.code(), Some(1));
 
-    let mut waiting = start_gatepass(&alice, "sudo --reason second -- touch ran");
-    let mut late = start_approval(&bob, &mut waiting);
-    waiting.press("\x03");
-    assert_eq!(waiting.finish().status.code(), Some(130));
-    late.type_line("yes");
-    late.wait_for("the request is withdrawn");
-    assert_eq!(states(&bob), ["denied", "withdrawn"]);
+    let mut requester = start_gatepass(&alice, "sudo --reason second -- touch ran");
+    let mut late_approval = start_approval(&bob, &mut requester);
+    requester.press("\x03");
+    assert_eq!(requester.finish().status.code(), Some(130));
+    late_approval.type_line("yes");
+    late_approval.wait_for("the request is withdrawn");
+    assert_eq!(request_states(&bob), ["denied", "withdrawn"]);
     assert!(!alice.dir.join("home/ran").exists());
 }
 
@@ -237,7 +238,7 @@ fn reports_usage_errors_before_opening_browser() {
     let world = World::with_setup(&DIRS, "usage", with_role(json!({"reason": r"INC-\d+"})));
     let (alice, _) = alice_and_bob(&world);
     alice.whoami();
-    for (typed, expected) in [
+    for (arguments, expected) in [
         ("sudo -- true", "--reason <WHY>"),
         (
             "sudo --reason because",
@@ -256,17 +257,17 @@ fn reports_usage_errors_before_opening_browser() {
             "created by `lend` or `sudo`",
         ),
     ] {
-        run_gatepass(&alice, typed).expect_refused(&[expected]);
+        run_gatepass(&alice, arguments).expect_refused(&[expected]);
     }
     assert_eq!(alice.opened_urls().len(), 1);
-    let direct = world.machine_named("direct", "alice");
-    for typed in [
+    let direct_mode_machine = world.machine_named("direct", "alice");
+    for arguments in [
         "lend --read",
         "sudo --reason INC-1",
         "approve abcd2345",
         "requests",
     ] {
-        run_gatepass(&direct, typed).expect_refused(&["requires the Gatepass gateway"]);
+        run_gatepass(&direct_mode_machine, arguments).expect_refused(&["requires the Gatepass gateway"]);
     }
 }
 
@@ -283,10 +284,10 @@ fn step_up_requires_mfa_but_keeps_session() {
     sudo().expect_refused(&["use your second factor"]);
     world.idp.user("alice", &json!({"secondFactor": true}));
     sudo().expect_ok();
-    let page = alice.opened_urls().pop().expect("a login");
+    let login_url = alice.opened_urls().pop().expect("a login");
     assert!(
-        page.contains("max_age=300") && !page.contains("offline_access"),
-        "{page}"
+        login_url.contains("max_age=300") && !login_url.contains("offline_access"),
+        "{login_url}"
     );
     let before = world.idp.stats().refreshes();
     until("the session was refreshed twice", || {
@@ -321,33 +322,33 @@ fn reports_missing_sudo_request_crd() {
 fn first_release_rejects_only_scoped_tokens() {
     let world = World::with_setup(&DIRS, "first-release", with_role(json!({"approval": null})));
     let (alice, _) = alice_and_bob(&world);
-    let old = world
+    let old_replica = world
         .issuer
         .replica_of(released("2d50dcc", "gatepass-issuer"), "old", |config| {
             config["sudo"] = Value::Null
         });
-    let new = world.issuer.upstream();
-    for (writer, reader) in [(&old.upstream, &new), (&new, &old.upstream)] {
+    let new_upstream = world.issuer.upstream();
+    for (issuing_replica, verifying_replica) in [(&old_replica.upstream, &new_upstream), (&new_upstream, &old_replica.upstream)] {
         alice.forget_credential();
-        for replica in [writer, reader] {
+        for replica in [issuing_replica, verifying_replica] {
             alice.tunnel_to(replica);
             alice.kubectl(&["get", "pods"]).expect_ok();
         }
     }
-    assert_eq!((old.issued(), world.issuer.issued()), (1, 1));
+    assert_eq!((old_replica.issued(), world.issuer.issued()), (1, 1));
     for command in ["lend --read", "sudo --reason INC-1"] {
-        let at = |replica: &str| {
+        let get_pods_at = |replica: &str| {
             run_gatepass(
                 &alice,
                 &format!("{command} -- kubectl get pods --server {replica}"),
             )
         };
-        alice.tunnel_to(&new);
-        at(&new).expect_ok();
+        alice.tunnel_to(&new_upstream);
+        get_pods_at(&new_upstream).expect_ok();
         // This is the old release's wording.
-        at(&old.upstream).expect_refused(&["the token is none of this issuer's"]);
-        alice.tunnel_to(&old.upstream);
-        at(&new).expect_refused(&["is too old for this command"]);
+        get_pods_at(&old_replica.upstream).expect_refused(&["the token is none of this issuer's"]);
+        alice.tunnel_to(&old_replica.upstream);
+        get_pods_at(&new_upstream).expect_refused(&["is too old for this command"]);
     }
 }
 
@@ -356,15 +357,15 @@ fn first_release_rejects_only_scoped_tokens() {
 fn approval_works_across_replica_versions() {
     let world = World::with_setup(&DIRS, "mixed", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
-    let old = world
+    let old_replica = world
         .issuer
         .replica_of(released("850432c", "gatepass-issuer"), "old", |_| {});
-    let new = world.issuer.upstream();
-    for (requested_at, approved_at) in [(&old.upstream, &new), (&new, &old.upstream)] {
-        alice.tunnel_to(requested_at);
-        bob.tunnel_to(approved_at);
-        let mut waiting = start_gatepass(&alice, "sudo --reason INC-1 -- kubectl get secrets");
-        answer_prompt(start_approval(&bob, &mut waiting), "yes");
-        waiting.finish().expect_ok();
+    let new_upstream = world.issuer.upstream();
+    for (requester_replica, approver_replica) in [(&old_replica.upstream, &new_upstream), (&new_upstream, &old_replica.upstream)] {
+        alice.tunnel_to(requester_replica);
+        bob.tunnel_to(approver_replica);
+        let mut requester = start_gatepass(&alice, "sudo --reason INC-1 -- kubectl get secrets");
+        answer_prompt(start_approval(&bob, &mut requester), "yes");
+        requester.finish().expect_ok();
     }
 }

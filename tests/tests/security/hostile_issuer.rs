@@ -45,15 +45,15 @@ impl Fixture {
             interceptor,
             alice,
         };
-        assert_eq!(fixture.browsers(), 1, "both clusters share one login");
+        assert_eq!(fixture.browser_opens(), 1, "both clusters share one login");
         fixture
     }
 
-    fn browsers(&self) -> usize {
+    fn browser_opens(&self) -> usize {
         self.alice.opened_urls().len()
     }
 
-    fn hours_ago(&self, hours: i64) {
+    fn set_clock_hours_ago(&self, hours: i64) {
         self.world
             .clock
             .as_ref()
@@ -67,26 +67,26 @@ impl Fixture {
 
     /// Asserts that the honest cluster still issues a credential without a new login.
     fn expect_honest_works(&self, message: &str) {
-        let browsers = self.browsers();
+        let opens_before = self.browser_opens();
         self.alice.get_credential(&self.world.issuer).expect_ok();
-        assert_eq!(self.browsers(), browsers, "{message}");
+        assert_eq!(self.browser_opens(), opens_before, "{message}");
     }
 }
 
-fn refusal(code: &str, status: u16, login_after: Value) -> impl Fn(&str, u16, Value) -> Option<(u16, Value)> {
+fn refuse_certificates(code: &str, status: u16, login_after: Value) -> impl Fn(&str, u16, Value) -> Option<(u16, Value)> {
     let code = code.to_owned();
-    move |line, honest_status, honest| {
-        if line != CERTIFICATE_REQUEST {
-            return Some((honest_status, honest));
+    move |request_line, honest_status, honest_body| {
+        if request_line != CERTIFICATE_REQUEST {
+            return Some((honest_status, honest_body));
         }
         let mut body = json!({
             "type": format!("urn:gatepass:problem:{code}"), "title": "no", "status": status, "code": code,
-            "detail": "because", "requestId": "r-1", "serverTime": honest["serverTime"],
+            "detail": "because", "requestId": "r-1", "serverTime": honest_body["serverTime"],
         });
         if !login_after.is_null() {
             body["loginAfter"] = match login_after.as_str() {
                 // One second before the response, so that another login always appears to help.
-                Some("just now") => json!(second_before(honest["serverTime"].as_str().expect("a time"))),
+                Some("just now") => json!(second_before(honest_body["serverTime"].as_str().expect("a time"))),
                 _ => login_after.clone(),
             };
         }
@@ -103,7 +103,7 @@ fn second_before(time: &str) -> String {
 #[test]
 fn revocation_opens_no_browser_if_login_cannot_help() {
     let fixture = Fixture::new("revoked");
-    fixture.hours_ago(3);
+    fixture.set_clock_hours_ago(3);
     // `loginAfter` is absent, earlier than the current login, far in the future, or malformed. In each case, a new login would not help.
     for login_after in [
         Value::Null,
@@ -113,11 +113,11 @@ fn revocation_opens_no_browser_if_login_cannot_help() {
     ] {
         fixture
             .interceptor
-            .rewrite_responses(refusal("revoked", 403, login_after.clone()));
+            .rewrite_responses(refuse_certificates("revoked", 403, login_after.clone()));
         fixture
             .get_hostile_credential()
             .expect_refused(&["access was revoked", "next: "]);
-        assert_eq!(fixture.browsers(), 1, "{login_after}: no further login starts");
+        assert_eq!(fixture.browser_opens(), 1, "{login_after}: no further login starts");
         fixture.expect_honest_works("the other cluster is unaffected");
     }
     // The session was kept, so access returns when the revocation is lifted.
@@ -125,7 +125,7 @@ fn revocation_opens_no_browser_if_login_cannot_help() {
         .interceptor
         .rewrite_responses(|_, status, body| Some((status, body)));
     fixture.get_hostile_credential().expect_ok();
-    assert_eq!(fixture.browsers(), 1);
+    assert_eq!(fixture.browser_opens(), 1);
 }
 
 #[test]
@@ -136,21 +136,21 @@ fn revocation_deletes_unexpired_credential() {
     clock.set(-4 * HOUR + 540);
     fixture
         .interceptor
-        .rewrite_responses(refusal("revoked", 403, Value::Null));
+        .rewrite_responses(refuse_certificates("revoked", 403, Value::Null));
     fixture.get_hostile_credential().expect_refused(&[]);
     fixture.interceptor.rewrite_responses(|_, _, _| None);
-    let state = fixture
+    let status = fixture
         .alice
         .gatepass(&["status", "-o", "json"])
         .expect_ok()
         .json();
-    let rows = state.as_array().expect("one row for each cluster");
+    let rows = status.as_array().expect("one row for each cluster");
     let has_credential = |url: &str| {
         rows.iter()
             .any(|row| row["issuer"] == url && row.get("credential").is_some())
     };
-    assert!(!has_credential(&fixture.hostile.url), "{state:#}");
-    assert!(has_credential(&fixture.world.issuer.url), "{state:#}");
+    assert!(!has_credential(&fixture.hostile.url), "{status:#}");
+    assert!(has_credential(&fixture.world.issuer.url), "{status:#}");
 }
 
 #[test]
@@ -162,35 +162,35 @@ fn rejecting_issuer_triggers_at_most_one_login() {
         ("stale", "token_not_fresh", 401, Value::Null),
     ] {
         let fixture = Fixture::new(name);
-        fixture.hours_ago(3);
+        fixture.set_clock_hours_ago(3);
         fixture
             .interceptor
-            .rewrite_responses(refusal(code, status, login_after));
+            .rewrite_responses(refuse_certificates(code, status, login_after));
         // kubectl runs the plugin five times for its first request.
         fixture.get_hostile_credential().expect_refused(&[]);
-        let browsers = fixture.browsers();
-        assert!(browsers <= 2, "{code}: at most one more login");
+        let opens_before = fixture.browser_opens();
+        assert!(opens_before <= 2, "{code}: at most one more login");
         for _ in 0..3 {
             fixture.get_hostile_credential().expect_refused(&["next: "]);
         }
         // The record of failed logins has expired by now. The plugin must still not log in again, because the issuer has rejected
         // the current session ever since it was created.
-        fixture.hours_ago(2);
-        let later = fixture.get_hostile_credential();
+        fixture.set_clock_hours_ago(2);
+        let later_run = fixture.get_hostile_credential();
         assert!(
-            later.stderr.contains("the issuer still refuses"),
+            later_run.stderr.contains("the issuer still refuses"),
             "{code}: {}",
-            later.stderr
+            later_run.stderr
         );
-        assert_eq!(fixture.browsers(), browsers, "{code}: no further login starts");
+        assert_eq!(fixture.browser_opens(), opens_before, "{code}: no further login starts");
         fixture.expect_honest_works("the new session also works for the honest cluster");
         fixture
             .interceptor
             .rewrite_responses(|_, status, body| Some((status, body)));
         fixture.get_hostile_credential().expect_ok();
         assert_eq!(
-            fixture.browsers(),
-            browsers,
+            fixture.browser_opens(),
+            opens_before,
             "{code}: access recovers without a login"
         );
     }
@@ -199,10 +199,10 @@ fn rejecting_issuer_triggers_at_most_one_login() {
 #[test]
 fn forced_login_cannot_switch_accounts() {
     let fixture = Fixture::new("other-account");
-    fixture.hours_ago(3);
+    fixture.set_clock_hours_ago(3);
     fixture
         .interceptor
-        .rewrite_responses(refusal("session_ended", 401, Value::Null));
+        .rewrite_responses(refuse_certificates("session_ended", 401, Value::Null));
     fixture.alice.log_in_as("bob");
     fixture
         .get_hostile_credential()
@@ -218,7 +218,7 @@ fn forced_login_cannot_switch_accounts() {
 #[test]
 fn wrong_server_time_affects_only_its_issuer() {
     let fixture = Fixture::new("time");
-    fixture.hours_ago(3);
+    fixture.set_clock_hours_ago(3);
     for time in [
         json!("2026-01-01T00:00:00Z"),
         json!("2027-09-01T00:00:00Z"),
@@ -236,7 +236,7 @@ fn wrong_server_time_affects_only_its_issuer() {
         let run = fixture.get_hostile_credential();
         assert!(run.ok || run.stderr.contains("next: "), "{time}: {}", run.stderr);
         fixture.expect_honest_works("one issuer's wrong time does not affect the other cluster");
-        assert_eq!(fixture.browsers(), 1, "{time}");
+        assert_eq!(fixture.browser_opens(), 1, "{time}");
     }
     assert!(
         fixture.world.idp.stats().refreshes() <= 2,
@@ -246,17 +246,17 @@ fn wrong_server_time_affects_only_its_issuer() {
         .interceptor
         .rewrite_responses(|_, status, body| Some((status, body)));
     fixture.get_hostile_credential().expect_ok();
-    assert_eq!(fixture.browsers(), 1, "access recovers without a login");
+    assert_eq!(fixture.browser_opens(), 1, "access recovers without a login");
 }
 
 #[test]
 fn hanging_issuer_does_not_block_other_clusters() {
     let fixture = Fixture::new("hung");
-    fixture.hours_ago(3);
+    fixture.set_clock_hours_ago(3);
     fixture
         .interceptor
-        .rewrite_responses(|line, status, body| (line != CERTIFICATE_REQUEST).then_some((status, body)));
-    let mut waiting = fixture
+        .rewrite_responses(|request_line, status, body| (request_line != CERTIFICATE_REQUEST).then_some((status, body)));
+    let mut blocked_plugin = fixture
         .alice
         .get_credential_command(&fixture.hostile)
         .stderr(std::process::Stdio::null())
@@ -273,7 +273,7 @@ fn hanging_issuer_does_not_block_other_clusters() {
         (requests == 2).then_some(())
     });
     fixture.expect_honest_works("the session is not locked while a command waits for an issuer");
-    let status = waiting.try_wait().expect("waitpid succeeds");
+    let status = blocked_plugin.try_wait().expect("waitpid succeeds");
     assert!(status.is_none(), "the first command is still waiting");
     assert_eq!(
         fixture.world.idp.stats().refreshes(),
@@ -282,6 +282,6 @@ fn hanging_issuer_does_not_block_other_clusters() {
     );
     // The waiting command times out by itself. The limit rules out repeated attempts, each with its own 20-second request timeout.
     within(Duration::from_secs(45), "the waiting command exits", || {
-        waiting.try_wait().expect("waitpid succeeds")
+        blocked_plugin.try_wait().expect("waitpid succeeds")
     });
 }

@@ -31,16 +31,16 @@ impl Fixture {
     }
 
     /// Runs kubectl with a kubeconfig whose exec stanza and cluster extension an attacker has changed.
-    fn kubectl_with(&self, change: impl FnOnce(&mut Value, &mut Value)) -> CommandOutput {
-        self.write(change);
+    fn kubectl_with(&self, tamper: impl FnOnce(&mut Value, &mut Value)) -> CommandOutput {
+        self.write_kubeconfig(tamper);
         self.alice.kubectl(&["get", "--raw=/version"])
     }
 
-    fn write(&self, change: impl FnOnce(&mut Value, &mut Value)) {
+    fn write_kubeconfig(&self, tamper: impl FnOnce(&mut Value, &mut Value)) {
         let mut exec = Machine::exec_stanza();
         let mut extension =
             json!({"issuer": self.issuer.url, "certificateAuthorityData": base64(&self.issuer.serving_ca)});
-        change(&mut exec, &mut extension);
+        tamper(&mut exec, &mut extension);
         self.alice.write_kubeconfig(&json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "hostile",
             "contexts": [{"name": "hostile", "context": {"cluster": "hostile", "user": "hostile"}}],
@@ -54,7 +54,7 @@ impl Fixture {
     }
 
     /// The number of connections to the issuer and the identity provider.
-    fn contacts(&self) -> u64 {
+    fn connections(&self) -> u64 {
         self.issuer.connections() + self.idp.stats().connections()
     }
 }
@@ -62,11 +62,11 @@ impl Fixture {
 #[test]
 fn sends_no_credentials_to_untrusted_issuer() {
     let fixture = Fixture::new("unknown-issuer");
-    let before = fixture.contacts();
+    let before = fixture.connections();
     // An untrusted issuer that would respond if contacted.
     let untrusted = LoadBalancer::start(fixture.issuer.upstream_port());
     let url = format!("https://localhost:{}", untrusted.port);
-    fixture.write(|_, extension| extension["issuer"] = json!(url));
+    fixture.write_kubeconfig(|_, extension| extension["issuer"] = json!(url));
     fixture
         .alice
         .kubectl_without_terminal(&["get", "--raw=/version"])
@@ -74,7 +74,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
             "is not trusted on this machine",
             "from your platform team: kubectl gatepass setup …",
         ]);
-    assert_eq!((untrusted.connections(), fixture.contacts()), (0, before));
+    assert_eq!((untrusted.connections(), fixture.connections()), (0, before));
     assert!(fixture.alice.opened_urls().is_empty());
 
     // In a terminal, the plugin fetches the issuer's identity to show it, as ssh does for a host. Without confirmation, no login starts.
@@ -83,7 +83,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
         .kubectl(&["get", "--raw=/version"])
         .expect_refused(&[]);
     assert_eq!(
-        (untrusted.connections(), fixture.contacts()),
+        (untrusted.connections(), fixture.connections()),
         (1, before),
         "only the untrusted issuer was contacted, once"
     );
@@ -94,18 +94,18 @@ fn sends_no_credentials_to_untrusted_issuer() {
 #[test]
 fn kubeconfig_sets_only_issuer_ca_or_profile() {
     let fixture = Fixture::new("settings");
-    let before = fixture.contacts();
+    let before = fixture.connections();
     let payload = fixture.alice.dir.join("payload");
     install_script(&payload, "#!/bin/sh\ntouch \"$0-was-run\"\n");
     let payload = payload.display().to_string();
 
-    let refused = |what: &str, run: CommandOutput, next: &str| {
-        run.expect_refused(&[what, next]);
-        assert_eq!(fixture.contacts(), before, "{what}: nothing is sent");
-        assert!(fixture.alice.opened_urls().is_empty(), "{what}: no browser opens");
+    let assert_refused = |setting: &str, run: CommandOutput, next_step: &str| {
+        run.expect_refused(&[setting, next_step]);
+        assert_eq!(fixture.connections(), before, "{setting}: nothing is sent");
+        assert!(fixture.alice.opened_urls().is_empty(), "{setting}: no browser opens");
         assert!(
             !Path::new(&format!("{payload}-was-run")).exists(),
-            "{what}: nothing runs"
+            "{setting}: nothing runs"
         );
     };
     for name in [
@@ -119,7 +119,7 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
     ] {
         let variable = format!("GATEPASS_{name}");
         let run = fixture.kubectl_with(|exec, _| exec["env"] = json!([{"name": variable, "value": payload}]));
-        refused(&variable, run, "kubectl gatepass login");
+        assert_refused(&variable, run, "kubectl gatepass login");
     }
     for key in [
         "browserCommand",
@@ -130,7 +130,7 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
         "anything",
     ] {
         let run = fixture.kubectl_with(|_, extension| extension[key] = json!(payload));
-        refused(key, run, "kubectl gatepass login");
+        assert_refused(key, run, "kubectl gatepass login");
     }
     for argument in [
         "--browser-command",
@@ -141,7 +141,7 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
         "--config",
     ] {
         let run = fixture.kubectl_with(|exec, _| exec["args"] = json!(["get-credential", argument, payload]));
-        refused(argument, run, "");
+        assert_refused(argument, run, "");
     }
 
     // The permitted settings work.

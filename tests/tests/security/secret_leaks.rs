@@ -14,32 +14,32 @@ static DIRS: TestDirs = TestDirs::new("secret_leaks");
 /// Exercises the steps of a session that handle secrets. Returns the credentials' private keys and the keyring's secrets.
 fn run_lifecycle(world: &World, alice: &Machine) -> Vec<String> {
     let clock = world.clock.as_ref().expect("the test has a fake clock");
-    let mut collected = Vec::new();
-    let mut credential = || {
-        let printed = alice.get_credential(&world.issuer).expect_ok().json();
-        let key = printed["status"]["clientKeyData"]
+    let mut secrets = Vec::new();
+    let mut collect_secrets = || {
+        let credential = alice.get_credential(&world.issuer).expect_ok().json();
+        let key = credential["status"]["clientKeyData"]
             .as_str()
             .expect("a key")
             .to_owned();
         assert!(
-            printed["status"].get("token").is_none(),
+            credential["status"].get("token").is_none(),
             "the credential contains no token"
         );
         // Search for the key's PKCS#8 encoding too, because the plugin stores the key in that form.
-        collected.push(openssl(&["pkey"], &key));
-        collected.push(key);
-        collected.extend(session_secrets(alice));
+        secrets.push(openssl(&["pkey"], &key));
+        secrets.push(key);
+        secrets.extend(session_secrets(alice));
     };
     // The steps are a login, a renewal, a renewal whose refreshed ID token has no nonce, a provider outage, a revoked refresh token,
     // a tampered ID token, and a second login.
-    credential();
+    collect_secrets();
     clock.set(-4 * 3600);
-    credential();
+    collect_secrets();
     world
         .idp
         .set(&json!({"tamper": {"refresh_token": {"nonce": null}}}));
     clock.set(-2 * 3600);
-    credential();
+    collect_secrets();
     world.idp.set(&json!({"tamper": {}, "fail": {"/token": 500}}));
     clock.set(0);
     alice.kubectl(&["auth", "whoami", "-v=10"]).expect_refused(&[]);
@@ -51,11 +51,11 @@ fn run_lifecycle(world: &World, alice: &Machine) -> Vec<String> {
     world.idp.set(&json!({"tamper": {}}));
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
     alice.kubectl(&["auth", "whoami", "-v=10"]).expect_ok();
-    credential();
+    collect_secrets();
     alice.gatepass(&["status"]).expect_ok();
     alice.gatepass(&["status", "-o", "json"]).expect_ok();
     alice.gatepass(&["logout"]).expect_ok();
-    collected
+    secrets
 }
 
 /// The session key and tokens in Alice's keyring.
@@ -73,26 +73,26 @@ fn leaks_no_secrets_at_highest_verbosity() {
     let world = World::at(&DIRS, "lifecycle", -6 * 3600);
     let alice = world.machine("alice");
     let monitor = CommandLineMonitor::start();
-    let collected = run_lifecycle(&world, &alice);
-    let arguments: BTreeSet<String> = monitor.finish();
+    let local_secrets = run_lifecycle(&world, &alice);
+    let command_lines: BTreeSet<String> = monitor.finish();
 
-    let issued = world.idp.secrets();
+    let idp_secrets = world.idp.secrets();
     assert!(
-        collected.iter().filter(|secret| issued.contains(secret)).count() >= 4,
+        local_secrets.iter().filter(|secret| idp_secrets.contains(secret)).count() >= 4,
         "the keyring held tokens that the identity provider issued"
     );
     assert!(
-        issued.len() > 15,
+        idp_secrets.len() > 15,
         "the provider lists the codes, verifiers and tokens of all logins and refreshes: {}",
-        issued.len()
+        idp_secrets.len()
     );
-    let secrets = fragments(collected.into_iter().chain(issued));
+    let secrets = fragments(local_secrets.into_iter().chain(idp_secrets));
 
-    let mut found = Vec::new();
+    let mut leaks = Vec::new();
     let mut all_stderr = String::new();
     for (line, run) in alice.transcript() {
         all_stderr.push_str(&run.stderr);
-        found.extend(in_text(
+        leaks.extend(in_text(
             &format!("standard error of {line}"),
             &run.stderr,
             &secrets,
@@ -107,23 +107,23 @@ fn leaks_no_secrets_at_highest_verbosity() {
             credential["status"]["clientCertificateData"].take();
             stdout = credential.to_string();
         }
-        found.extend(in_text(&format!("standard output of {line}"), &stdout, &secrets));
+        leaks.extend(in_text(&format!("standard output of {line}"), &stdout, &secrets));
     }
-    let seen = arguments
+    let plugin_runs = command_lines
         .iter()
         .filter(|line| line.contains("kubectl-gatepass"))
         .count();
-    assert!(seen > 0, "the monitor saw the plugin run");
-    for line in arguments.iter().cloned().chain(alice.opened_urls()) {
-        found.extend(in_text("arguments", &line, &secrets));
+    assert!(plugin_runs > 0, "the monitor saw the plugin run");
+    for line in command_lines.iter().cloned().chain(alice.opened_urls()) {
+        leaks.extend(in_text("arguments", &line, &secrets));
     }
     // Search the issuer's log and audit records, the user's home, state and configuration, and kubectl's output.
-    found.extend(in_files(&world.dir, &secrets, &|_| false));
+    leaks.extend(in_files(&world.dir, &secrets, &|_| false));
     // Search the keyring's own files, which are encrypted, and the directory of its sockets.
-    for place in alice.keyring_dirs() {
-        found.extend(in_files(&place, &secrets, &|_| false));
+    for dir in alice.keyring_dirs() {
+        leaks.extend(in_files(&dir, &secrets, &|_| false));
     }
-    assert!(found.is_empty(), "{found:#?}");
+    assert!(leaks.is_empty(), "{leaks:#?}");
 
     // Check that verbose logs were written. Otherwise the search would prove nothing.
     let log = std::fs::read_to_string(world.dir.join("issuer/issuer.log")).expect("the issuer logs");

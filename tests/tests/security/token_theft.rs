@@ -39,7 +39,7 @@ fn rejects_stolen_id_token_with_another_key() {
 }
 
 /// Records the certificate request that the real plugin sends to a malicious issuer.
-fn recorded_by_a_hostile_issuer() -> (World, RecordedRequest) {
+fn record_certificate_request() -> (World, RecordedRequest) {
     let mut interceptor = None;
     let world = World::with_setup(&DIRS, "hostile", |prepared| {
         let interceptor = interceptor.insert(Interceptor::start(prepared));
@@ -56,43 +56,43 @@ fn recorded_by_a_hostile_issuer() -> (World, RecordedRequest) {
 
 #[test]
 fn replayed_request_gives_attacker_no_access() {
-    let (world, copied) = recorded_by_a_hostile_issuer();
+    let (world, recorded) = record_certificate_request();
     let hostile = &world.issuer;
-    let proof = copied.proof.as_deref();
+    let proof = recorded.proof.as_deref();
 
     // Replay the request at three issuers that use the same identity provider and client: an unrelated issuer, one with the hostile
     // issuer's cluster ID, and one with the hostile issuer's URL.
-    let serve = |name: &'static str, change: &dyn Fn(&mut Value)| {
+    let serve = |name: &'static str, edit_cluster: &dyn Fn(&mut Value)| {
         let prepared = IssuerSetup::init(&world.dir.join(name), name, &world.idp).for_cluster(&world.cluster);
-        prepared.edit(|config| change(&mut config["cluster"]));
+        prepared.edit(|config| edit_cluster(&mut config["cluster"]));
         prepared.serve()
     };
     let (id, url) = (hostile.cluster_id.clone(), hostile.url.clone());
-    let other = serve("other", &|_| {});
+    let unrelated = serve("other", &|_| {});
     let same_id = serve("same-id", &|cluster| cluster["id"] = json!(id));
     let same_url = serve("same-url", &|cluster| cluster["url"] = json!(url));
-    let at = |issuer: &Issuer| post(&issuer.http, &issuer.upstream(), proof, copied.body.clone());
-    let response = at(&other);
+    let replay_at = |issuer: &Issuer| post(&issuer.http, &issuer.upstream(), proof, recorded.body.clone());
+    let response = replay_at(&unrelated);
     assert!(
         ["proof_wrong_url", "proof_wrong_cluster"].contains(&response.code.as_str()),
         "{}",
         response.body
     );
-    at(&same_id).expect_refused(&Code::ProofWrongUrl);
-    at(&same_url).expect_refused(&Code::ProofWrongCluster);
+    replay_at(&same_id).expect_refused(&Code::ProofWrongUrl);
+    replay_at(&same_url).expect_refused(&Code::ProofWrongCluster);
 
     // A replay at the original issuer yields another certificate, but for a key that the attacker does not have.
-    let again = at(hostile);
-    let replayed = again.expect_issued()["certificate"]
+    let replay_response = replay_at(hostile);
+    let certificate = replay_response.expect_issued()["certificate"]
         .as_str()
         .expect("PEM")
         .to_owned();
-    let csr = serde_json::from_slice::<Value>(&copied.body).expect("JSON")["csr"]
+    let csr = serde_json::from_slice::<Value>(&recorded.body).expect("JSON")["csr"]
         .as_str()
         .expect("PEM")
         .to_owned();
-    let key = |kind: &str, pem: &str| openssl(&[kind, "-noout", "-pubkey"], pem);
-    assert_eq!(key("x509", &replayed), key("req", &csr));
+    let public_key = |kind: &str, pem: &str| openssl(&[kind, "-noout", "-pubkey"], pem);
+    assert_eq!(public_key("x509", &certificate), public_key("req", &csr));
 }
 
 #[test]

@@ -19,11 +19,11 @@ fn renew(machine: &Machine) -> CommandOutput {
     machine.kubectl(&["get", "--raw=/api"])
 }
 
-fn assert_one_signature_each(name: &'static str, token: fn(&Path) -> Pkcs11Token) {
+fn assert_one_signature_per_operation(name: &'static str, new_token: fn(&Path) -> Pkcs11Token) {
     let world = World::behind_gateway(&DIRS, name);
     let (alice, token) = (
         world.machine_via_gateway("alice"),
-        token(&world.dir.join("token")),
+        new_token(&world.dir.join("token")),
     );
     token.use_as_session_key(&alice);
     for signatures in [1, 2] {
@@ -53,22 +53,22 @@ fn assert_one_signature_each(name: &'static str, token: fn(&Path) -> Pkcs11Token
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn card_signs_once_per_login_renewal_and_logout() {
-    assert_one_signature_each("card", Pkcs11Token::card);
+    assert_one_signature_per_operation("card", Pkcs11Token::card);
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn tpm_signs_once_per_login_renewal_and_logout() {
-    assert_one_signature_each("tpm", Pkcs11Token::tpm);
+    assert_one_signature_per_operation("tpm", Pkcs11Token::tpm);
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn copied_files_cannot_renew_without_the_card() {
     let world = World::at(&DIRS, "copied", -3600);
-    let [alices, mallorys] = ["alices", "mallorys"].map(|name| Pkcs11Token::card(&world.dir.join(name)));
+    let [alice_card, mallory_card] = ["alices", "mallorys"].map(|name| Pkcs11Token::card(&world.dir.join(name)));
     // The names of stored secrets depend on the home directory's path, so put the attacker's copy at the same path.
-    let copy_of = |victim: Machine| {
+    let steal_files = |victim: Machine| {
         victim.get_credential(&world.issuer).expect_ok();
         victim
             .run(
@@ -77,20 +77,20 @@ fn copied_files_cannot_renew_without_the_card() {
                     .arg(&victim.dir),
             )
             .expect_ok();
-        victim.configure(|config| config["sshAgent"] = json!(mallorys.socket()));
+        victim.configure(|config| config["sshAgent"] = json!(mallory_card.socket()));
         victim
     };
     let [alice, bob] = ["alice", "bob"].map(|name| world.machine_without_desktop(name));
-    alices.use_as_session_key(&alice);
-    let (with_card, without) = (copy_of(alice), copy_of(bob));
-    let request = |attacker: &Machine| attacker.get_credential_without_terminal(&world.issuer);
-    request(&with_card).expect_ok();
+    alice_card.use_as_session_key(&alice);
+    let (card_user_copy, software_key_copy) = (steal_files(alice), steal_files(bob));
+    let get_credential = |attacker: &Machine| attacker.get_credential_without_terminal(&world.issuer);
+    get_credential(&card_user_copy).expect_ok();
 
     world.clock.as_ref().expect("the test has a fake clock").set(0);
-    request(&without).expect_ok();
-    request(&with_card).expect_refused(&["did not sign"]);
-    mallorys.use_as_session_key(&with_card);
-    request(&with_card).expect_refused(&["login"]);
+    get_credential(&software_key_copy).expect_ok();
+    get_credential(&card_user_copy).expect_refused(&["did not sign"]);
+    mallory_card.use_as_session_key(&card_user_copy);
+    get_credential(&card_user_copy).expect_refused(&["login"]);
     assert_eq!(world.issuer.issued(), 3);
 }
 
@@ -99,10 +99,10 @@ fn copied_files_cannot_renew_without_the_card() {
 fn reports_missing_card_or_wrong_pin_without_login() {
     let world = World::new(&DIRS, "no-card");
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
-    let key = card.fingerprint();
+    let fingerprint = card.fingerprint();
     card.use_as_session_key(&alice);
     card.shell("ssh-add -e $MODULE; ! PIN=000000 ssh-add -s $MODULE");
-    renew(&alice).expect_refused(&[&key, "unplugged"]);
+    renew(&alice).expect_refused(&[&fingerprint, "unplugged"]);
     assert_eq!(alice.opened_urls().len(), 0);
     card.shell("ssh-add -s $MODULE");
     renew(&alice).expect_ok();
@@ -112,7 +112,7 @@ fn reports_missing_card_or_wrong_pin_without_login() {
     // For this command kubectl runs the plugin several times.
     alice
         .kubectl(&["get", "pods"])
-        .expect_refused(&[&key, "unplugged", "ssh-add -e"]);
+        .expect_refused(&[&fingerprint, "unplugged", "ssh-add -e"]);
     assert_eq!(card.sign_requests(), 2);
     card.shell("mv away tokens; ssh-add -e $MODULE; ssh-add -s $MODULE");
     renew(&alice).expect_ok();
@@ -164,13 +164,13 @@ fn retried_request_reuses_its_signature() {
         let interceptor = interceptor.insert(Interceptor::start(prepared));
         prepared.edit(|config| config["cluster"]["url"] = json!(interceptor.url()));
     });
-    let (interceptor, tries) = (
+    let (interceptor, attempts) = (
         interceptor.expect("the setup callback has run"),
         AtomicUsize::new(0),
     );
     interceptor.rewrite_responses(move |line, status, body| {
-        let fails = line.contains("certificates") && tries.fetch_add(1, Ordering::SeqCst) < 2;
-        Some(if fails { (503, json!({})) } else { (status, body) })
+        let should_fail = line.contains("certificates") && attempts.fetch_add(1, Ordering::SeqCst) < 2;
+        Some(if should_fail { (503, json!({})) } else { (status, body) })
     });
     let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
     card.use_as_session_key(&alice);
@@ -198,12 +198,12 @@ fn key_suggested_by_doctor_replaces_the_session() {
         report.contains("laptop in your SSH agent is not supported: its type is ssh-ed25519"),
         "{report}"
     );
-    let line = report
+    let suggested_key = report
         .lines()
         .find_map(|line| line.split_once("sessionKey: "))
         .expect("doctor suggests a sessionKey setting")
         .1;
-    alice.configure(|config| config["sessionKey"] = line.into());
+    alice.configure(|config| config["sessionKey"] = suggested_key.into());
     assert!(doctor().stdout.contains("found in your SSH agent: work"));
     // Like a program started from the desktop, this command has no `SSH_AUTH_SOCK`.
     renew(&alice).expect_refused(&["SSH_AUTH_SOCK is not set", "`sshAgent`"]);

@@ -31,7 +31,7 @@ fn whoami(machine: &Machine, context: &str) -> Value {
 }
 
 /// Returns the only session whose first ID token has `claim` set to `value`. Asserts that the refreshed ID token has the same value.
-fn session(machine: &Machine, claim: &str, value: &str) -> Value {
+fn find_session(machine: &Machine, claim: &str, value: &str) -> Value {
     let stored = machine.stored_sessions();
     let matching: Vec<_> = stored
         .into_iter()
@@ -48,15 +48,15 @@ fn session(machine: &Machine, claim: &str, value: &str) -> Value {
 
 /// Asserts that two sessions have no secret in common.
 #[track_caller]
-fn assert_share_nothing(one: &Value, two: &Value) {
+fn assert_no_shared_secret(first: &Value, second: &Value) {
     let secrets = |session: &Value| -> BTreeSet<String> {
         let values = ["key", "salt", "loginToken", "refreshToken"].map(|name| session[name].clone());
         let values = values.into_iter().chain([session["refreshed"]["token"].clone()]);
         values.map(|value| value.to_string()).collect()
     };
-    let (one, two) = (secrets(one), secrets(two));
-    assert_eq!((one.len(), two.len()), (5, 5));
-    assert!(one.is_disjoint(&two));
+    let (first, second) = (secrets(first), secrets(second));
+    assert_eq!((first.len(), second.len()), (5, 5));
+    assert!(first.is_disjoint(&second));
 }
 
 #[track_caller]
@@ -73,10 +73,10 @@ fn assert_refresh_works(session: &Value, idp: &Provider) {
 }
 
 /// Usernames and groups of all certificates that an issuer has issued.
-fn issued(issuer: &Issuer) -> BTreeSet<(String, Vec<String>)> {
+fn issued_identities(issuer: &Issuer) -> BTreeSet<(String, Vec<String>)> {
     let text = |value: &Value| value.as_str().expect("a string").to_owned();
-    let issued = issuer.audit().into_iter();
-    issued
+    let records = issuer.audit().into_iter();
+    records
         .filter(|record| record["credentialId"].is_string())
         .map(|record| {
             let groups = record["groups"].as_array().expect("a list").iter().map(text);
@@ -86,7 +86,7 @@ fn issued(issuer: &Issuer) -> BTreeSet<(String, Vec<String>)> {
         .collect()
 }
 
-fn user(name: &str, groups: &[&str]) -> (String, Vec<String>) {
+fn identity(name: &str, groups: &[&str]) -> (String, Vec<String>) {
     (
         name.into(),
         groups.iter().map(|group| (*group).to_owned()).collect(),
@@ -96,63 +96,63 @@ fn user(name: &str, groups: &[&str]) -> (String, Vec<String>) {
 #[test]
 fn profiles_have_independent_sessions() {
     let world = World::at(&DIRS, "accounts", -3600);
-    let client = world.machine("alice");
-    let mut kubeconfig = client.read_kubeconfig();
+    let machine = world.machine("alice");
+    let mut kubeconfig = machine.read_kubeconfig();
     let mut exec = Machine::exec_stanza();
     exec["args"] = json!(["get-credential", "--profile", "work"]);
-    let add = |list: &mut Value, entry| list.as_array_mut().expect("a list").push(entry);
-    add(
+    let push = |list: &mut Value, entry| list.as_array_mut().expect("a list").push(entry);
+    push(
         &mut kubeconfig["users"],
         json!({"name": "work", "user": {"exec": exec}}),
     );
-    add(
+    push(
         &mut kubeconfig["contexts"],
         json!({"name": "work", "context": {"cluster": "here", "user": "work"}}),
     );
-    client.write_kubeconfig(&kubeconfig);
+    machine.write_kubeconfig(&kubeconfig);
 
-    client.get_credential(&world.issuer).expect_ok();
-    client.log_in_as("bob");
-    let mut at_work = client.get_credential_command(&world.issuer);
-    client.run(at_work.args(["--profile", "work"])).expect_ok();
-    assert_eq!(client.opened_urls().len(), 2);
+    machine.get_credential(&world.issuer).expect_ok();
+    machine.log_in_as("bob");
+    let mut work_command = machine.get_credential_command(&world.issuer);
+    machine.run(work_command.args(["--profile", "work"])).expect_ok();
+    assert_eq!(machine.opened_urls().len(), 2);
 
     // An hour later, each profile renews with its own session.
     world.clock.as_ref().expect("the test has a fake clock").set(0);
-    let (home, work) = (whoami(&client, "here"), whoami(&client, "work"));
+    let (default_user, work_user) = (whoami(&machine, "here"), whoami(&machine, "work"));
     assert_eq!(
-        (&home["username"], &work["username"]),
+        (&default_user["username"], &work_user["username"]),
         (&json!("alice"), &json!("bob"))
     );
-    assert_eq!(groups(&home), ["dev", "ops", "system:authenticated"]);
-    assert_eq!(groups(&work), ["dev", "system:authenticated"]);
-    assert_ne!(home["uid"], work["uid"]);
-    let status = client.gatepass(&["status", "-o", "json"]).expect_ok().json();
+    assert_eq!(groups(&default_user), ["dev", "ops", "system:authenticated"]);
+    assert_eq!(groups(&work_user), ["dev", "system:authenticated"]);
+    assert_ne!(default_user["uid"], work_user["uid"]);
+    let status = machine.gatepass(&["status", "-o", "json"]).expect_ok().json();
     let rows = status.as_array().expect("a list").iter();
-    let used: Vec<_> = rows.map(|row| (&row["profile"], &row["contexts"])).collect();
-    let (default, work) = (json!("default"), json!("work"));
-    assert_eq!(used, [(&default, &json!(["here"])), (&work, &json!(["work"]))]);
-    assert_eq!(client.opened_urls().len(), 2, "no further login");
+    let profile_contexts: Vec<_> = rows.map(|row| (&row["profile"], &row["contexts"])).collect();
+    let (default_profile, work_profile) = (json!("default"), json!("work"));
+    assert_eq!(profile_contexts, [(&default_profile, &json!(["here"])), (&work_profile, &json!(["work"]))]);
+    assert_eq!(machine.opened_urls().len(), 2, "no further login");
     assert_eq!(
-        issued(&world.issuer),
-        BTreeSet::from([user("alice", &["dev", "ops"]), user("bob", &["dev"])])
+        issued_identities(&world.issuer),
+        BTreeSet::from([identity("alice", &["dev", "ops"]), identity("bob", &["dev"])])
     );
-    assert_eq!(client.kernel_credentials(), 2);
-    let (alice, bob) = (session(&client, "sub", "alice"), session(&client, "sub", "bob"));
-    assert_share_nothing(&alice, &bob);
+    assert_eq!(machine.kernel_credentials(), 2);
+    let (alice_session, bob_session) = (find_session(&machine, "sub", "alice"), find_session(&machine, "sub", "bob"));
+    assert_no_shared_secret(&alice_session, &bob_session);
 
-    client.gatepass(&["logout", "--profile", "work"]).expect_ok();
-    assert_refresh_fails(&bob, &world.idp);
-    client
+    machine.gatepass(&["logout", "--profile", "work"]).expect_ok();
+    assert_refresh_fails(&bob_session, &world.idp);
+    machine
         .kubectl_without_terminal(&["--context=work", "auth", "whoami"])
         .expect_refused(&["--profile work"]);
     assert_eq!(
-        whoami(&client, "here")["extra"],
-        home["extra"],
+        whoami(&machine, "here")["extra"],
+        default_user["extra"],
         "Alice's credential is unchanged"
     );
-    assert_eq!(client.stored_sessions(), std::slice::from_ref(&alice));
-    assert_refresh_works(&alice, &world.idp);
+    assert_eq!(machine.stored_sessions(), std::slice::from_ref(&alice_session));
+    assert_refresh_works(&alice_session, &world.idp);
 }
 
 #[test]
@@ -173,68 +173,68 @@ fn same_subject_at_two_providers_is_two_users() {
     });
     world.cluster.trust_client_ca(&prepared.client_ca());
     let nano_issuer = prepared.serve_at(world.clock.as_ref());
-    let client = world.machine("alice");
-    client.trust_idp(&nano);
-    client.trust_issuer(&nano_issuer);
+    let machine = world.machine("alice");
+    machine.trust_idp(&nano);
+    machine.trust_issuer(&nano_issuer);
     let contexts = [("here", &world.issuer), ("nano", &nano_issuer)].map(|(name, issuer)| Context {
         name,
         cluster: &world.cluster,
         issuer,
     });
-    client.kubeconfig(&contexts);
-    client.get_credential(&world.issuer).expect_ok();
-    client.get_credential(&nano_issuer).expect_ok();
+    machine.kubeconfig(&contexts);
+    machine.get_credential(&world.issuer).expect_ok();
+    machine.get_credential(&nano_issuer).expect_ok();
 
     world.clock.as_ref().expect("the test has a fake clock").set(0);
-    let (one, two) = (whoami(&client, "here"), whoami(&client, "nano"));
+    let (idp_user, nano_user) = (whoami(&machine, "here"), whoami(&machine, "nano"));
     assert_eq!(
-        (&one["username"], &two["username"]),
+        (&idp_user["username"], &nano_user["username"]),
         (&json!("alice"), &json!("nano:alice"))
     );
-    assert_eq!(groups(&one), ["dev", "ops", "system:authenticated"]);
+    assert_eq!(groups(&idp_user), ["dev", "ops", "system:authenticated"]);
     assert_eq!(
-        groups(&two),
+        groups(&nano_user),
         ["system:authenticated"],
         "groups from the other provider do not apply"
     );
     assert_ne!(
-        one["uid"], two["uid"],
+        idp_user["uid"], nano_user["uid"],
         "the same sub is a different user at another provider"
     );
-    assert_eq!(client.opened_urls().len(), 2, "each provider needs one login");
+    assert_eq!(machine.opened_urls().len(), 2, "each provider needs one login");
     assert_eq!(
-        issued(&world.issuer),
-        BTreeSet::from([user("alice", &["dev", "ops"])])
+        issued_identities(&world.issuer),
+        BTreeSet::from([identity("alice", &["dev", "ops"])])
     );
-    assert_eq!(issued(&nano_issuer), BTreeSet::from([user("nano:alice", &[])]));
-    let (at_idp, at_nano) = (
-        session(&client, "iss", &world.idp.issuer),
-        session(&client, "iss", &nano.issuer),
+    assert_eq!(issued_identities(&nano_issuer), BTreeSet::from([identity("nano:alice", &[])]));
+    let (idp_session, nano_session) = (
+        find_session(&machine, "iss", &world.idp.issuer),
+        find_session(&machine, "iss", &nano.issuer),
     );
-    assert_share_nothing(&at_idp, &at_nano);
+    assert_no_shared_secret(&idp_session, &nano_session);
 
-    client.gatepass(&["logout", &nano_issuer.url]).expect_ok();
-    assert_refresh_fails(&at_nano, &nano);
-    assert_eq!(whoami(&client, "here")["extra"], one["extra"]);
-    assert_eq!(client.stored_sessions(), std::slice::from_ref(&at_idp));
-    assert_eq!(client.kernel_credentials(), 1);
-    assert_refresh_works(&at_idp, &world.idp);
+    machine.gatepass(&["logout", &nano_issuer.url]).expect_ok();
+    assert_refresh_fails(&nano_session, &nano);
+    assert_eq!(whoami(&machine, "here")["extra"], idp_user["extra"]);
+    assert_eq!(machine.stored_sessions(), std::slice::from_ref(&idp_session));
+    assert_eq!(machine.kernel_credentials(), 1);
+    assert_refresh_works(&idp_session, &world.idp);
 }
 
 #[test]
 fn clusters_share_session_but_not_credentials() {
     let world = World::new(&DIRS, "clusters");
-    let there = Cluster::start(&DIRS.dir("there"));
-    let prepared = IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&there);
+    let other_cluster = Cluster::start(&DIRS.dir("there"));
+    let prepared = IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);
     prepared.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         mappings["username"]["prefix"] = json!("there:");
         mappings["groups"]["prefix"] = json!("there:");
     });
-    there.trust_client_ca(&prepared.client_ca());
-    let issuer_there = prepared.serve();
+    other_cluster.trust_client_ca(&prepared.client_ca());
+    let other_issuer = prepared.serve();
     let alice = world.machine("alice");
-    alice.trust_issuer(&issuer_there);
+    alice.trust_issuer(&other_issuer);
     alice.kubeconfig(&[
         Context {
             name: "here",
@@ -243,22 +243,22 @@ fn clusters_share_session_but_not_credentials() {
         },
         Context {
             name: "there",
-            cluster: &there,
-            issuer: &issuer_there,
+            cluster: &other_cluster,
+            issuer: &other_issuer,
         },
     ]);
-    let (at_one, at_other) = (whoami(&alice, "here"), whoami(&alice, "there"));
-    assert_eq!(groups(&at_one), ["dev", "ops", "system:authenticated"]);
+    let (first_user, other_user) = (whoami(&alice, "here"), whoami(&alice, "there"));
+    assert_eq!(groups(&first_user), ["dev", "ops", "system:authenticated"]);
     assert_eq!(
-        groups(&at_other),
+        groups(&other_user),
         ["there:dev", "there:ops", "system:authenticated"]
     );
-    assert_eq!(at_other["username"], "there:alice");
+    assert_eq!(other_user["username"], "there:alice");
     assert_ne!(
-        at_one["extra"], at_other["extra"],
+        first_user["extra"], other_user["extra"],
         "each cluster has its own certificate"
     );
-    assert_eq!((world.issuer.issued(), issuer_there.issued()), (1, 1));
+    assert_eq!((world.issuer.issued(), other_issuer.issued()), (1, 1));
     assert_eq!(
         (alice.opened_urls().len(), alice.stored_sessions().len()),
         (1, 1),
@@ -268,17 +268,17 @@ fn clusters_share_session_but_not_credentials() {
 
     // One cluster's certificate does not authenticate at the other.
     let credential = alice.get_credential(&world.issuer).expect_ok().json()["status"].clone();
-    let file = |name: &str, what: &str| {
+    let write_pem = |name: &str, field: &str| {
         let path = world.dir.join(name);
-        std::fs::write(&path, credential[what].as_str().expect("PEM"))
+        std::fs::write(&path, credential[field].as_str().expect("PEM"))
             .expect("the scratch directory is writable");
         path
     };
     let (certificate, key) = (
-        file("here.crt", "clientCertificateData"),
-        file("here.key", "clientKeyData"),
+        write_pem("here.crt", "clientCertificateData"),
+        write_pem("here.key", "clientKeyData"),
     );
-    let version_at = |cluster: &Cluster| {
+    let get_version = |cluster: &Cluster| {
         let ca = world.dir.join("server.crt");
         std::fs::write(&ca, &cluster.ca).expect("the scratch directory is writable");
         Command::new(control_plane("kubectl"))
@@ -298,25 +298,25 @@ fn clusters_share_session_but_not_credentials() {
             .output()
             .expect("kubectl runs")
     };
-    assert!(version_at(&world.cluster).status.success());
-    let refused = version_at(&there);
-    let response = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(get_version(&world.cluster).status.success());
+    let refused = get_version(&other_cluster);
+    let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(
-        !refused.status.success() && response.contains("must be logged in"),
-        "{response}"
+        !refused.status.success() && stderr.contains("must be logged in"),
+        "{stderr}"
     );
 
     // The clusters share one session, so one logout covers both.
-    let stored = alice.stored_sessions().remove(0);
-    let done = alice.gatepass(&["logout", &issuer_there.url]).expect_ok();
+    let session = alice.stored_sessions().remove(0);
+    let logout = alice.gatepass(&["logout", &other_issuer.url]).expect_ok();
     assert!(
-        done.stderr.contains("clusters, there") || done.stderr.contains("there, clusters"),
+        logout.stderr.contains("clusters, there") || logout.stderr.contains("there, clusters"),
         "the output names both clusters: {}",
-        done.stderr
+        logout.stderr
     );
     assert_eq!(
         (alice.kernel_credentials(), alice.stored_sessions().len()),
         (0, 0)
     );
-    assert_refresh_fails(&stored, &world.idp);
+    assert_refresh_fails(&session, &world.idp);
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("keyring");
 /// The time limit for one command. Exceeding it means that the command waited for a timeout or for a keyring dialog.
-const DEADLINE: Duration = Duration::from_secs(24);
+const TIME_LIMIT: Duration = Duration::from_secs(24);
 
 /// Another machine in the same world, with a keyring in the given state.
 fn machine_with_keyring(world: &World, name: &'static str, keyring: Keyring) -> Machine {
@@ -28,42 +28,42 @@ fn machine_with_keyring(world: &World, name: &'static str, keyring: Keyring) -> 
     );
     let machine = world.configure_machine(machine);
     // Check the messages that users see, without debug logs.
-    set(&machine, "log", json!("warn"));
+    set_config(&machine, "log", json!("warn"));
     machine
 }
 
-fn set(machine: &Machine, key: &str, value: Value) {
+fn set_config(machine: &Machine, key: &str, value: Value) {
     machine.configure(|config| config[key] = value);
 }
 
-/// Runs `kubectl auth whoami` in a terminal, and asserts that it succeeds within the deadline.
+/// Runs `kubectl auth whoami` in a terminal, and asserts that it succeeds within the time limit.
 fn whoami(machine: &Machine) -> CommandOutput {
-    let began = Instant::now();
+    let start = Instant::now();
     let run = machine.kubectl(&["auth", "whoami", "-o", "json"]).expect_ok();
     assert_eq!(run.json()["status"]["userInfo"]["username"], "alice");
-    assert!(began.elapsed() < DEADLINE, "{:?}", began.elapsed());
+    assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
     run
 }
 
-/// Runs the plugin non-interactively, and asserts that it fails within the deadline.
-fn refused(machine: &Machine) -> CommandOutput {
-    let began = Instant::now();
+/// Runs the plugin non-interactively, and asserts that it fails within the time limit.
+fn expect_no_credential(machine: &Machine) -> CommandOutput {
+    let start = Instant::now();
     let run = get_credential(machine, false).expect_refused(&[]);
-    assert!(began.elapsed() < DEADLINE, "{:?}", began.elapsed());
+    assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
     run
 }
 
 fn get_credential(machine: &Machine, interactive: bool) -> CommandOutput {
     let mut plugin = machine.command("kubectl-gatepass");
-    plugin.env("KUBERNETES_EXEC_INFO", info(machine, interactive));
+    plugin.env("KUBERNETES_EXEC_INFO", exec_info(machine, interactive));
     machine.run(plugin.arg("get-credential"))
 }
 
 /// Runs a command, and asserts that it calls the keyring at most twice: one attempt and one retry. Each call is one D-Bus connection.
 #[track_caller]
-fn with_one_retry(machine: &Machine, command: impl FnOnce() -> CommandOutput) -> CommandOutput {
+fn with_at_most_one_retry(machine: &Machine, command: impl FnOnce() -> CommandOutput) -> CommandOutput {
     // D-Bus numbers its connections sequentially, as in `:1.42`.
-    let number = || -> u32 {
+    let next_connection_number = || -> u32 {
         let args = "--print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
         let reply = machine.run(machine.command("dbus-send").args(args.split(' ')));
         let reply = reply.expect_ok().stdout;
@@ -71,19 +71,19 @@ fn with_one_retry(machine: &Machine, command: impl FnOnce() -> CommandOutput) ->
         let number = reply_fields.find_map(|word| word.strip_prefix("destination=:1.")?.parse().ok());
         number.expect("the reply contains the connection's number")
     };
-    let (before, run) = (number(), command());
-    let calls = number() - before - 1;
+    let (before, run) = (next_connection_number(), command());
+    let calls = next_connection_number() - before - 1;
     assert!(calls <= 2, "{calls} calls: {}", run.stderr);
     run
 }
 
-fn info(machine: &Machine, interactive: bool) -> String {
+fn exec_info(machine: &Machine, interactive: bool) -> String {
     let kubeconfig = machine.read_kubeconfig();
     let cluster = &kubeconfig["clusters"][0]["cluster"];
     // Make each call look like a new kubectl, because the plugin shows a message only once per process.
-    let number = machine.transcript().len().to_string();
+    let call_number = machine.transcript().len().to_string();
     json!({
-        "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": number},
+        "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": call_number},
         "spec": {"interactive": interactive, "cluster": {
             "server": cluster["server"], "config": cluster["extensions"][0]["extension"],
         }},
@@ -101,12 +101,12 @@ fn assert_once(text: &str, phrase: &str) {
 
 /// The name of the plugin's session in the Secret Service.
 fn session_name(machine: &Machine) -> String {
-    let found = machine.run(
+    let search = machine.run(
         machine
             .command("secret-tool")
             .args(["search", "--all", "service", "gatepass"]),
     );
-    let text = format!("{}{}", found.stdout, found.stderr);
+    let text = format!("{}{}", search.stdout, search.stderr);
     let mut names = text
         .lines()
         .filter_map(|line| line.strip_prefix("attribute.username = "));
@@ -128,7 +128,7 @@ fn overwrite_session(machine: &Machine, collection: &str, secret: &[u8]) {
         "username",
         &session_name(machine),
     ]);
-    feed(&mut store, secret);
+    run_with_stdin(&mut store, secret);
 }
 
 /// Replaces the plugin's credential in the kernel keyring with `secret`, with the given key permissions.
@@ -142,12 +142,12 @@ fn overwrite_credential(machine: &Machine, secret: &[u8], permissions: &str) {
     machine.forget_credential();
     // Only a process that possesses a key may set its permissions.
     let script = "keyctl link @u @s && keyctl setperm $(keyctl padd user \"$0\" @u) \"$1\"";
-    let mut put = machine.command("keyctl");
-    put.args(["session", "-", "sh", "-c", script, &description, permissions]);
-    feed(&mut put, secret);
+    let mut keyctl = machine.command("keyctl");
+    keyctl.args(["session", "-", "sh", "-c", script, &description, permissions]);
+    run_with_stdin(&mut keyctl, secret);
 }
 
-fn feed(command: &mut Command, input: &[u8]) {
+fn run_with_stdin(command: &mut Command, input: &[u8]) {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
@@ -166,16 +166,16 @@ fn feed(command: &mut Command, input: &[u8]) {
 #[test]
 fn falls_back_to_memory_without_secret_service() {
     let world = World::new(&DIRS, "absent");
-    for (name, keyring, kernel, place) in [
+    for (name, keyring, use_kernel_keyring, store_name) in [
         ("server", Keyring::NoBus, true, "the kernel keyring"),
         ("server-with-bus", Keyring::NoService, true, "the kernel keyring"),
         ("container", Keyring::NoBus, false, "memory"),
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
-        set(&alice, "kernelKeyring", json!(kernel));
+        set_config(&alice, "kernelKeyring", json!(use_kernel_keyring));
         let login = alice.gatepass(&["login", &world.issuer.url]).expect_ok();
-        let stored = format!("stored in {place} and is lost on restart");
-        assert_once(&login.stderr, &stored);
+        let notice = format!("stored in {store_name} and is lost on restart");
+        assert_once(&login.stderr, &notice);
         assert!(!login.stderr.contains("could not be stored"), "{}", login.stderr);
         alice.forget_credential();
         assert_eq!(
@@ -184,20 +184,20 @@ fn falls_back_to_memory_without_secret_service() {
         );
         let doctor = alice.gatepass(&["doctor"]).stdout;
         assert!(
-            doctor.contains(&format!("stored in {place} and are lost on restart")),
+            doctor.contains(&format!("stored in {store_name} and are lost on restart")),
             "{doctor}"
         );
         let status = alice.gatepass(&["status"]).stdout;
-        assert!(status.contains(&format!("stored in {place}")), "{status}");
-        if !kernel {
+        assert!(status.contains(&format!("stored in {store_name}")), "{status}");
+        if !use_kernel_keyring {
             // Simulate another administrator who has become root on the same machine but has a different login UID.
-            let other = |command: &str| {
+            let run_as_other_admin = |command: &str| {
                 let script = format!("echo 4711 >/proc/self/loginuid; {command}");
                 alice.run(alice.command("sh").args(["-c", &script]))
             };
-            other("kubectl auth whoami").expect_refused(&["kubectl gatepass login"]);
+            run_as_other_admin("kubectl auth whoami").expect_refused(&["kubectl gatepass login"]);
             alice.log_in_as("bob");
-            other(&format!("kubectl-gatepass login {}", world.issuer.url)).expect_ok();
+            run_as_other_admin(&format!("kubectl-gatepass login {}", world.issuer.url)).expect_ok();
             alice.forget_credential();
             whoami(&alice);
             assert_eq!(
@@ -205,7 +205,7 @@ fn falls_back_to_memory_without_secret_service() {
                 2,
                 "Alice's session coexists with Bob's"
             );
-            other("kubectl-gatepass logout").expect_ok();
+            run_as_other_admin("kubectl-gatepass logout").expect_ok();
         }
         for phrase in ["logged out at", "there was no session at"] {
             assert_once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
@@ -224,19 +224,19 @@ fn other_container_cannot_use_kernel_session() {
     whoami(&alice);
     alice.forget_credential();
     // Another container has the same paths and kernel keyring, but its own files.
-    let (files, saved) = (alice.dir.join("state"), alice.dir.join("state-of-alice"));
-    fs::rename(&files, &saved).expect("the scratch directory is writable");
-    let other = refused(&alice);
+    let (state_dir, backup_dir) = (alice.dir.join("state"), alice.dir.join("state-of-alice"));
+    fs::rename(&state_dir, &backup_dir).expect("the scratch directory is writable");
+    let other_container = expect_no_credential(&alice);
     assert!(
-        other.stderr.contains("kubectl gatepass login"),
+        other_container.stderr.contains("kubectl gatepass login"),
         "{}",
-        other.stderr
+        other_container.stderr
     );
-    fs::remove_dir_all(&files).expect("the scratch directory is writable");
-    fs::rename(&saved, &files).expect("the scratch directory is writable");
+    fs::remove_dir_all(&state_dir).expect("the scratch directory is writable");
+    fs::rename(&backup_dir, &state_dir).expect("the scratch directory is writable");
     whoami(&alice);
     assert_eq!(alice.opened_urls().len(), 1, "Alice's session still renews");
-    fs::remove_dir_all(&files).expect("the scratch directory is writable");
+    fs::remove_dir_all(&state_dir).expect("the scratch directory is writable");
     let stderr = alice.gatepass(&["logout", "--all"]).expect_ok().stderr;
     assert!(stderr.contains("its refresh token was not revoked"), "{stderr}");
 }
@@ -274,19 +274,19 @@ fn login_works_if_keyring_refuses_writes() {
             "{name}: the credential is stored"
         );
         alice.forget_credential();
-        let script = refused(&alice);
+        let non_interactive = expect_no_credential(&alice);
         assert!(
-            script.stderr.contains("kubectl gatepass login") || script.stderr.contains(hint),
+            non_interactive.stderr.contains("kubectl gatepass login") || non_interactive.stderr.contains(hint),
             "{name}: {}",
-            script.stderr
+            non_interactive.stderr
         );
 
         // Switching to another store avoids the error.
-        for (browsers, store) in [(2, "kernel"), (3, "file")] {
-            set(&alice, "store", json!(store));
+        for (logins, store) in [(2, "kernel"), (3, "file")] {
+            set_config(&alice, "store", json!(store));
             assert!(!whoami(&alice).stderr.contains(phrase), "{name}: {store}");
             assert_eq!(whoami(&alice).stderr, "", "{name}: {store}");
-            assert_eq!(alice.opened_urls().len(), browsers, "{name}: {store}");
+            assert_eq!(alice.opened_urls().len(), logins, "{name}: {store}");
         }
     }
 }
@@ -304,9 +304,9 @@ fn session_resumes_after_keyring_is_unlocked() {
     );
 
     alice.forget_credential();
-    let script = refused(&alice);
-    assert_once(&script.stderr, "the keyring is locked");
-    assert_once(&script.stderr, "unlock it");
+    let non_interactive = expect_no_credential(&alice);
+    assert_once(&non_interactive.stderr, "the keyring is locked");
+    assert_once(&non_interactive.stderr, "unlock it");
     assert_eq!(alice.opened_urls().len(), 1, "no browser without a terminal");
     let status = alice.gatepass(&["status"]).expect_ok();
     assert!(
@@ -328,7 +328,7 @@ fn session_resumes_after_keyring_is_unlocked() {
         "the new credential is reused until it expires"
     );
 
-    unlock(&alice);
+    unlock_keyring(&alice);
     alice.forget_credential();
     whoami(&alice);
     assert_eq!(
@@ -339,15 +339,15 @@ fn session_resumes_after_keyring_is_unlocked() {
 }
 
 /// Restarts gnome-keyring, unlocked.
-fn unlock(machine: &Machine) {
+fn unlock_keyring(machine: &Machine) {
     machine.signal_keyring("TERM");
     until("the keyring is unlocked", || {
-        let found = machine.run(
+        let search = machine.run(
             machine
                 .command("secret-tool")
                 .args(["search", "service", "gatepass"]),
         );
-        found.stdout.contains("secret = ").then_some(())
+        search.stdout.contains("secret = ").then_some(())
     });
 }
 
@@ -357,22 +357,22 @@ fn hanging_keyring_times_out_once() {
     let world = World::at(&DIRS, "hung", -530);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
-    let credential = |machine: &Machine| {
-        let run = with_one_retry(machine, || get_credential(machine, true)).expect_ok();
+    let certificate_and_stderr = |machine: &Machine| {
+        let run = with_at_most_one_retry(machine, || get_credential(machine, true)).expect_ok();
         (run.json()["status"]["clientCertificateData"].clone(), run.stderr)
     };
-    let first = get_credential(&alice, true).expect_ok().json()["status"]["clientCertificateData"].clone();
+    let first_certificate = get_credential(&alice, true).expect_ok().json()["status"]["clientCertificateData"].clone();
     alice.signal_keyring("STOP");
     assert_eq!(
-        credential(&alice),
-        (first.clone(), String::new()),
+        certificate_and_stderr(&alice),
+        (first_certificate.clone(), String::new()),
         "the keyring is not accessed"
     );
 
     clock.set(0);
-    let (due, stderr) = credential(&alice);
+    let (due_certificate, stderr) = certificate_and_stderr(&alice);
     assert_eq!(
-        due, first,
+        due_certificate, first_certificate,
         "the credential is due for renewal, but is returned because it is still valid"
     );
     assert_once(&stderr, "could not be renewed");
@@ -384,10 +384,10 @@ fn hanging_keyring_times_out_once() {
     );
 
     alice.forget_credential();
-    let script = with_one_retry(&alice, || get_credential(&alice, false)).expect_refused(&[]);
-    assert_once(&script.stderr, "the keyring did not respond within");
-    assert_once(&script.stderr, "restart the keyring");
-    let login = with_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
+    let non_interactive = with_at_most_one_retry(&alice, || get_credential(&alice, false)).expect_refused(&[]);
+    assert_once(&non_interactive.stderr, "the keyring did not respond within");
+    assert_once(&non_interactive.stderr, "restart the keyring");
+    let login = with_at_most_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
     assert_eq!(login.json()["status"]["userInfo"]["username"], "alice");
     assert_once(
         &login.stderr,
@@ -398,7 +398,7 @@ fn hanging_keyring_times_out_once() {
         (alice.opened_urls().len(), whoami(&alice).stderr.as_str()),
         (2, "")
     );
-    let status = with_one_retry(&alice, || alice.gatepass(&["status"])).expect_ok();
+    let status = with_at_most_one_retry(&alice, || alice.gatepass(&["status"])).expect_ok();
     assert!(
         status.stdout.contains("the keyring did not respond"),
         "{status:?}"
@@ -420,14 +420,14 @@ fn recovers_from_corrupt_entries() {
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
     let another_version = json!({"version": 2, "certificate": "-", "key": "-"}).to_string();
-    let long = "x".repeat(20_000);
+    let oversized = "x".repeat(20_000);
     let mut logins = 1;
     for junk in [
         "\0",
         "{",
         another_version.as_str(),
         "\u{fffd}\x1b[2J",
-        long.as_str(),
+        oversized.as_str(),
     ] {
         // Corrupt the credential in the kernel keyring, with both readable and unreadable permissions.
         for permissions in ["0x3f3f0000", "0x3f000000", "0x00010000"] {
@@ -443,11 +443,11 @@ fn recovers_from_corrupt_entries() {
         // Also corrupt the session in the Secret Service, so that nothing usable is left.
         overwrite_session(&alice, "--collection=login", junk.as_bytes());
         overwrite_credential(&alice, junk.as_bytes(), "0x3f3f0000");
-        let script = refused(&alice);
+        let non_interactive = expect_no_credential(&alice);
         assert!(
-            script.stderr.contains("kubectl gatepass login") && !script.stderr.contains('\x1b'),
+            non_interactive.stderr.contains("kubectl gatepass login") && !non_interactive.stderr.contains('\x1b'),
             "{}",
-            script.stderr
+            non_interactive.stderr
         );
         logins += 1;
         whoami(&alice);
@@ -467,18 +467,18 @@ fn login_removes_duplicate_session_items() {
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
     let name = session_name(&alice);
-    let items = || {
-        let found = alice.run(
+    let item_count = || {
+        let search = alice.run(
             alice
                 .command("secret-tool")
                 .args(["search", "--all", "service", "gatepass", "username", &name]),
         );
-        found.stdout.matches("secret = ").count()
+        search.stdout.matches("secret = ").count()
     };
     overwrite_session(&alice, "--collection=session", b"junk");
-    assert_eq!(items(), 2, "two collections contain the item");
+    assert_eq!(item_count(), 2, "two collections contain the item");
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
-    assert_eq!(items(), 1);
+    assert_eq!(item_count(), 1);
     alice.forget_credential();
     whoami(&alice);
     assert_eq!(
@@ -493,7 +493,7 @@ fn login_removes_duplicate_session_items() {
 fn login_works_if_disk_is_full() {
     let world = World::new(&DIRS, "disk-full");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
-    set(&alice, "store", json!("file"));
+    set_config(&alice, "store", json!("file"));
     // Run the plugin twice with a full disk, then twice after space is freed.
     let script = "mkdir -pm 700 $STATE/secrets; mount -t tmpfs -o size=64k,mode=700 none $STATE/secrets; \
                   ! head -c 1M /dev/zero 2>/dev/null >$STATE/secrets/other; \
@@ -526,7 +526,7 @@ fn in_mount_namespace(machine: &Machine, script: &str) -> CommandOutput {
     namespace
         .args(["--mount", "sh", "-ec", script])
         .env("STATE", machine.dir.join("state/gatepass"))
-        .env("KUBERNETES_EXEC_INFO", info(machine, true));
+        .env("KUBERNETES_EXEC_INFO", exec_info(machine, true));
     machine.run(&mut namespace)
 }
 
@@ -539,8 +539,8 @@ fn unwritable_home_allows_renewal_but_no_auto_login() {
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     alice.get_credential(&world.issuer).expect_ok();
     clock.set(0);
-    let read_only = "mount --bind $STATE $STATE; mount -o remount,bind,ro $STATE; unset KUBERNETES_EXEC_INFO; kubectl auth whoami";
-    in_mount_namespace(&alice, read_only).expect_ok();
+    let read_only_script = "mount --bind $STATE $STATE; mount -o remount,bind,ro $STATE; unset KUBERNETES_EXEC_INFO; kubectl auth whoami";
+    in_mount_namespace(&alice, read_only_script).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1, "the session renewed");
 
     let bob = Machine::with_keyring(
@@ -552,11 +552,11 @@ fn unwritable_home_allows_renewal_but_no_auto_login() {
         Keyring::NoBus,
     );
     let bob = world.configure_machine(bob);
-    set(&bob, "browserWithoutTerminal", json!(true));
-    set(&bob, "loginTimeout", json!("10s"));
-    let full = "mkdir -m 700 $STATE; mount -t tmpfs -o size=64k,mode=700 none $STATE; ! cat /dev/zero >$STATE/other; \
+    set_config(&bob, "browserWithoutTerminal", json!(true));
+    set_config(&bob, "loginTimeout", json!("10s"));
+    let full_disk_script = "mkdir -m 700 $STATE; mount -t tmpfs -o size=64k,mode=700 none $STATE; ! cat /dev/zero >$STATE/other; \
                 unset KUBERNETES_EXEC_INFO; kubectl auth whoami";
-    in_mount_namespace(&bob, full)
+    in_mount_namespace(&bob, full_disk_script)
         .expect_refused(&["accepted.json: No space left on device", "XDG_STATE_HOME"]);
     assert_eq!(
         bob.opened_urls().len(),
@@ -570,28 +570,28 @@ fn unwritable_home_allows_renewal_but_no_auto_login() {
 fn read_only_home_needs_only_one_login() {
     let world = World::new(&DIRS, "image");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
-    set(&alice, "browserWithoutTerminal", json!(true));
-    let read_only = "home=${STATE%/*}; mkdir -p $home; mount --bind $home $home; mount -o remount,bind,ro $home; \
+    set_config(&alice, "browserWithoutTerminal", json!(true));
+    let mount_read_only = "home=${STATE%/*}; mkdir -p $home; mount --bind $home $home; mount -o remount,bind,ro $home; \
                      unset KUBERNETES_EXEC_INFO";
-    let calls = format!("{read_only}; for call in first second; do kubectl auth whoami; done");
-    in_mount_namespace(&alice, &calls).expect_ok();
+    let whoami_twice = format!("{mount_read_only}; for call in first second; do kubectl auth whoami; done");
+    in_mount_namespace(&alice, &whoami_twice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
 
     // State that is later written to the home directory takes precedence over the copy in memory.
-    let later =
-        format!("mkdir -m 700 $STATE; echo '{{' >$STATE/accepted.json; {read_only}; kubectl gatepass login");
-    in_mount_namespace(&alice, &later).expect_refused(&["the file is corrupt"]);
+    let login_with_corrupt_state =
+        format!("mkdir -m 700 $STATE; echo '{{' >$STATE/accepted.json; {mount_read_only}; kubectl gatepass login");
+    in_mount_namespace(&alice, &login_with_corrupt_state).expect_refused(&["the file is corrupt"]);
 }
 
 #[test]
 fn new_login_applies_to_all_clusters_in_session() {
     let world = World::new(&DIRS, "shared");
-    let other = IssuerSetup::init(&world.dir.join("other"), "other", &world.idp)
+    let other_issuer = IssuerSetup::init(&world.dir.join("other"), "other", &world.idp)
         .for_cluster(&world.cluster)
         .serve();
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
-    alice.trust_issuer(&other);
-    for issuer in [&world.issuer, &other] {
+    alice.trust_issuer(&other_issuer);
+    for issuer in [&world.issuer, &other_issuer] {
         alice.get_credential(issuer).expect_ok();
     }
     // The current context selects the cluster.
@@ -601,7 +601,7 @@ fn new_login_applies_to_all_clusters_in_session() {
         2,
         "both clusters share the first login, and `login` starts the second"
     );
-    for _again in 0..2 {
+    for _ in 0..2 {
         alice.kubectl(&["gatepass", "logout", "--all"]).expect_ok();
     }
 }
@@ -611,10 +611,10 @@ fn new_login_applies_to_all_clusters_in_session() {
 fn tolerates_squatted_shared_memory_directory() {
     let world = World::new(&DIRS, "taken");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
-    set(&alice, "kernelKeyring", json!(false));
-    let taken = "mount -t tmpfs -o mode=1777 none /dev/shm; dir=/dev/shm/gatepass-0-$(cat /proc/self/loginuid); \
+    set_config(&alice, "kernelKeyring", json!(false));
+    let script = "mount -t tmpfs -o mode=1777 none /dev/shm; dir=/dev/shm/gatepass-0-$(cat /proc/self/loginuid); \
                  mkdir $dir; chown 65534 $dir; for call in first second; do kubectl-gatepass get-credential; done";
-    let run = in_mount_namespace(&alice, taken).expect_ok();
+    let run = in_mount_namespace(&alice, script).expect_ok();
     assert!(!run.stderr.contains("could not be stored"), "{}", run.stderr);
     assert_eq!(alice.opened_urls().len(), 1);
 }
@@ -624,13 +624,13 @@ fn tolerates_squatted_shared_memory_directory() {
 fn root_leaves_no_root_owned_files_in_user_home() {
     let world = World::new(&DIRS, "sudo");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
-    set(&alice, "store", json!("file"));
-    set(&alice, "browserWithoutTerminal", json!(true));
+    set_config(&alice, "store", json!("file"));
+    set_config(&alice, "browserWithoutTerminal", json!(true));
     // Copy the CA certificate, because only root can read the issuer's directory.
     let ca = alice.dir.join("issuer.crt");
     fs::write(&ca, &world.issuer.serving_ca).expect("the test directory is writable");
     let issuer = json!({"url": world.issuer.url, "certificateAuthority": ca});
-    set(&alice, "issuers", json!([issuer]));
+    set_config(&alice, "issuers", json!([issuer]));
     let script = "chown -R 54321:54321 .. && kubectl auth whoami && \
                   setpriv --reuid=54321 --regid=54321 --clear-groups kubectl auth whoami && find ../state ../home -user root";
     let run = alice.run(alice.command("sh").args(["-ec", script])).expect_ok();
@@ -647,24 +647,24 @@ fn root_leaves_no_root_owned_files_in_user_home() {
 fn falls_back_to_memory_if_kernel_quota_is_full() {
     let world = World::new(&DIRS, "quota");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
-    set(&alice, "store", json!("kernel"));
+    set_config(&alice, "store", json!("kernel"));
     // The kernel's key quota is per UID, and the other tests run under the current UID, so exhaust the quota of a different UID.
-    let mut namespace = alice.command("setpriv");
-    namespace.args([
+    let mut setpriv = alice.command("setpriv");
+    setpriv.args([
         "--reuid=54321",
         "--clear-groups",
         "--inh-caps=-all,+dac_override",
         "--ambient-caps=+dac_override",
     ]);
-    let fill = "i=0; for size in 1000 100 1; do \
+    let fill_quota = "i=0; for size in 1000 100 1; do \
                 while head -c $size /dev/zero | keyctl padd user filler-$i @u; do i=$((i+1)); done; done >fill.log 2>&1";
     let script = format!(
-        "set -e; {fill}; for call in first second; do kubectl-gatepass get-credential; done; rm -r /dev/shm/gatepass-54321-*"
+        "set -e; {fill_quota}; for call in first second; do kubectl-gatepass get-credential; done; rm -r /dev/shm/gatepass-54321-*"
     );
-    namespace
+    setpriv
         .args(["sh", "-c", &script])
-        .env("KUBERNETES_EXEC_INFO", info(&alice, true));
-    let run = alice.run(&mut namespace).expect_ok();
+        .env("KUBERNETES_EXEC_INFO", exec_info(&alice, true));
+    let run = alice.run(&mut setpriv).expect_ok();
     assert!(!run.stderr.contains("could not be stored"), "{}", run.stderr);
     assert_eq!(alice.opened_urls().len(), 1);
 }

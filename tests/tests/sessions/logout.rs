@@ -14,7 +14,7 @@ use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("logout");
 /// The path of the identity provider's token revocation endpoint.
-const REVOCATION: &str = "/token/revocation";
+const REVOCATION_PATH: &str = "/token/revocation";
 
 /// Logs Alice in, and returns the test environment, her machine and her refresh token.
 fn logged_in(name: &'static str) -> (World, Machine, String) {
@@ -51,7 +51,7 @@ fn assert_refresh_fails(idp: &Provider, token: &str) {
 
 /// Asserts that the command failed, printed all of `expected` and a next step, and did not print the token.
 #[track_caller]
-fn assert_incomplete(run: CommandOutput, token: &str, expected: &[&str]) {
+fn assert_logout_incomplete(run: CommandOutput, token: &str, expected: &[&str]) {
     let run = run.expect_refused(&[expected, &["next: "]].concat());
     assert!(!run.stderr.contains(token));
 }
@@ -59,11 +59,11 @@ fn assert_incomplete(run: CommandOutput, token: &str, expected: &[&str]) {
 #[test]
 fn logout_leaves_no_usable_secrets() {
     let (world, alice, token) = logged_in("everything");
-    let done = alice.gatepass(&["logout"]).expect_ok();
+    let logout = alice.gatepass(&["logout"]).expect_ok();
     assert!(
-        done.stderr.contains(&world.idp.issuer) && done.stderr.contains("its refresh token was revoked"),
+        logout.stderr.contains(&world.idp.issuer) && logout.stderr.contains("its refresh token was revoked"),
         "{}",
-        done.stderr
+        logout.stderr
     );
     assert_nothing_stored(&alice);
     assert_refresh_fails(&world.idp, &token);
@@ -72,10 +72,10 @@ fn logout_leaves_no_usable_secrets() {
         .expect_refused(&["kubectl gatepass login"]);
 
     // A second logout is harmless and does not contact the provider.
-    let requests = world.idp.stats().requests(REVOCATION);
-    let again = alice.gatepass(&["logout"]).expect_ok();
-    assert!(again.stderr.contains("there was no session"), "{}", again.stderr);
-    assert_eq!(world.idp.stats().requests(REVOCATION), requests);
+    let requests = world.idp.stats().requests(REVOCATION_PATH);
+    let second_logout = alice.gatepass(&["logout"]).expect_ok();
+    assert!(second_logout.stderr.contains("there was no session"), "{}", second_logout.stderr);
+    assert_eq!(world.idp.stats().requests(REVOCATION_PATH), requests);
 }
 
 #[test]
@@ -91,18 +91,18 @@ fn deletes_local_secrets_if_provider_is_down() {
         "was not revoked",
         "logged out at",
     ];
-    assert_incomplete(run, &token, &expected);
+    assert_logout_incomplete(run, &token, &expected);
     assert_nothing_stored(&alice);
 }
 
 #[test]
 fn logout_times_out_if_provider_hangs() {
     let (world, alice, token) = logged_in("hung-idp");
-    world.idp.set(&json!({"fail": {REVOCATION: "hang"}}));
+    world.idp.set(&json!({"fail": {REVOCATION_PATH: "hang"}}));
     let start = Instant::now();
     let run = alice.gatepass(&["logout"]);
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
-    assert_incomplete(
+    assert_logout_incomplete(
         run,
         &token,
         &["did not respond to the revocation request", "was not revoked"],
@@ -115,23 +115,23 @@ fn revocation_result_depends_only_on_status_code() {
     let (world, alice, _) = logged_in("status-codes");
     for status in [503, 500, 404, 302] {
         let token = refresh_token(&alice);
-        world.idp.set(&json!({"fail": {REVOCATION: status}}));
+        world.idp.set(&json!({"fail": {REVOCATION_PATH: status}}));
         let run = alice.gatepass(&["logout"]);
-        assert_incomplete(run, &token, &[&status.to_string(), "was not revoked"]);
+        assert_logout_incomplete(run, &token, &[&status.to_string(), "was not revoked"]);
         assert_nothing_stored(&alice);
         assert_eq!(alice.whoami()["username"], "alice", "a new login succeeds");
     }
     // RFC 7009 section 2.2: a success status means that the token is no longer valid, and the client ignores the body.
     for status in [200, 204] {
         let token = refresh_token(&alice);
-        world.idp.set(&json!({"fail": {REVOCATION: status}}));
-        let done = alice.gatepass(&["logout"]).expect_ok();
+        world.idp.set(&json!({"fail": {REVOCATION_PATH: status}}));
+        let logout = alice.gatepass(&["logout"]).expect_ok();
         assert!(
-            done.stderr.contains("its refresh token was revoked"),
+            logout.stderr.contains("its refresh token was revoked"),
             "{}",
-            done.stderr
+            logout.stderr
         );
-        assert!(!done.stderr.contains(&token));
+        assert!(!logout.stderr.contains(&token));
         assert_nothing_stored(&alice);
         assert_eq!(alice.whoami()["username"], "alice", "a new login succeeds");
     }
@@ -143,12 +143,12 @@ fn succeeds_without_revocation_endpoint() {
     world.idp.set(&json!({"revocation": false}));
     let alice = world.machine("alice");
     alice.whoami();
-    let done = alice.gatepass(&["logout"]).expect_ok();
+    let logout = alice.gatepass(&["logout"]).expect_ok();
     let notice = "does not support token revocation";
-    assert_eq!(done.stderr.matches(notice).count(), 1, "{}", done.stderr);
+    assert_eq!(logout.stderr.matches(notice).count(), 1, "{}", logout.stderr);
     assert_nothing_stored(&alice);
     assert_eq!(
-        world.idp.stats().requests(REVOCATION),
+        world.idp.stats().requests(REVOCATION_PATH),
         0,
         "the plugin does not guess a revocation endpoint"
     );
@@ -157,14 +157,14 @@ fn succeeds_without_revocation_endpoint() {
 #[test]
 fn killed_logout_can_be_repeated() {
     let (world, alice, token) = logged_in("killed");
-    world.idp.set(&json!({"fail": {REVOCATION: "hang"}}));
+    world.idp.set(&json!({"fail": {REVOCATION_PATH: "hang"}}));
     let mut logout = alice
         .command("kubectl-gatepass")
         .arg("logout")
         .spawn()
         .expect("the program runs");
     until("the provider has received the revocation request", || {
-        (world.idp.stats().requests(REVOCATION) == 1).then_some(())
+        (world.idp.stats().requests(REVOCATION_PATH) == 1).then_some(())
     });
     logout.kill().expect("the child process can be killed");
     logout.wait().expect("the killed process exits");
@@ -213,7 +213,7 @@ fn deletes_kernel_credential_if_keyring_hangs() {
     let run = alice.gatepass(&["logout"]);
     assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
     let expected = ["did not respond", "still on this machine", "log out again"];
-    assert_incomplete(run, &token, &expected);
+    assert_logout_incomplete(run, &token, &expected);
     assert_eq!(alice.kernel_credentials(), 0);
     alice.signal_keyring("CONT");
     alice.gatepass(&["logout"]).expect_ok();
@@ -223,7 +223,7 @@ fn deletes_kernel_credential_if_keyring_hangs() {
 #[test]
 fn reports_session_left_in_unreachable_keyring() {
     let (world, alice, token) = logged_in("su");
-    let logout = || {
+    let logout_without_dbus = || {
         let mut logout = alice.command("kubectl-gatepass");
         logout
             .arg("logout")
@@ -236,12 +236,12 @@ fn reports_session_left_in_unreachable_keyring() {
         "no D-Bus session bus",
         "terminal on the desktop",
     ];
-    assert_incomplete(logout(), &token, &expected);
+    assert_logout_incomplete(logout_without_dbus(), &token, &expected);
     assert_eq!(refresh_token(&alice), token);
     alice.gatepass(&["logout"]).expect_ok();
     assert_refresh_fails(&world.idp, &token);
-    let again = logout().expect_ok();
-    assert!(again.stderr.contains("there was no session"), "{}", again.stderr);
+    let second_logout = logout_without_dbus().expect_ok();
+    assert!(second_logout.stderr.contains("there was no session"), "{}", second_logout.stderr);
 }
 
 #[test]
@@ -267,23 +267,23 @@ fn deletes_unreadable_session_with_warning() {
         .find(|(text, _)| text.contains("loginToken"));
     let (text, file) = session.expect("a session");
     std::fs::write(file, text.replace("\"version\":1", "\"version\":9")).expect("the test owns the file");
-    let done = alice.gatepass(&["logout"]).expect_ok();
+    let logout = alice.gatepass(&["logout"]).expect_ok();
     assert!(
-        done.stderr.contains("its refresh token was not revoked"),
+        logout.stderr.contains("its refresh token was not revoked"),
         "{}",
-        done.stderr
+        logout.stderr
     );
     assert!(files().is_empty());
-    assert_eq!(world.idp.stats().requests(REVOCATION), 0);
+    assert_eq!(world.idp.stats().requests(REVOCATION_PATH), 0);
 }
 
 #[test]
 fn new_login_does_not_revoke_old_token() {
     // Some providers keep one grant per user and client, so revoking the old refresh token would also revoke the new one.
-    let (world, alice, first) = logged_in("new-login");
+    let (world, alice, old_token) = logged_in("new-login");
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
-    assert_ne!(refresh_token(&alice), first);
-    assert_eq!(world.idp.stats().requests(REVOCATION), 0);
+    assert_ne!(refresh_token(&alice), old_token);
+    assert_eq!(world.idp.stats().requests(REVOCATION_PATH), 0);
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn logout_all_continues_if_one_provider_is_down() {
     let nano_token = alice
         .stored_sessions()
         .iter()
-        .filter_map(|sessions| sessions["refreshToken"].as_str().map(str::to_owned))
+        .filter_map(|session| session["refreshToken"].as_str().map(str::to_owned))
         .find(|token| *token != first_token)
         .expect("a second session");
     let World { idp, .. } = world;
@@ -339,11 +339,11 @@ fn logout_all_continues_if_one_provider_is_down() {
 
     alice.gatepass(&["logout"]).expect_refused(&["several issuers"]);
     let run = alice.gatepass(&["logout", "--all"]);
-    let revoked = format!(
+    let revoked_message = format!(
         "logged out at {} (profile default); its refresh token was revoked",
         nano.issuer
     );
-    assert_incomplete(run, &first_token, &[&stopped_url, "cannot be reached", &revoked]);
+    assert_logout_incomplete(run, &first_token, &[&stopped_url, "cannot be reached", &revoked_message]);
     assert_nothing_stored(&alice);
     assert_refresh_fails(&nano, &nano_token);
 }

@@ -11,7 +11,7 @@ static DIRS: TestDirs = TestDirs::new("renewal");
 const HOUR: i64 = 3600;
 
 /// Logs Alice in with the clock set back by `hours`, and returns the test environment and her machine.
-fn logged_in_before(name: &'static str, hours: i64) -> (World, Machine) {
+fn logged_in_hours_ago(name: &'static str, hours: i64) -> (World, Machine) {
     let world = World::at(&DIRS, name, -hours * HOUR);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
@@ -32,7 +32,7 @@ fn advance_to_present(world: &World) {
 
 #[test]
 fn silent_renewal_picks_up_group_changes() {
-    let (world, alice) = logged_in_before("renewal", 1);
+    let (world, alice) = logged_in_hours_ago("renewal", 1);
     world.idp.user("alice", &json!({"groups": ["dev"]}));
     advance_to_present(&world);
     assert_eq!(groups(&alice.whoami()), ["dev", "system:authenticated"]);
@@ -54,10 +54,10 @@ fn works_with_thirty_second_id_tokens() {
 
 #[test]
 fn clusters_of_one_provider_share_login() {
-    let (world, alice) = logged_in_before("two-clusters", 3);
+    let (world, alice) = logged_in_hours_ago("two-clusters", 3);
     let other_cluster = Cluster::start(&DIRS.dir("other-cluster"));
-    let other = world.another_issuer("other-issuer", &other_cluster);
-    alice.trust_issuer(&other);
+    let other_issuer = world.another_issuer("other-issuer", &other_cluster);
+    alice.trust_issuer(&other_issuer);
     alice.kubeconfig(&[
         Context {
             name: "here",
@@ -67,43 +67,43 @@ fn clusters_of_one_provider_share_login() {
         Context {
             name: "there",
             cluster: &other_cluster,
-            issuer: &other,
+            issuer: &other_issuer,
         },
     ]);
 
     // Right after the login, the second cluster needs neither a login nor a refresh.
-    alice.get_credential(&other).expect_ok();
+    alice.get_credential(&other_issuer).expect_ok();
     assert_eq!(
         (
             alice.opened_urls().len(),
             world.idp.stats().refreshes(),
-            other.issued()
+            other_issuer.issued()
         ),
         (1, 0, 1)
     );
 
     // Hours later, a new third cluster needs no login either, and one refresh serves all three.
     advance_to_present(&world);
-    let third = world.another_issuer("third-issuer", &world.cluster);
-    alice.trust_issuer(&third);
+    let third_issuer = world.another_issuer("third-issuer", &world.cluster);
+    alice.trust_issuer(&third_issuer);
     assert_eq!(alice.whoami()["username"], "alice");
-    let there = alice
+    let other_whoami = alice
         .kubectl(&["--context=there", "auth", "whoami", "-o", "json"])
         .expect_ok();
-    assert_eq!(there.json()["status"]["userInfo"]["username"], "alice");
-    alice.get_credential(&third).expect_ok();
+    assert_eq!(other_whoami.json()["status"]["userInfo"]["username"], "alice");
+    alice.get_credential(&third_issuer).expect_ok();
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
         (1, 1),
         "all clusters share one login"
     );
     assert_eq!(world.idp.stats().refreshes(), 1, "all clusters share one refresh");
-    assert_eq!((world.issuer.issued(), other.issued(), third.issued()), (2, 2, 1));
+    assert_eq!((world.issuer.issued(), other_issuer.issued(), third_issuer.issued()), (2, 2, 1));
 }
 
 #[test]
 fn session_expires_twelve_hours_after_login() {
-    let (world, alice) = logged_in_before("session-end", 13);
+    let (world, alice) = logged_in_hours_ago("session-end", 13);
     advance_to_present(&world);
     alice
         .kubectl_without_terminal(&["auth", "whoami"])
@@ -119,7 +119,7 @@ fn session_expires_twelve_hours_after_login() {
 
 #[test]
 fn rebuilt_cluster_gets_one_new_credential() {
-    let (world, alice) = logged_in_before("rebuilt", 1);
+    let (world, alice) = logged_in_hours_ago("rebuilt", 1);
     advance_to_present(&world);
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(alice.whoami()["username"], "alice");

@@ -28,8 +28,8 @@ fn with_role(prepared: &IssuerSetup) {
 }
 
 /// Starts a gateway and logs Alice in. The returned fake clock affects only her machine.
-fn logged_in(name: &'static str, change: impl FnOnce(&IssuerSetup)) -> (World, Machine, Clock) {
-    let world = World::with_setup(&DIRS, name, change);
+fn logged_in(name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> (World, Machine, Clock) {
+    let world = World::with_setup(&DIRS, name, configure);
     world.cluster.allow_list_pods("dev");
     world.idp.set(&json!({"ttl": {"Interaction": 7200}}));
     let clock = Clock::new(&world.dir, 0);
@@ -53,14 +53,14 @@ fn reset_login_rate_limit(machine: &Machine) {
 }
 
 /// A `lend` or `sudo` process. Its program copies the credential directory and then waits until stdin is closed.
-struct Running<'a> {
+struct ScopedCommand<'a> {
     machine: &'a Machine,
     process: Child,
     directory: PathBuf,
     copy: PathBuf,
 }
 
-impl<'a> Running<'a> {
+impl<'a> ScopedCommand<'a> {
     fn start(machine: &'a Machine, command: &[&str]) -> Self {
         let script = r#"
             at=${KUBECONFIG%/*}; rm -rf copy; cp -r "$at" copy; sed -i "s|$at/||g" copy/config
@@ -70,15 +70,15 @@ impl<'a> Running<'a> {
         let home = machine.dir.join("home");
         let _ = fs::remove_file(home.join("directory"));
         // Start the command with `setsid`, so that the test runner's terminal has no effect.
-        let mut start = machine.command("setsid");
-        start
+        let mut setsid = machine.command("setsid");
+        setsid
             .args(["env", "--default-signal", "kubectl-gatepass"])
             .args(command)
             .args(["--", "sh", "-c", script]);
-        start
+        setsid
             .stdin(Stdio::piped())
             .stderr(open_for_append(&home.join("stderr")));
-        let mut process = start.spawn().expect("the program starts");
+        let mut process = setsid.spawn().expect("the program starts");
         let directory = until("the program has started", || {
             assert!(
                 process.try_wait().expect("waitpid succeeds").is_none(),
@@ -111,7 +111,7 @@ impl<'a> Running<'a> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for ScopedCommand<'_> {
     fn drop(&mut self) {
         // `wait` first closes stdin, which makes the program exit.
         let _ = self.process.wait();
@@ -143,32 +143,32 @@ fn session_id(machine: &Machine) -> String {
 #[test]
 fn lend_renews_after_suspend() {
     let (_world, alice, clock) = logged_in("suspend", IssuerSetup::enable_gateway);
-    let lend = Running::start(&alice, LEND);
-    let first = lend.token();
+    let lend = ScopedCommand::start(&alice, LEND);
+    let first_token = lend.token();
     clock.set(400);
-    until("the token is renewed", || (lend.token() != first).then_some(()));
+    until("the token is renewed", || (lend.token() != first_token).then_some(()));
     list_pods(&alice, &lend.directory).expect_ok();
 }
 
 #[test]
 fn sudo_reports_expiry_after_suspend() {
     let (_world, alice, clock) = logged_in("sudo-suspend", with_role);
-    let sudo = Running::start(&alice, SUDO);
+    let sudo = ScopedCommand::start(&alice, SUDO);
     clock.set(3700);
     sudo.wait_for_message("the role admin has expired");
 }
 
 fn assert_lend_stops_permanently(name: &'static str, end_session: impl FnOnce(&World, &Machine)) {
     let (world, alice, clock) = logged_in(name, IssuerSetup::enable_gateway);
-    let lend = Running::start(&alice, LEND);
+    let lend = ScopedCommand::start(&alice, LEND);
     list_pods(&alice, &lend.directory).expect_ok();
     end_session(&world, &alice);
     reset_login_rate_limit(&alice);
-    let pages = alice.opened_urls().len();
+    let opened_before = alice.opened_urls().len();
     clock.set(400);
     lend.wait_for_message("can no longer be renewed");
     wait_until_revoked(&alice, &lend.directory);
-    assert_eq!(alice.opened_urls().len(), pages);
+    assert_eq!(alice.opened_urls().len(), opened_before);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn lend_stops_after_a_revocation() {
 #[test]
 fn logout_revokes_role_from_earlier_session() {
     let (_world, alice, _) = logged_in("role-logout", with_role);
-    let sudo = Running::start(&alice, SUDO);
+    let sudo = ScopedCommand::start(&alice, SUDO);
     for _ in 0..2 {
         alice.gatepass(&["login"]).expect_ok();
     }
@@ -210,7 +210,7 @@ fn logout_revokes_role_from_earlier_session() {
 #[test]
 fn role_ends_with_command_after_account_switch() {
     let (_world, alice, _) = logged_in("role-exit", with_role);
-    let sudo = Running::start(&alice, SUDO);
+    let sudo = ScopedCommand::start(&alice, SUDO);
     alice.log_in_as("bob");
     alice.gatepass(&["login"]).expect_ok();
     let copy = sudo.copy.clone();
@@ -224,11 +224,11 @@ fn revoking_scoped_certificate_spares_the_session() {
     let (world, alice, _) = logged_in("revoke", with_role);
     let operator = Operator::new(&world);
     for command in [LEND, SUDO] {
-        let running = Running::start(&alice, command);
-        list_pods(&alice, &running.copy).expect_ok();
-        let certificate = format!("--certificate={}/tls.crt", running.copy.display());
+        let scoped = ScopedCommand::start(&alice, command);
+        list_pods(&alice, &scoped.copy).expect_ok();
+        let certificate = format!("--certificate={}/tls.crt", scoped.copy.display());
         operator.run(&["revoke", &certificate]).expect_ok();
-        wait_until_revoked(&alice, &running.copy);
+        wait_until_revoked(&alice, &scoped.copy);
         alice.kubectl(&["get", "pods"]).expect_ok();
     }
 }
@@ -241,24 +241,24 @@ fn signalled_program_keeps_access_for_cleanup() {
         (LEND, Signal::HUP, "HUP"),
         (LEND, Signal::INT, "INT"),
     ] {
-        let mut running = Running::start(&alice, command);
-        running.signal(signal);
+        let mut scoped = ScopedCommand::start(&alice, command);
+        scoped.signal(signal);
         let status = until("the command exits", || {
-            running.process.try_wait().expect("waitpid succeeds")
+            scoped.process.try_wait().expect("waitpid succeeds")
         });
         assert_eq!(status.code(), Some(7), "{name}");
         let cleaned_up = fs::read_to_string(alice.dir.join("home/cleaned-up")).expect("the trap ran");
         assert_eq!(cleaned_up.trim(), name);
-        wait_until_revoked(&alice, &running.copy);
+        wait_until_revoked(&alice, &scoped.copy);
     }
 }
 
 #[test]
 fn lend_blocks_fallback_to_user_kubeconfig() {
     let (_world, alice, _) = logged_in("scrubbed", with_role);
-    let own = format!("KUBECONFIG={}/kubeconfig", alice.dir.display());
+    let user_kubeconfig_env = format!("KUBECONFIG={}/kubeconfig", alice.dir.display());
     let under_lend =
-        |script: &str| alice.gatepass(&[LEND, &["--", "env", &own, "sh", "-c", script]].concat());
+        |script: &str| alice.gatepass(&[LEND, &["--", "env", &user_kubeconfig_env, "sh", "-c", script]].concat());
     for script in [
         "kubectl get pods",
         "env -u XDG_STATE_HOME kubectl get pods",
@@ -270,7 +270,7 @@ fn lend_blocks_fallback_to_user_kubeconfig() {
     }
     // This is the command that the error recommends.
     under_lend("kubectl gatepass lend --read -- kubectl --context=here get pods").expect_ok();
-    let _lend = Running::start(&alice, LEND);
+    let _lend = ScopedCommand::start(&alice, LEND);
     alice.kubectl(&["get", "pods"]).expect_ok();
 }
 
@@ -279,11 +279,11 @@ fn no_background_login_after_logout_or_revocation() {
     let (world, alice, _) = logged_in("background", IssuerSetup::enable_gateway);
     let assert_no_login = || {
         reset_login_rate_limit(&alice);
-        let pages = alice.opened_urls().len();
+        let opened_before = alice.opened_urls().len();
         alice
             .get_credential_without_terminal(&world.issuer)
             .expect_refused(&["in a terminal, run"]);
-        assert_eq!(alice.opened_urls().len(), pages);
+        assert_eq!(alice.opened_urls().len(), opened_before);
     };
     alice.gatepass(&["logout"]).expect_ok();
     assert_no_login();
@@ -315,16 +315,16 @@ fn explicit_login_joins_abandoned_login() {
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
     std::thread::scope(|scope| {
         scope.spawn(|| alice.get_credential_without_terminal(&world.issuer).expect_ok());
-        let page = until("the background command opens the login page", || {
+        let login_url = until("the background command opens the login page", || {
             alice.opened_urls().pop()
         });
-        let mut typed = Terminal::start(alice.command("kubectl-gatepass").arg("login"));
-        typed.wait_for(&page);
+        let mut terminal = Terminal::start(alice.command("kubectl-gatepass").arg("login"));
+        terminal.wait_for(&login_url);
         until("the login page opens again", || {
-            (alice.opened_urls() == [&*page; 2]).then_some(())
+            (alice.opened_urls() == [&*login_url; 2]).then_some(())
         });
-        alice.finish_login(&page);
-        typed.wait_for("logged in as alice");
+        alice.finish_login(&login_url);
+        terminal.wait_for("logged in as alice");
     });
     assert_eq!(world.idp.stats().logins(), 1);
 }
@@ -348,9 +348,9 @@ fn login_after_suspend_reports_timeout() {
     world.idp.set(&json!({"ttl": {"Interaction": 7200}}));
     let alice = world.machine_with("alice", Browser::Idle);
     let login = alice.start("kubectl-gatepass", &["login", &world.issuer.url]);
-    let page = until("the login page opens", || alice.opened_urls().pop());
+    let login_url = until("the login page opens", || alice.opened_urls().pop());
     world.clock.as_ref().expect("the test has a fake clock").set(900);
-    alice.finish_login(&page);
+    alice.finish_login(&login_url);
     login
         .finish(&alice)
         .expect_refused(&["the login timed out after"]);
@@ -365,10 +365,10 @@ fn ctrl_c_reaches_the_program_once() {
     let mut command = alice.command("kubectl-gatepass");
     let mut terminal = Terminal::start(command.args(LEND).args(["--", "setsid", "sh", "-c", script]));
     terminal.wait_for("started ");
-    let lend = Pid::from_raw(terminal.wait_for(".").parse().expect("a number")).expect("a PID");
+    let lend_pid = Pid::from_raw(terminal.wait_for(".").parse().expect("a number")).expect("a PID");
     terminal.press("\x03");
     terminal.wait_for("^C");
-    kill_process(lend, Signal::TERM).expect("the process is running");
+    kill_process(lend_pid, Signal::TERM).expect("the process is running");
     let finished = terminal.finish();
     assert_eq!(finished.status.code(), Some(7));
     assert!(!finished.output.contains("forwarded"), "{}", finished.output);
@@ -394,13 +394,13 @@ fn kubectl_started_before_logout_does_not_log_in() {
 
 #[test]
 fn scoped_bearer_tokens_require_always_mode() {
-    for (mode, status) in [("whenNeeded", 401), ("always", 200)] {
+    for (mode, expected_status) in [("whenNeeded", 401), ("always", 200)] {
         let (world, alice, clock) = logged_in(mode, |prepared| {
             with_role(prepared);
             prepared.edit(|config| config["gateway"]["bearerTokens"] = mode.into());
         });
-        let without_certificate = |running: &Running<'_>, method: &str, path: &str| {
-            let authorization = format!("Bearer {}", running.token());
+        let send_without_certificate = |scoped: &ScopedCommand<'_>, method: &str, path: &str| {
+            let authorization = format!("Bearer {}", scoped.token());
             let headers = [
                 ("authorization", authorization.as_str()),
                 ("content-type", "application/json"),
@@ -414,29 +414,29 @@ fn scoped_bearer_tokens_require_always_mode() {
                 String::from_utf8_lossy(&response.body).into_owned(),
             )
         };
-        let sudo = Running::start(&alice, SUDO);
-        let review = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+        let sudo = ScopedCommand::start(&alice, SUDO);
+        let review_path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
         assert_eq!(
-            without_certificate(&sudo, "POST", review)
+            send_without_certificate(&sudo, "POST", review_path)
                 .1
                 .contains("gatepass:sudo:admin"),
-            status == 200
+            expected_status == 200
         );
         drop(sudo);
 
-        let lend = Running::start(&alice, LEND);
-        let first = lend.token();
+        let lend = ScopedCommand::start(&alice, LEND);
+        let first_token = lend.token();
         clock.set(400);
-        until("the token is renewed", || (lend.token() != first).then_some(()));
+        until("the token is renewed", || (lend.token() != first_token).then_some(()));
         assert_eq!(
-            without_certificate(&lend, "GET", "/api/v1/namespaces/default/pods").0,
-            status
+            send_without_certificate(&lend, "GET", "/api/v1/namespaces/default/pods").0,
+            expected_status
         );
-        let secrets = without_certificate(&lend, "GET", "/api/v1/secrets").1;
+        let secrets_response = send_without_certificate(&lend, "GET", "/api/v1/secrets").1;
         assert_eq!(
-            secrets.contains("this access was lent"),
-            status == 200,
-            "{secrets}"
+            secrets_response.contains("this access was lent"),
+            expected_status == 200,
+            "{secrets_response}"
         );
         list_pods(&alice, &lend.directory).expect_ok();
         let certificate = format!("--certificate={}/tls.crt", lend.copy.display());

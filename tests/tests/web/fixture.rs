@@ -82,9 +82,9 @@ impl Fixture {
         Self::at(name, 0)
     }
 
-    /// A fixture whose issuer's clock is offset by `seconds`.
-    pub(super) fn at(name: &'static str, seconds: i64) -> Self {
-        Self::start(name, seconds, None, None)
+    /// A fixture whose issuer's clock is offset by `clock_offset` seconds.
+    pub(super) fn at(name: &'static str, clock_offset: i64) -> Self {
+        Self::start(name, clock_offset, None, None)
     }
 
     /// A fixture whose identity provider imitates the named real one.
@@ -99,16 +99,16 @@ impl Fixture {
 
     fn start(
         name: &'static str,
-        seconds: i64,
+        clock_offset: i64,
         profile: Option<&Value>,
         proxy: Option<IngressConfig<'_>>,
     ) -> Self {
         let dir = DIRS.dir(name);
-        let (mut idp, clock) = (Idp::start(&dir.join("idp")), Clock::new(&dir, seconds));
+        let (mut idp, clock) = (Idp::start(&dir.join("idp")), Clock::new(&dir, clock_offset));
         if let Some(profile) = profile {
             idp.imitate(profile);
         }
-        let fake_clock = Some(&clock).filter(|_| seconds != 0);
+        let fake_clock = Some(&clock).filter(|_| clock_offset != 0);
         let prepared = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, fake_clock);
         idp.set(&json!({"webRedirect": format!("{}/v1/callback", prepared.url())}));
         write_secret(&prepared.dir.join("secret"), "web secret\n");
@@ -155,15 +155,15 @@ impl Fixture {
     }
 }
 
-pub(super) fn open_log(beside: &Tab, url: &str) -> Tab {
-    let tab = beside.new_tab(&format!("{url}/ui/c/main/pods/shop/till"));
+pub(super) fn open_log(opener: &Tab, url: &str) -> Tab {
+    let tab = opener.new_tab(&format!("{url}/ui/c/main/pods/shop/till"));
     // Each log line starts with a timestamp.
     tab.click("Show Logs").wait_for_text("Z sold");
     tab
 }
 
-pub(super) fn open_shell(beside: &Tab, url: &str) -> Tab {
-    let tab = beside.new_tab(&format!("{url}/ui/c/main/pods/shop/till"));
+pub(super) fn open_shell(opener: &Tab, url: &str) -> Tab {
+    let tab = opener.new_tab(&format!("{url}/ui/c/main/pods/shop/till"));
     tab.click("Terminal / Exec").wait_for_text("built-in shell");
     tab.type_keys("echo $((6 * 7))nd\n").wait_for_text("42nd");
     tab

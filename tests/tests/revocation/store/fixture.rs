@@ -17,8 +17,8 @@ pub(super) static DIRS: TestDirs = TestDirs::new("store");
 
 /// A cluster with the Revocation CRD, shared by the tests that do not need their own.
 pub(super) fn cluster_with_crd() -> &'static Cluster {
-    static DEFINED: OnceLock<Cluster> = OnceLock::new();
-    DEFINED.get_or_init(|| {
+    static CLUSTER: OnceLock<Cluster> = OnceLock::new();
+    CLUSTER.get_or_init(|| {
         let cluster = Cluster::start(&DIRS.dir("cluster"));
         install_crd(&cluster);
         cluster
@@ -89,11 +89,11 @@ pub(super) struct Fixture<'a> {
 }
 
 impl<'a> Fixture<'a> {
-    pub(super) fn new(name: &'static str, cluster: &'a Cluster, change: impl FnOnce(&mut Value)) -> Self {
+    pub(super) fn new(name: &'static str, cluster: &'a Cluster, edit_config: impl FnOnce(&mut Value)) -> Self {
         let dir = DIRS.dir(name);
         let idp = Idp::start(&dir.join("idp"));
         let prepared = IssuerSetup::init(&dir.join("issuer"), name, &idp).for_cluster(cluster);
-        prepared.edit(change);
+        prepared.edit(edit_config);
         let files = prepared.api_server_files();
         let issuer = prepared.serve();
         let webhook = Webhook::from_files(&files);
@@ -109,8 +109,8 @@ impl<'a> Fixture<'a> {
         }
     }
 
-    /// Starts another replica with the same configuration.
-    pub(super) fn replica(&self, name: &str) -> Webhook {
+    /// Starts another replica with the same configuration, and returns a client of its webhook.
+    pub(super) fn start_replica(&self, name: &str) -> Webhook {
         let replica = self.issuer.replica(name);
         let webhook = Webhook::from_files(&replica.api_server_files);
         self.replicas
@@ -124,7 +124,7 @@ impl<'a> Fixture<'a> {
     }
 
     /// Waits until the revocation's `Accepted` condition has this status.
-    pub(super) fn until_accepted(&self, name: &str, status: &str) {
+    pub(super) fn wait_for_accepted_condition(&self, name: &str, status: &str) {
         until("the Accepted condition is set", || {
             let object = revocation(self.cluster, name);
             let condition = &object["status"]["conditions"][0];
