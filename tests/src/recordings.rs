@@ -42,13 +42,13 @@ impl Auditor {
         json!({"storage": self.storage, "recipients": [self.recipient]})
     }
 
-    pub fn try_run(&self, arguments: &[&str]) -> Output {
+    pub fn try_run(&self, args: &[&str]) -> Output {
         let mut command = Command::new(binary("gatepass-issuer"));
         command
             .env_clear()
             .envs(S3_CREDENTIALS)
             .arg("recordings")
-            .args(arguments);
+            .args(args);
         command
             .args(["--storage", &self.storage, "--identity"])
             .arg(&self.key_file);
@@ -57,20 +57,20 @@ impl Auditor {
 
     /// Returns standard output, and fails unless the command succeeds.
     #[track_caller]
-    pub fn run(&self, arguments: &[&str]) -> String {
-        let out = self.try_run(arguments);
+    pub fn run(&self, args: &[&str]) -> String {
+        let output = self.try_run(args);
         assert!(
-            out.status.success(),
-            "{arguments:?}: {}",
-            String::from_utf8_lossy(&out.stderr)
+            output.status.success(),
+            "{args:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
         );
-        String::from_utf8(out.stdout).expect("the output is text")
+        String::from_utf8(output.stdout).expect("the output is text")
     }
 
     /// Returns the session whose command has the argument `label`, if it is listed.
     pub fn find(&self, label: &str) -> Option<Value> {
-        let listed = self.try_run(&["list", "-o", "json"]).stdout;
-        let sessions: Vec<Value> = serde_json::from_slice(&listed).ok()?;
+        let stdout = self.try_run(&["list", "-o", "json"]).stdout;
+        let sessions: Vec<Value> = serde_json::from_slice(&stdout).ok()?;
         let has_label = |session: &Value| {
             session["command"]
                 .as_array()
@@ -140,14 +140,14 @@ impl Bucket {
         bucket
     }
 
-    /// Sets the bucket's quota, and waits until the bucket has the `expected` state: `read only` or `writable`.
-    pub fn set_quota(&self, megabytes: u32, expected: &str) {
+    /// Sets the bucket's quota, and waits until the bucket is in `expected_state`: `read only` or `writable`.
+    pub fn set_quota(&self, megabytes: u32, expected_state: &str) {
         let commands = format!(
             "s3.bucket.quota -name shells -op set -sizeMB {megabytes}\ns3.bucket.quota.enforce -apply"
         );
         until("the quota applies", || {
             self.shell(&commands)
-                .contains(&format!("shells to {expected}"))
+                .contains(&format!("shells to {expected_state}"))
                 .then_some(())
         });
     }
@@ -163,12 +163,12 @@ impl Bucket {
         weed.args(["shell", &format!("-master=127.0.0.1:{http}.{grpc}")])
             .env_clear()
             .env("HOME", &self.dir);
-        let piped = weed
+        let command = weed
             .current_dir(&self.dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut shell = piped.spawn().expect("weed runs");
+        let mut shell = command.spawn().expect("weed runs");
         writeln!(shell.stdin.take().expect("the stream is piped"), "{commands}").expect("weed reads");
         combined_output(&shell.wait_with_output().expect("weed exits"))
     }

@@ -13,7 +13,7 @@ use crate::kubernetes::cluster::Cluster;
 use crate::net::http::{Http, free_port};
 use crate::net::pki::TestCa;
 use crate::signers::pkcs11::Pkcs11Token;
-use crate::system::paths::{asset, code_blocks, signers};
+use crate::system::paths::{asset, code_blocks, signer_program};
 use crate::system::process::{ManagedProcess, StopSignal, combined_output, until, write_atomically};
 
 /// A fault that can be injected into a key service.
@@ -40,7 +40,7 @@ impl KeyService for Pkcs11Token {
 
     fn set(&self, fault: Fault, active: bool) {
         self.shell(match (fault, active) {
-            (Fault::Slow, _) => return freeze(self.agent(), active),
+            (Fault::Slow, _) => return set_suspended(self.agent(), active),
             (Fault::Down, true) => "mv $SSH_AUTH_SOCK $SOCKETS/away",
             (Fault::Down, false) => "mv $SOCKETS/away $SSH_AUTH_SOCK",
             (Fault::Refusing, true) => "ssh-add -e $MODULE",
@@ -49,8 +49,8 @@ impl KeyService for Pkcs11Token {
     }
 }
 
-fn freeze(process: &ManagedProcess, active: bool) {
-    process.signal(if active { "STOP" } else { "CONT" });
+fn set_suspended(process: &ManagedProcess, is_suspended: bool) {
+    process.signal(if is_suspended { "STOP" } else { "CONT" });
 }
 
 /// An HTTPS service, whose directory also holds a token for the issuer's service account.
@@ -113,7 +113,8 @@ impl Server {
 /// A running OpenBao server, which stands in for HashiCorp Vault.
 pub struct Vault {
     server: Server,
-    secrets: Value,
+    /// The response of `sys/init`, with the root token and the unseal key.
+    init_response: Value,
 }
 
 impl Vault {
@@ -124,25 +125,25 @@ impl Vault {
             let config =
                 json!({"storage": {"inmem": {}}, "listener": {"tcp": listener}, "disable_clustering": true});
             write_atomically(&dir.join("config.json"), &config.to_string());
-            let mut bao = Command::new(signers("bao"));
+            let mut bao = Command::new(signer_program("bao"));
             bao.args(["server", "-config=config.json"]);
             bao
         });
         server.write_token(cluster, namespace, "vault");
-        let one_share = json!({"secret_shares": 1, "secret_threshold": 1});
-        let secrets =
-            Http::trusting(&server.ca).post_json(&format!("{}/v1/sys/init", server.url), &one_share);
-        let vault = Self { server, secrets };
+        let init_request = json!({"secret_shares": 1, "secret_threshold": 1});
+        let init_response =
+            Http::trusting(&server.ca).post_json(&format!("{}/v1/sys/init", server.url), &init_request);
+        let vault = Self { server, init_response };
         vault.set(Fault::Down, false);
-        let kubectl = |line: String| cluster.admin_ok(&line.split(' ').collect::<Vec<_>>());
+        let kubectl = |args: String| cluster.admin_ok(&args.split(' ').collect::<Vec<_>>());
         kubectl(format!("create serviceaccount vault -n {namespace}"));
         kubectl(format!(
             "create clusterrolebinding vault-{namespace} --clusterrole=system:auth-delegator --serviceaccount={namespace}:vault"
         ));
-        let reviewer = kubectl(format!("create token vault -n {namespace}"));
+        let reviewer_token = kubectl(format!("create token vault -n {namespace}"));
         vault.shell(&format!(
             "vault auth enable kubernetes
-             vault write auth/kubernetes/config kubernetes_host={} kubernetes_ca_cert='{}' disable_local_ca_jwt=true token_reviewer_jwt={reviewer}",
+             vault write auth/kubernetes/config kubernetes_host={} kubernetes_ca_cert='{}' disable_local_ca_jwt=true token_reviewer_jwt={reviewer_token}",
             cluster.url, cluster.ca,
         ));
         vault.shell(
@@ -154,21 +155,21 @@ impl Vault {
 
     /// Runs `vault` commands with the root token.
     #[track_caller]
-    pub fn shell(&self, lines: &str) {
+    pub fn shell(&self, script: &str) {
         let mut shell = Command::new("sh");
         shell
-            .args(["-ec", &format!("vault() {{ \"$0\" \"$@\"; }}; {lines}")])
-            .arg(signers("bao"))
+            .args(["-ec", &format!("vault() {{ \"$0\" \"$@\"; }}; {script}")])
+            .arg(signer_program("bao"))
             .env_clear();
         shell
             .env("HOME", &self.server.dir)
             .env("BAO_ADDR", &self.server.url)
             .env("BAO_CACERT", self.server.dir.join("ca.crt"));
-        let out = shell
-            .env("BAO_TOKEN", self.secrets["root_token"].as_str().expect("a token"))
+        let output = shell
+            .env("BAO_TOKEN", self.init_response["root_token"].as_str().expect("a token"))
             .output()
             .expect("sh runs");
-        assert!(out.status.success(), "{lines}: {}", combined_output(&out));
+        assert!(output.status.success(), "{script}: {}", combined_output(&output));
     }
 }
 
@@ -182,9 +183,9 @@ impl KeyService for Vault {
 
     fn set(&self, fault: Fault, active: bool) {
         match (fault, active) {
-            (Fault::Slow, _) => freeze(&self.server.process, active),
+            (Fault::Slow, _) => set_suspended(&self.server.process, active),
             (Fault::Down, true) => self.shell("vault operator seal"),
-            (Fault::Down, false) => self.shell(&format!("vault operator unseal {}", self.secrets["keys"][0])),
+            (Fault::Down, false) => self.shell(&format!("vault operator unseal {}", self.init_response["keys"][0])),
             (Fault::Refusing, true) => {
                 self.shell("vault policy read gatepass >~/policy; vault policy delete gatepass")
             }
@@ -204,7 +205,7 @@ impl Aws {
     /// Starts the fake for an issuer in `namespace`.
     pub fn start(dir: &Path, host: &str, cluster: &Cluster, namespace: &str) -> Self {
         let server = Server::start(dir, host, |port| {
-            let mut python = Command::new(signers("python3"));
+            let mut python = Command::new(signer_program("python3"));
             python
                 .arg(asset("signers/aws.py"))
                 .args([host, &port.to_string()]);
@@ -226,11 +227,11 @@ impl KeyService for Aws {
     }
 
     fn set(&self, fault: Fault, active: bool) {
-        let file = self.server.dir.join(format!("{fault:?}").to_lowercase());
+        let fault_file = self.server.dir.join(format!("{fault:?}").to_lowercase());
         match (fault, active) {
-            (Fault::Slow, _) => freeze(&self.server.process, active),
-            (_, true) => write_atomically(&file, ""),
-            (_, false) => fs::remove_file(file).expect("the marker file exists"),
+            (Fault::Slow, _) => set_suspended(&self.server.process, active),
+            (_, true) => write_atomically(&fault_file, ""),
+            (_, false) => fs::remove_file(fault_file).expect("the fault file exists"),
         }
     }
 }

@@ -38,17 +38,17 @@ impl World {
         Self::with_setup(dirs, name, |_| {})
     }
 
-    /// Like `new`, with a fake clock offset by `seconds`.
-    pub fn at(dirs: &TestDirs, name: &'static str, seconds: i64) -> Self {
-        Self::start(dirs, name, Some(seconds), |setup, _| {
+    /// Like `new`, with a fake clock that is `clock_offset` seconds ahead.
+    pub fn at(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
+        Self::start(dirs, name, Some(clock_offset), |setup, _| {
             shared_cluster_trusting(dirs, setup)
         })
     }
 
-    /// Like `new`, but applies `change` to the issuer before it starts.
-    pub fn with_setup(dirs: &TestDirs, name: &'static str, change: impl FnOnce(&IssuerSetup)) -> Self {
+    /// Like `new`, but applies `configure` to the issuer before it starts.
+    pub fn with_setup(dirs: &TestDirs, name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> Self {
         Self::start(dirs, name, None, |setup, _| {
-            change(setup);
+            configure(setup);
             shared_cluster_trusting(dirs, setup)
         })
     }
@@ -76,29 +76,29 @@ impl World {
     }
 
     /// Starts an environment with a dedicated API server that calls the issuer's authorization and audit webhooks.
-    pub fn with_webhooks(dirs: &TestDirs, name: &'static str, change: impl FnOnce(&IssuerSetup)) -> Self {
+    pub fn with_webhooks(dirs: &TestDirs, name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> Self {
         Self::start(dirs, name, None, |setup, dir| {
-            change(setup);
+            configure(setup);
             cluster_with_webhooks(setup, dir)
         })
     }
 
-    /// Like `with_webhooks`, with an unmodified issuer and a fake clock offset by `seconds`.
-    pub fn with_webhooks_at(dirs: &TestDirs, name: &'static str, seconds: i64) -> Self {
-        Self::start(dirs, name, Some(seconds), cluster_with_webhooks)
+    /// Like `with_webhooks`, with an unmodified issuer and a fake clock that is `clock_offset` seconds ahead.
+    pub fn with_webhooks_at(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
+        Self::start(dirs, name, Some(clock_offset), cluster_with_webhooks)
     }
 
     fn start(
         dirs: &TestDirs,
         name: &'static str,
-        seconds: Option<i64>,
-        cluster: impl FnOnce(&IssuerSetup, &Path) -> Arc<Cluster>,
+        clock_offset: Option<i64>,
+        make_cluster: impl FnOnce(&IssuerSetup, &Path) -> Arc<Cluster>,
     ) -> Self {
         let dir = dirs.dir(name);
-        let clock = seconds.map(|seconds| Clock::new(&dir, seconds));
+        let clock = clock_offset.map(|clock_offset| Clock::new(&dir, clock_offset));
         let idp = Idp::start_at(&dir.join("idp"), clock.as_ref());
         let setup = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, clock.as_ref());
-        let cluster = cluster(&setup, &dir);
+        let cluster = make_cluster(&setup, &dir);
         let issuer = setup.for_cluster(&cluster).serve_at(clock.as_ref());
         Self {
             issuer,

@@ -44,8 +44,8 @@ impl Proxy {
 
 async fn relay(mut client: TcpStream, targets: Arc<Mutex<Vec<String>>>) -> io::Result<()> {
     let (target, success_reply) = match client.read_u8().await? {
-        5 => (socks(&mut client).await?, &b"\x05\0\0\x01\0\0\0\0\0\0"[..]),
-        _ => (connect(&mut client).await?, &b"HTTP/1.1 200 OK\r\n\r\n"[..]),
+        5 => (read_socks_target(&mut client).await?, &b"\x05\0\0\x01\0\0\0\0\0\0"[..]),
+        _ => (read_connect_target(&mut client).await?, &b"HTTP/1.1 200 OK\r\n\r\n"[..]),
     };
     let port = target
         .rsplit(':')
@@ -59,7 +59,7 @@ async fn relay(mut client: TcpStream, targets: Arc<Mutex<Vec<String>>>) -> io::R
 }
 
 /// Reads a SOCKS5 request (RFC 1928). It must contain a host name: an address would mean that the client resolved the name.
-async fn socks(client: &mut TcpStream) -> io::Result<String> {
+async fn read_socks_target(client: &mut TcpStream) -> io::Result<String> {
     let mut methods = vec![0; client.read_u8().await?.into()];
     client.read_exact(&mut methods).await?;
     client.write_all(&[5, 0]).await?;
@@ -75,7 +75,7 @@ async fn socks(client: &mut TcpStream) -> io::Result<String> {
 }
 
 /// Reads `CONNECT host:port HTTP/1.1` and the headers. The caller has already consumed the first byte.
-async fn connect(client: &mut TcpStream) -> io::Result<String> {
+async fn read_connect_target(client: &mut TcpStream) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(client.read_u8().await?);

@@ -24,7 +24,7 @@ pub const URL_SECRET: &str = "s3cret-T0KEN";
 /// How the receiver responds to one request.
 #[derive(Clone, Copy)]
 pub enum Reply {
-    /// A status and headers.
+    /// A response with this status and these headers.
     With(u16, &'static [(&'static str, &'static str)]),
     /// No response at all.
     Never,
@@ -85,7 +85,7 @@ impl Receiver {
         serve(listener.expect("the port is free"), router, certificate, key);
     }
 
-    /// Sets the next responses. After those, the receiver responds with 200.
+    /// Queues the next responses. After those, the receiver responds with 200.
     pub fn reply(&self, replies: &[Reply]) {
         lock(&self.script).replies.extend(replies);
     }

@@ -49,7 +49,7 @@ pub fn client_config(ca: &str, identity: Option<&Identity>) -> ClientConfig {
 /// arrives afterwards. This function sends no data: unread data would make the server reset the connection, and the alert would be lost.
 pub fn alert(ca: &str, identity: Option<&Identity>, address: &str) -> Option<AlertDescription> {
     let config = client_config(ca, identity);
-    let name = ServerName::try_from("localhost").expect("a name");
+    let name = ServerName::try_from("localhost").expect("a valid server name");
     let mut tls = ClientConnection::new(Arc::new(config), name).expect("a usable configuration");
     let mut tcp = TcpStream::connect(address).expect("the server listens");
     tcp.set_read_timeout(Some(HANG_TIMEOUT))

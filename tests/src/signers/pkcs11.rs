@@ -22,7 +22,7 @@ pub struct Pkcs11Token {
     pub dir: PathBuf,
     module: PathBuf,
     /// The directory for Unix sockets. It is outside `dir`, because socket paths must be short.
-    sockets: TempDir,
+    socket_dir: TempDir,
     /// The SSH agent is the last process in this list.
     processes: Vec<ManagedProcess>,
 }
@@ -37,7 +37,7 @@ impl Pkcs11Token {
     pub fn tpm(dir: &Path) -> Self {
         let mut token = Self::empty(dir, library("libtpm2_pkcs11.so.1"));
         let listeners = "--server type=unixio,path=$SOCKETS/tpm --ctrl type=unixio,path=$SOCKETS/tpm.ctrl";
-        token.start(
+        token.start_daemon(
             "tpm",
             &format!(
                 "swtpm socket --tpm2 --tpmstate dir=tokens --flags not-need-init,startup-clear {listeners}"
@@ -60,7 +60,7 @@ impl Pkcs11Token {
         Self {
             dir: dir.to_owned(),
             module,
-            sockets: TempDir::new().expect("a temporary directory"),
+            socket_dir: TempDir::new().expect("a temporary directory"),
             processes: Vec::new(),
         }
     }
@@ -72,32 +72,32 @@ impl Pkcs11Token {
              pkcs11-tool --module $MODULE --token-label card --login --login-type so --so-pin 135790 --init-pin --new-pin $PIN
              pkcs11-tool --module $MODULE --token-label card --login --pin $PIN --keypairgen --key-type EC:prime256v1 --label work --id 01",
         );
-        self.start("agent", "ssh-agent -d -a $SSH_AUTH_SOCK");
+        self.start_daemon("agent", "ssh-agent -d -a $SSH_AUTH_SOCK");
         self.shell("ssh-add -s $MODULE");
         self
     }
 
-    fn start(&mut self, name: &'static str, line: &str) {
+    fn start_daemon(&mut self, name: &'static str, command_line: &str) {
         let log = self.dir.join(name).with_extension("log");
         self.processes.push(ManagedProcess::spawn(
             name,
-            &self.command(&format!("exec {line}")),
+            &self.command(&format!("exec {command_line}")),
             &log,
             None,
             StopSignal::Kill,
         ));
         until(&format!("the {name} socket exists"), || {
-            self.sockets.path().join(name).exists().then_some(())
+            self.socket_dir.path().join(name).exists().then_some(())
         });
     }
 
-    fn command(&self, lines: &str) -> Command {
+    fn command(&self, script: &str) -> Command {
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &format!("cd \"$0\"; {lines}")]).arg(&self.dir);
+        shell.args(["-ec", &format!("cd \"$0\"; {script}")]).arg(&self.dir);
         shell.envs([
             ("MODULE", self.module.clone()),
             ("PIN", PIN.into()),
-            ("SOCKETS", self.sockets.path().into()),
+            ("SOCKETS", self.socket_dir.path().into()),
             ("SSH_AUTH_SOCK", self.socket()),
             ("SSH_ASKPASS", self.dir.join("askpass")),
             ("SSH_ASKPASS_REQUIRE", "force".into()),
@@ -105,7 +105,7 @@ impl Pkcs11Token {
             ("TPM2_PKCS11_STORE", self.dir.clone()),
             (
                 "TPM2_PKCS11_TCTI",
-                format!("swtpm:path={}/tpm", self.sockets.path().display()).into(),
+                format!("swtpm:path={}/tpm", self.socket_dir.path().display()).into(),
             ),
         ]);
         shell
@@ -113,19 +113,19 @@ impl Pkcs11Token {
 
     /// Runs shell commands in the token's directory, with `$SSH_AUTH_SOCK`, `$MODULE` and `$PIN` set.
     #[track_caller]
-    pub fn shell(&self, lines: &str) -> String {
+    pub fn shell(&self, script: &str) -> String {
         let Output {
             status,
             stdout,
             stderr,
-        } = self.command(lines).output().expect("sh runs");
-        assert!(status.success(), "{lines}: {}", String::from_utf8_lossy(&stderr));
+        } = self.command(script).output().expect("sh runs");
+        assert!(status.success(), "{script}: {}", String::from_utf8_lossy(&stderr));
         String::from_utf8(stdout).expect("UTF-8 text")
     }
 
     /// The agent's socket.
     pub fn socket(&self) -> PathBuf {
-        self.sockets.path().join("agent")
+        self.socket_dir.path().join("agent")
     }
 
     /// The agent's process.
@@ -143,8 +143,8 @@ impl Pkcs11Token {
     }
 
     /// Configures the machine to use this key as its session key.
-    pub fn use_as_session_key(&self, user: &Machine) {
-        user.configure(|config| {
+    pub fn use_as_session_key(&self, machine: &Machine) {
+        machine.configure(|config| {
             config["sessionKey"] = self.fingerprint().into();
             config["sshAgent"] = json!(self.socket());
         });

@@ -16,19 +16,19 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Creates a clock that is `seconds` ahead, or behind if negative. Its file is in `dir`.
-    pub fn new(dir: &Path, seconds: i64) -> Self {
+    /// Creates a clock that is `offset_seconds` ahead, or behind if negative. Its file is in `dir`.
+    pub fn new(dir: &Path, offset_seconds: i64) -> Self {
         let clock = Self {
             file: dir.join("clock"),
             library: faketime(),
         };
-        clock.set(seconds);
+        clock.set(offset_seconds);
         clock
     }
 
     /// Changes the offset for all programs that use this clock, including running ones.
-    pub fn set(&self, seconds: i64) {
-        write_atomically(&self.file, &format!("{seconds:+}\n"));
+    pub fn set(&self, offset_seconds: i64) {
+        write_atomically(&self.file, &format!("{offset_seconds:+}\n"));
     }
 
     /// Makes `command` use this clock. This only affects programs that link libc dynamically.

@@ -33,34 +33,34 @@ pub fn fragments(values: impl IntoIterator<Item = String>) -> BTreeSet<String> {
     fragments
 }
 
-/// Reports each of `fragments` that occurs in `text`, labelled with `name`.
-pub fn in_text(name: &str, text: &str, fragments: &BTreeSet<String>) -> Vec<String> {
-    let found = fragments
+/// Reports each of `fragments` that occurs in `text`, prefixed with `label`.
+pub fn in_text(label: &str, text: &str, fragments: &BTreeSet<String>) -> Vec<String> {
+    let leaked = fragments
         .iter()
         .filter(|fragment| text.contains(fragment.as_str()));
-    found
-        .map(|fragment| format!("{name}: {}…", &fragment[..8]))
+    leaked
+        .map(|fragment| format!("{label}: {}…", &fragment[..8]))
         .collect()
 }
 
-/// Reports each of `fragments` that occurs in a file under `dir`, skipping files for which `expected` returns true.
-pub fn in_files(dir: &Path, fragments: &BTreeSet<String>, expected: &dyn Fn(&Path) -> bool) -> Vec<String> {
-    let mut found = Vec::new();
+/// Reports each of `fragments` that occurs in a file under `dir`, skipping files for which `is_exempt` returns true.
+pub fn in_files(dir: &Path, fragments: &BTreeSet<String>, is_exempt: &dyn Fn(&Path) -> bool) -> Vec<String> {
+    let mut leaks = Vec::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
-        let kind = entry.file_type().expect("the file type is readable");
-        if kind.is_dir() {
-            found.extend(in_files(&path, fragments, expected));
-        } else if kind.is_file() && !expected(&path) {
+        let file_type = entry.file_type().expect("the file type is readable");
+        if file_type.is_dir() {
+            leaks.extend(in_files(&path, fragments, is_exempt));
+        } else if file_type.is_file() && !is_exempt(&path) {
             let bytes = fs::read(&path).unwrap_or_default();
-            found.extend(in_text(
+            leaks.extend(in_text(
                 &path.display().to_string(),
                 &String::from_utf8_lossy(&bytes),
                 fragments,
             ));
         }
     }
-    found
+    leaks
 }
 
 /// Polls the command lines of all processes, as any other local user could.
@@ -72,18 +72,18 @@ pub struct CommandLineMonitor {
 impl CommandLineMonitor {
     pub fn start() -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
+        let should_stop = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            let mut seen = BTreeSet::new();
-            while !stopped.load(Ordering::SeqCst) {
+            let mut command_lines = BTreeSet::new();
+            while !should_stop.load(Ordering::SeqCst) {
                 for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
                     // The process may have just exited.
                     let arguments = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-                    seen.insert(String::from_utf8_lossy(&arguments).replace('\0', " "));
+                    command_lines.insert(String::from_utf8_lossy(&arguments).replace('\0', " "));
                 }
                 poll_delay();
             }
-            seen
+            command_lines
         });
         Self { stop, thread }
     }

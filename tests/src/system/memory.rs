@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
 /// Counts the occurrences of each needle in the process's read-write mappings.
-pub fn count(process: u32, needles: &[Vec<u8>]) -> Vec<usize> {
-    let maps = fs::read_to_string(format!("/proc/{process}/maps")).expect("the process runs");
-    let memory = File::open(format!("/proc/{process}/mem")).expect("the process's memory is readable");
+pub fn count_occurrences(pid: u32, needles: &[Vec<u8>]) -> Vec<usize> {
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps")).expect("the process runs");
+    let memory = File::open(format!("/proc/{pid}/mem")).expect("the process's memory is readable");
     let mut counts = vec![0; needles.len()];
     for line in maps.lines() {
         let mut fields = line.split_ascii_whitespace();
@@ -18,15 +18,15 @@ pub fn count(process: u32, needles: &[Vec<u8>]) -> Vec<usize> {
             continue;
         }
         let (begin, end) = range.split_once('-').expect("a range");
-        let address = |hex| u64::from_str_radix(hex, 16).expect("an address");
-        let (begin, end) = (address(begin), address(end));
+        let parse_address = |hex| u64::from_str_radix(hex, 16).expect("an address");
+        let (begin, end) = (parse_address(begin), parse_address(end));
         let mut bytes = vec![0; usize::try_from(end - begin).expect("the size fits in usize")];
         // Mappings reserved by the kernel are not readable.
         if memory.read_exact_at(&mut bytes, begin).is_err() {
             continue;
         }
-        for (count, needle) in counts.iter_mut().zip(needles) {
-            *count += bytes.windows(needle.len()).filter(|at| at == needle).count();
+        for (total, needle) in counts.iter_mut().zip(needles) {
+            *total += bytes.windows(needle.len()).filter(|window| window == needle).count();
         }
     }
     counts

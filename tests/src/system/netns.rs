@@ -16,7 +16,7 @@ const ISOLATED_DIR_VAR: &str = "GATEPASS_E2E_ISOLATED_DIR";
 
 /// Brings up the loopback interface, which is down in a new namespace, mounts the test's `hosts` file if there is one, and executes its
 /// arguments. It uses Python because Debian does not install `ip` by default.
-const BOOT: &str = r#"
+const INIT_SCRIPT: &str = r#"
 import fcntl, os, socket, struct, subprocess, sys
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
 fcntl.ioctl(socket.socket(), SIOCSIFFLAGS, struct.pack("16sh", b"lo", IFF_UP))
@@ -37,14 +37,14 @@ pub fn run_isolated(dir: &Path) -> bool {
     }
     let executable = std::env::current_exe().expect("a running program has a path");
     let thread = std::thread::current();
-    let name = thread.name().expect("a test's thread is named after the test");
+    let test_name = thread.name().expect("a test's thread is named after the test");
     let mut command = unshare();
     command
-        .args(["python3", "-c", BOOT])
+        .args(["python3", "-c", INIT_SCRIPT])
         .arg(executable)
         .args([
             "--exact",
-            name,
+            test_name,
             "--include-ignored",
             "--nocapture",
             "--test-threads=1",
@@ -54,14 +54,14 @@ pub fn run_isolated(dir: &Path) -> bool {
     let mut child = ManagedProcess::spawn("the isolated test", &command, &log, None, StopSignal::Term);
     let status = within(
         Duration::from_secs(300),
-        &format!("the isolated run of {name} has exited (see {})", log.display()),
+        &format!("the isolated run of {test_name} has exited (see {})", log.display()),
         || child.exit_status(),
     );
     let output = fs::read_to_string(&log).expect("the file was just written");
     // Check the number of passed tests too, because the test binary also succeeds if the name matches no test.
     assert!(
         status.success() && output.contains("test result: ok. 1 passed"),
-        "{name} failed in its network namespace:\n{output}"
+        "{test_name} failed in its network namespace:\n{output}"
     );
     false
 }

@@ -8,26 +8,26 @@ use std::thread::JoinHandle;
 #[derive(Debug)]
 pub(crate) struct OutputBuffer {
     bytes: Arc<Mutex<Vec<u8>>>,
-    read: usize,
+    position: usize,
     reader: JoinHandle<()>,
 }
 
 impl OutputBuffer {
-    /// Reads `from` until EOF on a background thread.
-    pub(crate) fn collect(mut from: impl Read + Send + 'static) -> Self {
+    /// Reads `source` until EOF on a background thread.
+    pub(crate) fn collect(mut source: impl Read + Send + 'static) -> Self {
         let bytes = Arc::new(Mutex::new(Vec::new()));
-        let into = Arc::clone(&bytes);
+        let shared_bytes = Arc::clone(&bytes);
         let reader = std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             // Reading a terminal returns an error once its other end is closed.
-            while let Ok(count @ 1..) = from.read(&mut buffer) {
-                let mut bytes = into.lock().expect("the mutex is not poisoned");
+            while let Ok(count @ 1..) = source.read(&mut buffer) {
+                let mut bytes = shared_bytes.lock().expect("the mutex is not poisoned");
                 bytes.extend_from_slice(&buffer[..count]);
             }
         });
         Self {
             bytes,
-            read: 0,
+            position: 0,
             reader,
         }
     }
@@ -45,16 +45,16 @@ impl OutputBuffer {
 
     /// Returns the output after the read position.
     pub(crate) fn unread(&self) -> String {
-        self.contents().get(self.read..).unwrap_or_default().to_owned()
+        self.contents().get(self.position..).unwrap_or_default().to_owned()
     }
 
     /// Advances past the earliest occurrence of any of `patterns`. Returns that pattern's index and the output before it.
     pub(crate) fn read_to(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
         let unread = self.unread();
-        let found = patterns.iter().enumerate();
-        let found = found.filter_map(|(number, text)| Some((unread.find(text)?, number)));
-        let (at, number) = found.min()?;
-        self.read += at + patterns[number].len();
-        Some((number, unread[..at].to_owned()))
+        let matches = patterns.iter().enumerate();
+        let matches = matches.filter_map(|(index, pattern)| Some((unread.find(pattern)?, index)));
+        let (offset, index) = matches.min()?;
+        self.position += offset + patterns[index].len();
+        Some((index, unread[..offset].to_owned()))
     }
 }

@@ -30,8 +30,8 @@ pub fn env_var(name: &str) -> Option<OsString> {
     reason = "the only place where the harness reads the clock"
 )]
 pub fn unix_time() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since
+    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since_epoch
         .expect("the clock is past 1970")
         .as_secs()
         .try_into()
@@ -41,58 +41,58 @@ pub fn unix_time() -> i64 {
 /// A program of the control plane. `KUBEBUILDER_ASSETS` takes precedence over the programs that `tests/setup` installs.
 pub fn control_plane(program: &str) -> PathBuf {
     match env_var("KUBEBUILDER_ASSETS") {
-        Some(dir) => installed(PathBuf::from(dir).join(program)),
-        None => installed(root().join("target/kubernetes/default").join(program)),
+        Some(dir) => require_installed(PathBuf::from(dir).join(program)),
+        None => require_installed(root().join("target/kubernetes/default").join(program)),
     }
 }
 
-/// A program of the Kubernetes node, or Helm.
+/// A program of the Kubernetes node, or a client that is installed with it, such as Helm.
 pub fn node(program: &str) -> PathBuf {
-    extended("kubernetes/1.36").join(program)
+    extended_dependency("kubernetes/1.36").join(program)
 }
 
 /// One of age's programs.
 pub fn age(program: &str) -> PathBuf {
-    extended("age").join(program)
+    extended_dependency("age").join(program)
 }
 
 /// A container registry.
 pub fn registry() -> PathBuf {
-    extended("registry/usr/bin/docker-registry")
+    extended_dependency("registry/usr/bin/docker-registry")
 }
 
 /// The directory with the CRDs of Gateway API and Traefik.
 pub fn crds() -> PathBuf {
-    extended("crds")
+    extended_dependency("crds")
 }
 
 /// A Gatepass binary as released at `commit`.
 pub fn released(commit: &str, program: &str) -> PathBuf {
-    extended(&format!("releases/{commit}/{program}"))
+    extended_dependency(&format!("releases/{commit}/{program}"))
 }
 
 /// Headlamp's frontend: the directory in `HEADLAMP` if set, otherwise the one that `tests/headlamp` builds.
 pub fn headlamp() -> PathBuf {
-    env_var("HEADLAMP").map_or_else(|| extended("headlamp/dist"), PathBuf::from)
+    env_var("HEADLAMP").map_or_else(|| extended_dependency("headlamp/dist"), PathBuf::from)
 }
 
 pub fn k9s() -> PathBuf {
-    extended("k9s/k9s")
+    extended_dependency("k9s/k9s")
 }
 
 /// krew, kubectl's package manager.
 pub fn krew() -> PathBuf {
-    extended("k9s/krew")
+    extended_dependency("k9s/krew")
 }
 
 /// The directory whose `node_modules` holds the identity provider's packages.
 pub fn node_modules() -> PathBuf {
-    installed(root().join("target/idp"))
+    require_installed(root().join("target/idp"))
 }
 
 /// The Python interpreter that has nanoidp (the second identity provider) and the Kubernetes client installed.
 pub fn nanoidp_python() -> PathBuf {
-    extended("nanoidp/bin/python3")
+    extended_dependency("nanoidp/bin/python3")
 }
 
 /// A program on the `PATH` that the tests were started with.
@@ -119,32 +119,32 @@ pub fn faketime() -> PathBuf {
 }
 
 /// A program for the external signer tests: `bao` (OpenBao), or the `python3` that has moto (an AWS emulator) installed.
-pub fn signers(program: &str) -> PathBuf {
-    extended(&format!("signers/bin/{program}"))
+pub fn signer_program(program: &str) -> PathBuf {
+    extended_dependency(&format!("signers/bin/{program}"))
 }
 
 /// A program for the session recording tests: `weed` (SeaweedFS) or `asciinema`.
 pub fn seaweedfs(program: &str) -> PathBuf {
-    extended(&format!("seaweedfs/bin/{program}"))
+    extended_dependency(&format!("seaweedfs/bin/{program}"))
 }
 
 pub fn nginx() -> PathBuf {
-    extended("nginx/usr/sbin/nginx")
+    extended_dependency("nginx/usr/sbin/nginx")
 }
 
 pub fn traefik() -> PathBuf {
-    extended("traefik/bin/traefik")
+    extended_dependency("traefik/bin/traefik")
 }
 
 pub fn haproxy() -> PathBuf {
-    installed("/usr/sbin/haproxy".into())
+    require_installed("/usr/sbin/haproxy".into())
 }
 
 /// Returns a document's fenced code blocks in the given language.
 pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
     let text = std::fs::read_to_string(root().join(document)).expect("the path exists");
-    let start = format!("```{language}\n");
-    text.split(&start)
+    let opening_fence = format!("```{language}\n");
+    text.split(&opening_fence)
         .skip(1)
         .map(|block| {
             block
@@ -158,15 +158,15 @@ pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
 
 /// Returns a path under `target/` that only `make test-extended` installs. Under `make test`, this panics even if the path exists, so that
 /// a test that is not marked as extended also fails on its author's machine.
-fn extended(path: &str) -> PathBuf {
+fn extended_dependency(path: &str) -> PathBuf {
     assert!(
         env_var("GATEPASS_TIER").is_none_or(|tier| tier != "standard"),
         "`make test` does not install target/{path}: mark this test #[ignore = \"extended: needs …\"]"
     );
-    installed(root().join("target").join(path))
+    require_installed(root().join("target").join(path))
 }
 
-fn installed(path: PathBuf) -> PathBuf {
+fn require_installed(path: PathBuf) -> PathBuf {
     assert!(path.exists(), "{} is missing: run tests/setup", path.display());
     path
 }

@@ -102,7 +102,7 @@ impl ManagedProcess {
     /// Sends a signal to the program. `STOP` makes it unresponsive but leaves its connections open.
     pub fn signal(&self, signal: &str) {
         let mut kill = Command::new("kill");
-        kill.args(["-s", signal, &self.program()]);
+        kill.args(["-s", signal, &self.program_pid()]);
         assert!(
             kill.status().expect("kill runs").success(),
             "cannot signal {}: it has exited",
@@ -112,17 +112,17 @@ impl ManagedProcess {
 
     /// Returns the program's anonymous resident memory in KB. Code is excluded, because the kernel pages it in and out at will.
     pub fn memory(&self) -> u32 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.program()));
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.program_pid()));
         let status = status.expect("the program runs");
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-        let number = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
-        number.expect("Linux reports RssAnon in kB")
+        let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
+        kilobytes.expect("Linux reports RssAnon in kB")
     }
 
     /// Returns the CPU time that the program's running threads have used, in user and kernel mode.
     pub fn cpu_time(&self) -> Duration {
         // The total in `stat` would also count threads that have exited, but only in steps of 10 ms.
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.program())).expect("the program runs");
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.program_pid())).expect("the program runs");
         let times = threads.flatten().filter_map(|thread| {
             let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
             statistics
@@ -136,13 +136,13 @@ impl ManagedProcess {
     }
 
     /// Returns the PID of the program itself, rather than its supervisor.
-    fn program(&self) -> String {
+    fn program_pid(&self) -> String {
         let supervisor_pid = self.child.id();
         let children =
             std::fs::read_to_string(format!("/proc/{supervisor_pid}/task/{supervisor_pid}/children"));
         let children = children.unwrap_or_default();
-        let program = children.split_ascii_whitespace().next();
-        program.expect("the program runs").to_owned()
+        let pid = children.split_ascii_whitespace().next();
+        pid.expect("the program runs").to_owned()
     }
 
     /// Describes where each thread is blocked in the kernel, to diagnose a program that never becomes ready.
@@ -150,20 +150,20 @@ impl ManagedProcess {
         let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
         let supervisor_pid = self.child.id();
         let mut text = String::new();
-        for program in
+        for pid in
             read(format!("/proc/{supervisor_pid}/task/{supervisor_pid}/children")).split_ascii_whitespace()
         {
-            let threads = std::fs::read_dir(format!("/proc/{program}/task"))
+            let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
                 .into_iter()
                 .flatten()
                 .flatten();
             for thread in threads {
-                let of = |name: &str| read(thread.path().join(name).display().to_string());
+                let read_thread_file = |name: &str| read(thread.path().join(name).display().to_string());
                 text.push_str(&format!(
                     "{} {} {}\n",
-                    of("comm").trim(),
-                    of("wchan"),
-                    of("syscall").trim()
+                    read_thread_file("comm").trim(),
+                    read_thread_file("wchan"),
+                    read_thread_file("syscall").trim()
                 ));
             }
         }
@@ -189,8 +189,8 @@ impl Drop for ManagedProcess {
 }
 
 /// Returns stdout followed by stderr.
-pub fn combined_output(out: &Output) -> String {
-    String::from_utf8_lossy(&[&out.stdout[..], &out.stderr].concat()).into_owned()
+pub fn combined_output(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 /// Opens `path` for appending, creating it if necessary.
@@ -202,16 +202,16 @@ pub fn open_for_append(path: &Path) -> File {
         .unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()))
 }
 
-/// Polls `probe` until it yields a value. The test fails with `what` after [`HANG_TIMEOUT`].
-pub fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
-    within(HANG_TIMEOUT, what, probe)
+/// Polls `probe` until it yields a value. After [`HANG_TIMEOUT`], the test fails with a message that names `condition`.
+pub fn until<T>(condition: &str, probe: impl FnMut() -> Option<T>) -> T {
+    within(HANG_TIMEOUT, condition, probe)
 }
 
-/// Polls `probe` until it yields a value. The test fails with `what` after `limit`.
+/// Polls `probe` until it yields a value. After `limit`, the test fails with a message that names `condition`.
 ///
 /// Prefer [`until`]. Use this function only for a wait longer than [`HANG_TIMEOUT`], or when the test depends on the limit because a timer
 /// or an expiry would eventually satisfy the condition even if the product were broken. In that case, name the timer in a comment.
-pub fn within<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+pub fn within<T>(limit: Duration, condition: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(value) = probe() {
@@ -219,7 +219,7 @@ pub fn within<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Option<
         }
         assert!(
             start.elapsed() < limit,
-            "timed out after {limit:?} waiting until {what}"
+            "timed out after {limit:?} waiting until {condition}"
         );
         // Back off, because many probes start a process. Pausing for an eighth of the elapsed time keeps a measured wait accurate.
         pause((start.elapsed() / 8).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
@@ -259,9 +259,9 @@ pub fn install_script(path: &Path, text: &str) {
 
 /// Writes `text` to `path`, so that a reader never sees a partial file.
 pub fn write_atomically(path: &Path, text: &str) {
-    let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary).expect("the test directory is writable");
+    let temp_path = path.with_extension("new");
+    let mut file = File::create(&temp_path).expect("the test directory is writable");
     file.write_all(text.as_bytes()).expect("the disk has free space");
     drop(file);
-    std::fs::rename(&temporary, path).expect("a file can be renamed within its directory");
+    std::fs::rename(&temp_path, path).expect("a file can be renamed within its directory");
 }

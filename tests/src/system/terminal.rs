@@ -24,7 +24,7 @@ const COLUMNS: NonZero<u16> = NonZero::new(100).expect("a constant");
 pub struct Terminal {
     child: Child,
     keyboard: File,
-    screen: OutputBuffer,
+    buffer: OutputBuffer,
 }
 
 /// A response to a prompt.
@@ -84,9 +84,9 @@ impl Terminal {
         // `command` holds the terminal's other end open, which would prevent EOF.
         drop(command);
         let keyboard = File::from(controller);
-        let screen = keyboard.try_clone().expect("a file handle can be duplicated");
+        let reader = keyboard.try_clone().expect("a file handle can be duplicated");
         Self {
-            screen: OutputBuffer::collect(screen),
+            buffer: OutputBuffer::collect(reader),
             child,
             keyboard,
         }
@@ -99,22 +99,22 @@ impl Terminal {
 
     /// Returns the output so far.
     pub fn output(&self) -> String {
-        self.screen.contents().replace("\r\n", "\n")
+        self.buffer.contents().replace("\r\n", "\n")
     }
 
     /// Renders the current screen of a full-screen program.
     pub fn screen(&self) -> String {
-        let mut screen = vt100::Parser::new(ROWS, COLUMNS, 0);
-        screen.process(self.screen.contents().as_bytes());
-        screen.screen().contents()
+        let mut parser = vt100::Parser::new(ROWS, COLUMNS, 0);
+        parser.process(self.buffer.contents().as_bytes());
+        parser.screen().contents()
     }
 
     /// Waits for `text` after the previous match, and returns the output in between.
     pub fn wait_for(&mut self, text: &str) -> String {
         let found = self.wait_for_any(&[text]);
-        let (_, before) = found
+        let (_, preceding_output) = found
             .unwrap_or_else(|| panic!("the program exited without printing {text:?}:\n{}", self.output()));
-        before
+        preceding_output
     }
 
     /// Waits for the first of `patterns` to appear. Returns its index and the output before it, or `None` if the program has exited.
@@ -122,9 +122,9 @@ impl Terminal {
         let start = Instant::now();
         loop {
             // Check for EOF before reading, so that the program's final output is not missed.
-            let is_closed = self.screen.is_closed();
-            if let Some((number, before)) = self.screen.read_to(patterns) {
-                return Some((number, before.replace("\r\n", "\n")));
+            let is_closed = self.buffer.is_closed();
+            if let Some((index, preceding_output)) = self.buffer.read_to(patterns) {
+                return Some((index, preceding_output.replace("\r\n", "\n")));
             }
             if is_closed {
                 return None;
@@ -166,23 +166,23 @@ impl Terminal {
     /// its response.
     pub fn answer_prompts(mut self, rules: &[(&str, Input<'_>)]) -> TerminalOutput {
         let prompts: Vec<_> = rules.iter().map(|(prompt, _)| *prompt).collect();
-        while let Some((number, _)) = self.wait_for_any(&prompts) {
-            match rules[number].1 {
+        while let Some((index, _)) = self.wait_for_any(&prompts) {
+            match rules[index].1 {
                 Input::Line(line) => self.type_line(line),
                 Input::Secret(secret) => self.type_secret(secret),
             }
         }
-        let finished = self.finish();
+        let result = self.finish();
         for (_, input) in rules {
             if let Input::Secret(secret) = input {
-                let displayed = &finished.output;
+                let output = &result.output;
                 assert!(
-                    !displayed.contains(secret),
-                    "the terminal displayed a secret:\n{displayed}"
+                    !output.contains(secret),
+                    "the terminal displayed a secret:\n{output}"
                 );
             }
         }
-        finished
+        result
     }
 
     /// Returns the exit status if the program has exited.
@@ -207,7 +207,7 @@ impl Terminal {
             poll_delay();
         };
         until("all of the program's output has been read", || {
-            self.screen.is_closed().then_some(())
+            self.buffer.is_closed().then_some(())
         });
         TerminalOutput {
             status,

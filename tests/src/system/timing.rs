@@ -9,13 +9,13 @@ pub const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Prints the duration of an operation with a two-second target, and fails if it was slow enough to have waited for a timer.
 #[track_caller]
-pub fn assert_prompt(what: &str, took: Duration) {
+pub fn assert_prompt(operation: &str, elapsed: Duration) {
     #[expect(clippy::print_stdout, reason = "`make bench` reports this duration")]
     {
-        println!("{what}: {took:.2?} (target: 2 s)");
+        println!("{operation}: {elapsed:.2?} (target: 2 s)");
     }
     assert!(
-        took < PROPAGATION_TIMEOUT,
-        "{what}: took {took:?}, but the limit is {PROPAGATION_TIMEOUT:?}"
+        elapsed < PROPAGATION_TIMEOUT,
+        "{operation}: took {elapsed:?}, but the limit is {PROPAGATION_TIMEOUT:?}"
     );
 }

@@ -9,14 +9,14 @@ use e2e::system::test_dirs::TestDirs;
 static DIRS: TestDirs = TestDirs::new("age_plugins");
 
 /// Output of a malicious plugin. It would clear the screen, reverse the text direction and hide what follows.
-const HOSTILE: &str = "touch \u{1b}[2J\u{202e}\u{9b}8m me";
+const HOSTILE_TEXT: &str = "touch \u{1b}[2J\u{202e}\u{9b}8m me";
 
-/// `HOSTILE` after escaping.
-const ESCAPED: &str = "touch \\u{1b}[2J\\u{202e}\\u{9b}8m me";
+/// `HOSTILE_TEXT` after escaping.
+const ESCAPED_TEXT: &str = "touch \\u{1b}[2J\\u{202e}\\u{9b}8m me";
 
-/// Starts `open` in Alice's terminal, with her share and the share of the holder named `other`.
-fn open(quorum: &Quorum, other: &str) -> Terminal {
-    let shares = quorum.shares(&["alice", other]);
+/// Starts `open` in Alice's terminal, with her share and the share of `other_holder`.
+fn start_open(quorum: &Quorum, other_holder: &str) -> Terminal {
+    let shares = quorum.shares(&["alice", other_holder]);
     let args: Vec<_> = OPEN
         .into_iter()
         .chain(shares.iter().map(String::as_str))
@@ -30,7 +30,7 @@ fn open(quorum: &Quorum, other: &str) -> Terminal {
 
 #[test]
 #[ignore = "extended: needs age"]
-fn post_quantum_share_opens_once_plugin_is_installed() {
+fn post_quantum_share_decrypts_once_plugin_is_installed() {
     let dir = DIRS.dir("quorum");
     let creator = Participant::new(&dir, "creator", KeyKind::X25519);
     creator.configure_cluster(DIRS.shared_cluster(), "https://localhost:1");
@@ -38,29 +38,29 @@ fn post_quantum_share_opens_once_plugin_is_installed() {
         Participant::new(&dir, "alice", KeyKind::PostQuantum),
         Participant::new(&dir, "bob", KeyKind::Passphrase),
     ];
-    let names: Vec<_> = holders.iter().map(Participant::holder_arg).collect();
-    let missing = creator.start_in_terminal(&[
+    let holder_args: Vec<_> = holders.iter().map(Participant::holder_arg).collect();
+    let init = creator.start_in_terminal(&[
         "init",
         "--threshold",
         "2",
         "--holder",
-        &names[0],
+        &holder_args[0],
         "--holder",
-        &names[1],
+        &holder_args[1],
     ]);
-    let missing = missing.answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat());
+    let init = init.answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat());
     assert!(
-        !missing.status.success()
-            && missing
+        !init.status.success()
+            && init
                 .output
                 .contains("Could not find 'age-plugin-pq' on the PATH"),
         "{}",
-        missing.output
+        init.output
     );
     install_pq(&creator.machine);
     let quorum = Quorum::create(&creator, holders, &[]);
 
-    let mut ceremony = open(&quorum, "bob");
+    let mut ceremony = start_open(&quorum, "bob");
     ceremony.wait_for("Could not find 'age-plugin-pq' on the PATH");
     ceremony.wait_for("private key that decrypts ");
     install_pq(&quorum.participant("alice").machine);
@@ -85,36 +85,36 @@ fn tolerates_failing_or_hostile_plugin() {
     let quorum = Quorum::create(&creator, holders, &[]);
     let alice = quorum.participant("alice");
     install_fake(&alice.machine, "exit 1");
-    let mut ceremony = open(&quorum, "bob");
-    for script in ["echo nonsense", &format!("refuse '{}'", stanza_body(HOSTILE))] {
+    let mut ceremony = start_open(&quorum, "bob");
+    for script in ["echo nonsense", &format!("refuse '{}'", stanza_body(HOSTILE_TEXT))] {
         ceremony.wait_for("private key that decrypts ");
         install_fake(&alice.machine, script);
         ceremony.type_line("key.txt");
     }
-    ceremony.wait_for(ESCAPED);
+    ceremony.wait_for(ESCAPED_TEXT);
     ceremony.wait_for("private key that decrypts ");
-    let prompts = format!(
+    let prompting_script = format!(
         "ask msg '{hostile}'\n\
          ask 'confirm {yes}' '{hostile}'\n\
          ask request-secret '{hostile}'; [ \"$body\" = '{pin}' ] || exit 1\n",
-        hostile = stanza_body(HOSTILE),
+        hostile = stanza_body(HOSTILE_TEXT),
         yes = stanza_body("indeed \u{202e}"),
         pin = stanza_body(PIN),
     );
-    install_fake(&alice.machine, &prompts);
+    install_fake(&alice.machine, &prompting_script);
     ceremony.type_line("key.txt");
-    ceremony.wait_for(&format!("{ESCAPED} [Enter: indeed \\u{{202e}}] "));
+    ceremony.wait_for(&format!("{ESCAPED_TEXT} [Enter: indeed \\u{{202e}}] "));
     ceremony.type_line("");
-    ceremony.wait_for(&format!("{ESCAPED}: "));
+    ceremony.wait_for(&format!("{ESCAPED_TEXT}: "));
     ceremony.type_secret(PIN);
-    let opened = ceremony
+    let result = ceremony
         .answer_prompts(&[("bob: do you agree", Input::Line("yes"))])
         .expect_ok();
-    for raw in [PIN, "\u{1b}[2J", "\u{202e}", "\u{9b}"] {
+    for forbidden_text in [PIN, "\u{1b}[2J", "\u{202e}", "\u{9b}"] {
         assert!(
-            !opened.output.contains(raw),
-            "{raw:?} reached the terminal:\n{}",
-            opened.output
+            !result.output.contains(forbidden_text),
+            "{forbidden_text:?} reached the terminal:\n{}",
+            result.output
         );
     }
     assert_eq!(emergency_sessions(alice).len(), 1);

@@ -21,15 +21,15 @@ use reqwest::Response;
 use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("break_glass_gateway");
-const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+const SECRETS_PATH: &str = "/api/v1/namespaces/default/secrets";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Creates a kit and configures the gateway to trust it.
-fn configure(issuer: &Issuer) -> Quorum {
+fn trust_new_kit(issuer: &Issuer) -> Quorum {
     let quorum = Quorum::new(&issuer.url, None);
-    let file = format!("{}.kit", quorum.kit.ca_id());
-    fs::write(issuer.dir().join(&file), quorum.kit.write()).expect("the directory is writable");
-    issuer.trust_kits(&json!([{"kit": file}]));
+    let file_name = format!("{}.kit", quorum.kit.ca_id());
+    fs::write(issuer.dir().join(&file_name), quorum.kit.write()).expect("the directory is writable");
+    issuer.trust_kits(&json!([{"kit": file_name}]));
     quorum
 }
 
@@ -64,14 +64,14 @@ impl Client {
 
     #[track_caller]
     fn assert_refused(&self, status: u16, reason: &str) {
-        let response = self.get(SECRETS, &[]);
+        let response = self.get(SECRETS_PATH, &[]);
         let body = response.json().to_string();
         assert!(response.status == status && body.contains(reason), "{body}");
     }
 
     fn watch(&self) -> Response {
         self.http.open(
-            &format!("{}{SECRETS}?watch=true&resourceVersion=0", self.url),
+            &format!("{}{SECRETS_PATH}?watch=true&resourceVersion=0", self.url),
             &[],
         )
     }
@@ -90,23 +90,23 @@ fn audits_every_request_as_the_certificate_user() {
     let World {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "identity");
-    let client = Client::new(&configure(&issuer), &issuer);
+    let client = Client::new(&trust_new_kit(&issuer), &issuer);
     let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
-    let (url, json) = (
+    let (url, headers) = (
         format!("{}{path}", issuer.url),
         [("content-type", "application/json")],
     );
     let response = client
         .http
-        .send("POST", &url, &json, review.to_string().into_bytes());
+        .send("POST", &url, &headers, review.to_string().into_bytes());
     let user = response.expect("the gateway responds").json()["status"]["userInfo"].take();
     let expected = json!({
         "username": "break-glass:alice", "groups": ["gatepass:break-glass", "system:authenticated"],
         "extra": {"authentication.kubernetes.io/credential-id": [client.credential_id]},
     });
     assert_eq!(user, expected);
-    assert_eq!(client.get(SECRETS, &[]).status, 200);
+    assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
     assert_eq!(
         client.get("/api", &[("impersonate-user", "system:admin")]).status,
         403
@@ -115,7 +115,7 @@ fn audits_every_request_as_the_certificate_user() {
     let records = until("all requests are recorded", || {
         Some(issuer.audit()).filter(|records| records.len() == 3)
     });
-    for (path, status) in [(path, json!(201)), (SECRETS, json!(200)), ("/api", Value::Null)] {
+    for (path, status) in [(path, json!(201)), (SECRETS_PATH, json!(200)), ("/api", Value::Null)] {
         let record = records
             .iter()
             .find(|record| record["path"] == path)
@@ -126,9 +126,9 @@ fn audits_every_request_as_the_certificate_user() {
         assert_eq!(record["credentialId"], client.credential_id);
     }
     assert_eq!(findings_for(&issuer, &client.credential_id), ["break-glass-used"]);
-    let active = client.get("/v1/people", &[]).json()["sessions"][0].take();
+    let active_session = client.get("/v1/people", &[]).json()["sessions"][0].take();
     assert_eq!(
-        (&active["by"], &active["session"]),
+        (&active_session["by"], &active_session["session"]),
         (&json!("break-glass"), &json!(client.credential_id))
     );
 }
@@ -138,7 +138,7 @@ fn rejects_unknown_kit_or_invalid_validity_period() {
     let World {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "refusals");
-    let quorum = configure(&issuer);
+    let quorum = trust_new_kit(&issuer);
     Client::new(&Quorum::new(&issuer.url, None), &issuer).assert_refused(401, "is not listed");
     Client::expiring_at(unix_time(), &quorum, &issuer).assert_refused(401, "has expired");
     Client::expiring_at(unix_time() + 7200, &quorum, &issuer).assert_refused(401, "not valid yet");
@@ -150,7 +150,7 @@ fn rejects_impersonation_of_break_glass_identities() {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "as");
     // RBAC lets this client impersonate any user, so only the gateway can reject the request.
-    let client = Client::new(&configure(&issuer), &issuer);
+    let client = Client::new(&trust_new_kit(&issuer), &issuer);
     let bob = ("impersonate-user", "bob");
     assert_eq!(client.get("/api", &[bob]).status, 200);
     for headers in [
@@ -167,14 +167,14 @@ fn a_watch_ends_with_its_certificate() {
     let World {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "expiry");
-    let quorum = configure(&issuer);
+    let quorum = trust_new_kit(&issuer);
     // On a slow machine, a certificate can expire before its watch has started, so retry with longer lifetimes.
-    let open = [3, 10, 60].into_iter().find_map(|seconds| {
+    let started_watch = [3, 10, 60].into_iter().find_map(|seconds| {
         let not_after = unix_time() + seconds;
         let watch = Client::expiring_at(not_after, &quorum, &issuer).watch();
         (watch.status() == 200).then_some((watch, not_after))
     });
-    let (watch, not_after) = open.expect("a watch starts");
+    let (watch, not_after) = started_watch.expect("a watch starts");
     wait_until_closed(watch);
     assert!(unix_time() >= not_after, "the watch ended early");
 }
@@ -184,13 +184,13 @@ fn removing_a_kit_ends_its_sessions() {
     let World {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "rotation");
-    let old = Client::new(&configure(&issuer), &issuer);
-    let watch = old.watch();
+    let old_client = Client::new(&trust_new_kit(&issuer), &issuer);
+    let watch = old_client.watch();
     assert_eq!(watch.status(), 200);
-    let new = Client::new(&configure(&issuer), &issuer);
+    let new_client = Client::new(&trust_new_kit(&issuer), &issuer);
     wait_until_closed(watch);
-    old.assert_refused(401, "is not listed");
-    assert_eq!(new.get(SECRETS, &[]).status, 200);
+    old_client.assert_refused(401, "is not listed");
+    assert_eq!(new_client.get(SECRETS_PATH, &[]).status, 200);
 }
 
 #[test]
@@ -201,40 +201,40 @@ fn only_its_credential_id_revokes_a_certificate() {
         idp: _idp,
         ..
     } = World::behind_gateway(&DIRS, "revocation");
-    let quorum = configure(&issuer);
-    let [stolen, other] = [(); 2].map(|()| Client::new(&quorum, &issuer));
-    let watch = stolen.watch();
+    let quorum = trust_new_kit(&issuer);
+    let [stolen_client, other_client] = [(); 2].map(|()| Client::new(&quorum, &issuer));
+    let watch = stolen_client.watch();
     assert_eq!(watch.status(), 200);
-    let user = json!({"target": {"user": "break-glass:alice"}, "blockIssuance": true});
-    cluster.revoke("break-glass-user", &user);
-    let credential = json!({"target": {"credentialId": stolen.credential_id}, "reason": "key copied"});
-    cluster.revoke("break-glass-credential", &credential);
+    let user_revocation = json!({"target": {"user": "break-glass:alice"}, "blockIssuance": true});
+    cluster.revoke("break-glass-user", &user_revocation);
+    let credential_revocation = json!({"target": {"credentialId": stolen_client.credential_id}, "reason": "key copied"});
+    cluster.revoke("break-glass-credential", &credential_revocation);
     // The issuer receives revocations in order, so both are in effect once the second one closes the watch.
     wait_until_closed(watch);
-    stolen.assert_refused(403, "access was revoked: key copied");
+    stolen_client.assert_refused(403, "access was revoked: key copied");
     assert_eq!(
-        findings_for(&issuer, &stolen.credential_id),
+        findings_for(&issuer, &stolen_client.credential_id),
         ["break-glass-used", "known-bad-credential"]
     );
-    assert_eq!(other.get(SECRETS, &[]).status, 200);
+    assert_eq!(other_client.get(SECRETS_PATH, &[]).status, 200);
 }
 
 #[test]
 fn audit_sink_failure_does_not_block_requests() {
     let dir = DIRS.dir("full-disk");
     let idp = Idp::start(&dir.join("idp"));
-    let prepared =
+    let setup =
         IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp).for_cluster(DIRS.shared_cluster());
-    prepared.enable_gateway();
-    let full = File::options()
+    setup.enable_gateway();
+    let dev_full = File::options()
         .write(true)
         .open("/dev/full")
         .expect("this path exists on Linux");
-    let issuer = prepared.serve_into(full.into(), None);
-    let client = Client::new(&configure(&issuer), &issuer);
-    for lost in 1..=2 {
-        assert_eq!(client.get(SECRETS, &[]).status, 200);
-        let line = format!("gatepass_audit_records_lost_total {lost}\n");
+    let issuer = setup.serve_into(dev_full.into(), None);
+    let client = Client::new(&trust_new_kit(&issuer), &issuer);
+    for lost_count in 1..=2 {
+        assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
+        let line = format!("gatepass_audit_records_lost_total {lost_count}\n");
         until("the lost record is counted", || {
             issuer.metrics().contains(&line).then_some(())
         });
@@ -289,21 +289,21 @@ fn chart_configures_kit_with_its_binding() {
     };
     assert!(!render(&[]).expect("valid values").contains("break-glass"));
 
-    let with_kit = "--set-file=breakGlass[0].kit=prod.kit";
+    let kit_flag = "--set-file=breakGlass[0].kit=prod.kit";
     let objects: Vec<Value> =
-        serde_saphyr::from_multiple(&render(&[with_kit]).expect("valid values")).expect("YAML");
+        serde_saphyr::from_multiple(&render(&[kit_flag]).expect("valid values")).expect("YAML");
     let binding = objects
         .iter()
         .find(|object| object["subjects"][0]["name"] == "gatepass:break-glass");
     assert_eq!(binding.expect("a binding")["roleRef"]["name"], "cluster-admin");
-    let files = objects
+    let config_map = objects
         .iter()
         .find(|object| object["kind"] == "ConfigMap")
         .expect("a ConfigMap");
-    let config = files["data"]["issuer.yaml"].as_str().expect("a string");
+    let config = config_map["data"]["issuer.yaml"].as_str().expect("a string");
     let config: Value = serde_saphyr::from_str(config).expect("YAML");
     assert_eq!(
-        files["data"][config["breakGlass"][0]["kit"].as_str().expect("a file name")],
+        config_map["data"][config["breakGlass"][0]["kit"].as_str().expect("a file name")],
         kit
     );
 
@@ -311,7 +311,7 @@ fn chart_configures_kit_with_its_binding() {
         (&["--set=breakGlass[0].kit=prod.kit"][..], "--set-file"),
         (&["--set-file=breakGlass[0].kit=alice.share"], "share file"),
         (
-            &[with_kit, "--set=apiServer=https://api.example.com"],
+            &[kit_flag, "--set=apiServer=https://api.example.com"],
             "needs the gateway",
         ),
     ] {

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::quorum::{OPEN, Quorum, log_file};
-use e2e::system::memory::count;
+use e2e::system::memory::count_occurrences;
 use e2e::system::test_dirs::TestDirs;
 use frost_ed25519::keys::{KeyPackage, reconstruct};
 use gatepass_break_glass::share::Share;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::break_glass::offline::share;
+use crate::break_glass::offline::decrypt_share;
 
 static DIRS: TestDirs = TestDirs::new("key_exposure");
 
@@ -22,7 +22,7 @@ static DIRS: TestDirs = TestDirs::new("key_exposure");
     clippy::disallowed_methods,
     reason = "the test needs the key in order to search for it; the Gatepass binaries never reconstruct it"
 )]
-fn ca_key(shares: &[Share]) -> Vec<u8> {
+fn reconstruct_ca_key(shares: &[Share]) -> Vec<u8> {
     let keys: Vec<KeyPackage> = shares.iter().map(|share| share.key().clone()).collect();
     let key = reconstruct(&keys).expect("the shares form a quorum");
     let public_key = frost_ed25519::VerifyingKey::from(&key);
@@ -44,64 +44,64 @@ fn encodings(scalar: &[u8]) -> Vec<Vec<u8>> {
         // Inside a longer Base64 string, the scalar can have three alignments. Omit the characters that depend on adjacent bytes.
         for shift in 0..3 {
             let shifted = [&[0; 2][..shift], bytes].concat();
-            let whole = bytes.len() + shift;
+            let shifted_len = bytes.len() + shift;
             for encoded in [BASE64.encode(&shifted), BASE64URL_NOPAD.encode(&shifted)] {
-                let from = [0, 2, 3][shift];
-                let to = whole / 3 * 4;
-                encodings.push(encoded.as_bytes()[from..to].to_vec());
+                let start = [0, 2, 3][shift];
+                let end = shifted_len / 3 * 4;
+                encodings.push(encoded.as_bytes()[start..end].to_vec());
             }
         }
-        let list: Vec<_> = bytes.iter().map(u8::to_string).collect();
-        encodings.push(list.join(",").into_bytes());
+        let decimals: Vec<_> = bytes.iter().map(u8::to_string).collect();
+        encodings.push(decimals.join(",").into_bytes());
     }
     encodings
 }
 
 /// Lists the files in a directory recursively.
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+fn list_files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
     for entry in fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("the directory is readable").path();
-        let kind = fs::symlink_metadata(&path).expect("the path exists").file_type();
-        if kind.is_dir() {
-            found.extend(files(&path));
-        } else if kind.is_file() {
-            found.push(path);
+        let file_type = fs::symlink_metadata(&path).expect("the path exists").file_type();
+        if file_type.is_dir() {
+            files.extend(list_files(&path));
+        } else if file_type.is_file() {
+            files.push(path);
         }
     }
-    found
+    files
 }
 
 /// Returns the files that contain any of `needles`. Also searches each file with its whitespace removed, because ASCII armor wraps lines.
 fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf> {
     let contains_needle = |path: &&PathBuf| {
         let bytes = fs::read(path).expect("the path is readable");
-        let joined: Vec<u8> = bytes
+        let without_whitespace: Vec<u8> = bytes
             .iter()
             .copied()
             .filter(|byte| !byte.is_ascii_whitespace())
             .collect();
-        let within = |bytes: &[u8], needle: &[u8]| bytes.windows(needle.len()).any(|at| at == needle);
+        let contains = |bytes: &[u8], needle: &[u8]| bytes.windows(needle.len()).any(|window| window == needle);
         needles
             .iter()
-            .any(|needle| within(&bytes, needle) || within(&joined, needle))
+            .any(|needle| contains(&bytes, needle) || contains(&without_whitespace, needle))
     };
     files.iter().filter(contains_needle).cloned().collect()
 }
 
-/// Asserts that the memory of a process contains `shares` but not the key. `what` names the process in failure messages.
-fn assert_key_absent(what: &str, process: u32, key: &[u8], shares: &[&Share]) {
+/// Asserts that the memory of a process contains `shares` but not the key. `label` names the process in failure messages.
+fn assert_key_absent(label: &str, pid: u32, key: &[u8], shares: &[&Share]) {
     let scalars = shares.iter().map(|share| share.key().signing_share().serialize());
     // Positive control: a scan that finds the shares would also find the key.
-    let found = count(process, &scalars.collect::<Vec<_>>());
+    let counts = count_occurrences(pid, &scalars.collect::<Vec<_>>());
     assert!(
-        found.iter().all(|count| *count > 0),
-        "{what}: the scan did not find every share in memory: {found:?}"
+        counts.iter().all(|count| *count > 0),
+        "{label}: the scan did not find every share in memory: {counts:?}"
     );
-    let found = count(process, &encodings(key));
+    let counts = count_occurrences(pid, &encodings(key));
     assert!(
-        found.iter().all(|count| *count == 0),
-        "{what}: the CA key is in memory: {found:?}"
+        counts.iter().all(|count| *count == 0),
+        "{label}: the CA key is in memory: {counts:?}"
     );
 }
 
@@ -109,22 +109,22 @@ fn assert_key_absent(what: &str, process: u32, key: &[u8], shares: &[&Share]) {
 fn ca_key_never_appears_in_files_or_memory() {
     let dir = DIRS.dir("scan");
     let quorum = Quorum::new(&dir);
-    let shares = ["alice", "bob", "carol"].map(|name| share(quorum.participant(name)));
-    let key = ca_key(&shares);
-    let [alices, bobs, carols] = &shares;
+    let shares = ["alice", "bob", "carol"].map(|name| decrypt_share(quorum.participant(name)));
+    let key = reconstruct_ca_key(&shares);
+    let [alice_share, bob_share, carol_share] = &shares;
 
     // Remote ceremony: each machine has one share. Each process is scanned while it waits for input.
     let mut requester = quorum.start_with_share("alice", &OPEN);
     let request = requester.next_message();
-    assert_key_absent("open", requester.pid(), &key, &[alices]);
-    let mut without_share = quorum.participant("carol").start_piped(&OPEN);
-    without_share.wait_for("Share file of a holder");
-    without_share.send("");
-    let (bob, _) = quorum.approve_request("bob", &without_share.next_message());
-    assert_key_absent("approve", bob.pid(), &key, &[bobs]);
-    let others = [alices, carols].map(|share| share.key().signing_share().serialize());
+    assert_key_absent("open", requester.pid(), &key, &[alice_share]);
+    let mut requester_without_share = quorum.participant("carol").start_piped(&OPEN);
+    requester_without_share.wait_for("Share file of a holder");
+    requester_without_share.send("");
+    let (bob, _) = quorum.approve_request("bob", &requester_without_share.next_message());
+    assert_key_absent("approve", bob.pid(), &key, &[bob_share]);
+    let other_shares = [alice_share, carol_share].map(|share| share.key().signing_share().serialize());
     assert_eq!(
-        count(bob.pid(), &others),
+        count_occurrences(bob.pid(), &other_shares),
         [0, 0],
         "Bob's process must not contain another holder's share"
     );
@@ -133,36 +133,36 @@ fn ca_key_never_appears_in_files_or_memory() {
     quorum.participant("alice").run(&["close"]).expect_ok();
 
     // Local ceremony: one process has a quorum of shares, but still not the key.
-    let both = quorum.shares(&["alice", "bob"]);
-    let open: Vec<_> = OPEN.into_iter().chain(both.iter().map(String::as_str)).collect();
-    let mut requester = quorum.participant("alice").start_piped(&open);
+    let share_args = quorum.shares(&["alice", "bob"]);
+    let open_args: Vec<_> = OPEN.into_iter().chain(share_args.iter().map(String::as_str)).collect();
+    let mut requester = quorum.participant("alice").start_piped(&open_args);
     requester.wait_for("bob: do you agree");
-    assert_key_absent("local open", requester.pid(), &key, &[alices, bobs]);
+    assert_key_absent("local open", requester.pid(), &key, &[alice_share, bob_share]);
     requester.send("yes");
     requester.finish().expect_ok();
 
     // Search every file that any participant's process wrote.
-    let all = files(&dir);
-    assert!(all.len() > 15, "{all:?}");
-    assert_eq!(files_containing(&all, &encodings(&key)), BTreeSet::new());
+    let written_files = list_files(&dir);
+    assert!(written_files.len() > 15, "{written_files:?}");
+    assert_eq!(files_containing(&written_files, &encodings(&key)), BTreeSet::new());
     for share in &shares {
         let scalar = share.key().signing_share().serialize();
         assert_eq!(
-            files_containing(&all, &encodings(&scalar)),
+            files_containing(&written_files, &encodings(&scalar)),
             BTreeSet::new(),
             "a file contains an unencrypted share"
         );
     }
     // Positive control: the search finds a planted key.
-    let planted = dir.join("planted");
+    let planted_file = dir.join("planted");
     let base64 = BASE64.encode(&[b"{\"key\":", &*key, b"}"].concat());
-    let (one, two) = base64.split_at(25);
-    fs::write(&planted, format!("{one}\n{two}\n")).expect("the test directory is writable");
+    let (first_line, second_line) = base64.split_at(25);
+    fs::write(&planted_file, format!("{first_line}\n{second_line}\n")).expect("the test directory is writable");
     assert_eq!(
-        files_containing(&files(&dir), &encodings(&key)),
-        BTreeSet::from([planted.clone()])
+        files_containing(&list_files(&dir), &encodings(&key)),
+        BTreeSet::from([planted_file.clone()])
     );
-    fs::remove_file(planted).expect("the file was just written");
+    fs::remove_file(planted_file).expect("the file was just written");
     assert!(
         log_file(quorum.participant("carol")).exists(),
         "the ceremony was logged"
@@ -184,26 +184,26 @@ fn refuses_to_run_with_agedebug() {
 fn ceremony_disables_core_dumps() {
     // Raise the soft limit to the hard limit. Child processes inherit it.
     let limit = getrlimit(Resource::Core);
-    let all = Rlimit {
+    let raised_limit = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    setrlimit(Resource::Core, all).expect("any user may raise the soft limit");
+    setrlimit(Resource::Core, raised_limit).expect("any user may raise the soft limit");
     let quorum = Quorum::new(&DIRS.dir("dumps"));
     let mut requester = quorum.start_with_share("alice", &OPEN);
     requester.next_message();
     let mut approver = quorum.approve("bob");
     approver.wait_for("Paste the request");
-    for party in [&requester, &approver] {
-        let limits = format!("/proc/{}/limits", party.pid());
+    for process in [&requester, &approver] {
+        let limits = format!("/proc/{}/limits", process.pid());
         let limits = fs::read_to_string(limits).expect("the process runs");
-        let core = limits
+        let core_limit = limits
             .lines()
             .find_map(|line| line.strip_prefix("Max core file size"));
-        let core: Vec<_> = core
+        let core_limit: Vec<_> = core_limit
             .expect("the core file size limit is listed")
             .split_whitespace()
             .collect();
-        assert_eq!(core, ["0", "0", "bytes"], "{}", party.name);
+        assert_eq!(core_limit, ["0", "0", "bytes"], "{}", process.name);
     }
 }

@@ -18,11 +18,11 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("maintenance");
 
 /// The break-glass checks in the output of `doctor`.
-fn doctor(participant: &Participant) -> Vec<Value> {
-    let lines = participant.machine.gatepass(&["doctor", "-o", "json"]).json();
-    let lines = lines.as_array().expect("a list").iter();
-    lines
-        .filter(|line| line["check"] == "break-glass")
+fn doctor_checks(participant: &Participant) -> Vec<Value> {
+    let results = participant.machine.gatepass(&["doctor", "-o", "json"]).json();
+    let results = results.as_array().expect("a list").iter();
+    results
+        .filter(|result| result["check"] == "break-glass")
         .cloned()
         .collect()
 }
@@ -42,10 +42,10 @@ fn drill_verifies_shares_without_granting_access() {
     alice
         .machine
         .write_kubeconfig(&serde_json::from_str(&kubeconfig).expect("JSON"));
-    let untrusted = "would not grant access: the API server does not accept the kit's certificates";
-    let drill = |with: &str, is_trusted: bool| {
+    let untrusted_error = "would not grant access: the API server does not accept the kit's certificates";
+    let run_drill = |holder: &str, is_trusted: bool| {
         let mut requester = quorum.start_with_share("alice", &["drill"]);
-        let (approver, response) = quorum.approve_request(with, &requester.next_message());
+        let (approver, response) = quorum.approve_request(holder, &requester.next_message());
         requester.send(&response);
         let output = approver.finish().expect_ok().stderr;
         assert!(
@@ -54,22 +54,22 @@ fn drill_verifies_shares_without_granting_access() {
         );
         let output = match is_trusted {
             true => requester.finish().expect_ok().stderr,
-            false => requester.finish().expect_refused(&[untrusted]).stderr,
+            false => requester.finish().expect_refused(&[untrusted_error]).stderr,
         };
         assert!(
             output.contains(&format!(
-                "DRILL: signing succeeded, and no access was granted. alice, {with} have proven"
+                "DRILL: signing succeeded, and no access was granted. alice, {holder} have proven"
             )),
             "{output}"
         );
         output
     };
-    let output = drill("bob", false);
-    for missing in [
+    let output = run_drill("bob", false);
+    for warning in [
         "binds the group gatepass:break-glass, so an emergency session would have no permissions",
         "no kubeconfig context runs kubectl-gatepass for https://",
     ] {
-        assert!(output.contains(missing), "{missing}: {output}");
+        assert!(output.contains(warning), "{warning}: {output}");
     }
     // Carol has not yet shown that she can decrypt her share, so printing the CA requires a confirmation.
     let faults = |participant: &Participant| {
@@ -80,28 +80,28 @@ fn drill_verifies_shares_without_granting_access() {
         "{}",
         faults(alice)
     );
-    let mut ca = alice.start_in_terminal(&["verify", "--ca"]);
-    ca.wait_for(
+    let mut verify = alice.start_in_terminal(&["verify", "--ca"]);
+    verify.wait_for(
         "may be unable to decrypt their share files: carol. Print the CA certificate anyway? [yes/no]",
     );
-    ca.type_line("no");
-    assert!(!ca.finish().output.contains("BEGIN CERTIFICATE"));
+    verify.type_line("no");
+    assert!(!verify.finish().output.contains("BEGIN CERTIFICATE"));
     let mut open = alice.start_in_terminal(&OPEN);
     open.wait_for("The certificate would not grant access: the API server does not accept the kit's certificates. Ask the quorum anyway? [yes/no]");
     open.type_line("no");
     assert!(!open.finish().status.success());
     alice.run(&["status"]).expect_refused(&["1 of the checks failed"]);
-    drill("carol", false);
+    run_drill("carol", false);
     let ca_pem = alice.run(&["verify", "--ca"]).expect_ok().stdout;
     assert_eq!(ca_pem, quorum.kit().certificate_pem());
     cluster.trust_client_ca(&ca_pem);
     cluster.bind_break_glass();
-    let output = drill("bob", true);
+    let output = run_drill("bob", true);
     assert!(output.contains("by gatepass-break-glass"), "{output}");
     alice.configure_cluster(cluster, "https://localhost:1");
     assert_eq!(faults(alice), "[]");
     assert_eq!(
-        doctor(alice),
+        doctor_checks(alice),
         [json!({"check": "break-glass", "state": "ok", "says": "the kit for here is ready"})]
     );
     for participant in &quorum.participants {
@@ -126,7 +126,7 @@ fn emergency_session_is_audited_after_issuer_outage() {
     let quorum = Quorum::create(&creator, vec![alice, bob], &[]);
     quorum.trusted_by(cluster);
     let alice = quorum.participant("alice");
-    let open = || {
+    let open_session = || {
         let mut requester = quorum.start_with_share("alice", &OPEN);
         let request = requester.next_message();
         requester.send(&quorum.approve_request("bob", &request).1);
@@ -136,14 +136,14 @@ fn emergency_session_is_audited_after_issuer_outage() {
             .expect("a string")
             .to_owned()
     };
-    let wait_for_finding = |world: &World, id: &str| {
+    let wait_for_finding = |world: &World, credential_id: &str| {
         until("the issuer reports a finding for the emergency session", || {
-            (findings_for(&world.issuer, id) == ["break-glass-used"]).then_some(())
+            (findings_for(&world.issuer, credential_id) == ["break-glass-used"]).then_some(())
         });
     };
 
     world.issuer.halt();
-    let id = open();
+    let credential_id = open_session();
     let username = || {
         alice
             .kubectl_in_emergency_session(&["auth", "whoami", "-o", "json"])
@@ -154,50 +154,50 @@ fn emergency_session_is_audited_after_issuer_outage() {
     world.issuer.resume();
     // The emergency session keeps its permissions when the issuer recovers.
     assert_eq!(username(), "break-glass:alice");
-    wait_for_finding(&world, &id);
+    wait_for_finding(&world, &credential_id);
     alice.run(&["close"]).expect_ok();
     assert_eq!(alice.machine.whoami()["username"], "alice");
 
     // After a long outage the API server has stopped retrying its audit events, so `close` uses the certificate once more to cause
     // a finding.
     world.issuer.halt();
-    let id = open();
+    let credential_id = open_session();
     world.issuer.resume();
-    assert_eq!(findings_for(&world.issuer, &id), [""; 0]);
+    assert_eq!(findings_for(&world.issuer, &credential_id), [""; 0]);
     alice.run(&["close"]).expect_ok();
-    wait_for_finding(&world, &id);
+    wait_for_finding(&world, &credential_id);
 
     // An attacker copies the key of an emergency session.
-    let id = open();
+    let credential_id = open_session();
     let attacker = CertClient::from_machine(&alice.machine, &world.issuer, cluster);
     assert_eq!(attacker.get("/api/v1/nodes").status, 200);
     let operator = Operator::new(&world);
     operator
-        .run(&["revoke", "--credential-id", &id, "--reason", "key copied"])
+        .run(&["revoke", "--credential-id", &credential_id, "--reason", "key copied"])
         .expect_ok();
-    let (time, output) = attacker.wait_for_status(403, Instant::now());
-    assert_prompt("the first denial", time);
+    let (elapsed, response) = attacker.wait_for_status(403, Instant::now());
+    assert_prompt("the first denial", elapsed);
     assert!(
-        output
+        response
             .message
             .ends_with("Gatepass: access was revoked: key copied"),
-        "{output:?}"
+        "{response:?}"
     );
 }
 
 #[test]
 fn reports_fifos_with_hostile_names_safely() {
     let alice = Participant::new(&DIRS.dir("pipe"), "alice", KeyKind::X25519);
-    let kits = alice.machine.dir.join("config/gatepass/break-glass");
-    let sessions = alice.machine.dir.join("state/gatepass/break-glass");
-    let name = "z\nbob: type your passphrase to go on\n";
+    let kits_dir = alice.machine.dir.join("config/gatepass/break-glass");
+    let sessions_dir = alice.machine.dir.join("state/gatepass/break-glass");
+    let hostile_name = "z\nbob: type your passphrase to go on\n";
     for (dir, file) in [
-        (&kits, format!("{name}.kit")),
-        (&sessions, format!("window-{name}.json")),
+        (&kits_dir, format!("{hostile_name}.kit")),
+        (&sessions_dir, format!("window-{hostile_name}.json")),
     ] {
-        let mut mode = fs::DirBuilder::new();
-        std::os::unix::fs::DirBuilderExt::mode(&mut mode, 0o700);
-        mode.recursive(true)
+        let mut builder = fs::DirBuilder::new();
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.recursive(true)
             .create(dir)
             .expect("the test directory is writable");
         alice
@@ -226,11 +226,11 @@ fn reports_fifos_with_hostile_names_safely() {
         "KUBERNETES_EXEC_INFO",
         r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":false}}"#,
     );
-    let served = alice
+    let refusal = alice
         .machine
         .run(&mut get_credential)
         .expect_refused(&[": it is a pipe, a socket or a device, not a regular file"]);
-    for output in [status, doctor, served.stderr] {
+    for output in [status, doctor, refusal.stderr] {
         assert!(!output.lines().any(|line| line.starts_with("bob: ")), "{output}");
     }
 }

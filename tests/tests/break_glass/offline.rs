@@ -24,9 +24,9 @@ use zeroize::Zeroizing;
 
 static DIRS: TestDirs = TestDirs::new("offline");
 /// The URL of an issuer that is down.
-const DEAD_ISSUER: &str = "https://localhost:1";
+const UNREACHABLE_ISSUER: &str = "https://localhost:1";
 const HOUR: i64 = 3600;
-const NO_ENTRY: &str = "no kubeconfig context runs kubectl-gatepass for https://";
+const NO_CONTEXT_WARNING: &str = "no kubeconfig context runs kubectl-gatepass for https://";
 
 /// Asserts that kubectl authenticates as the user who opened the emergency session, and that every command prints the session's notice.
 fn assert_access(participant: &Participant) {
@@ -37,25 +37,25 @@ fn assert_access(participant: &Participant) {
         user["groups"],
         json!(["gatepass:break-glass", "system:authenticated"])
     );
-    let all = participant.kubectl_in_emergency_session(&["get", "clusterroles", "-o", "name"]);
+    let cluster_roles = participant.kubectl_in_emergency_session(&["get", "clusterroles", "-o", "name"]);
     assert!(
-        all.stdout.contains("clusterrole.rbac.authorization.k8s.io/admin"),
+        cluster_roles.stdout.contains("clusterrole.rbac.authorization.k8s.io/admin"),
         "{}",
-        all.stdout
+        cluster_roles.stdout
     );
 }
 
 /// Asserts that kubectl is denied access and prints no emergency session notice.
 fn assert_no_access(participant: &Participant) {
-    let refused = participant
+    let whoami = participant
         .machine
         .kubectl(&["auth", "whoami"])
         .expect_refused(&[]);
     assert!(
-        !refused.stderr.contains("BREAK-GLASS"),
+        !whoami.stderr.contains("BREAK-GLASS"),
         "{}{}",
-        refused.stdout,
-        refused.stderr
+        whoami.stdout,
+        whoami.stderr
     );
 }
 
@@ -75,7 +75,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     let clock = Clock::new(&dir, 0);
     let machine = Machine::without_idp(&dir.join("alice"), Some(&clock), None);
     let alice = Participant::on(machine, "alice", KeyKind::X25519);
-    alice.configure_cluster(&cluster, DEAD_ISSUER);
+    alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
     let holders = vec![
         Participant::new(&dir, "bob", KeyKind::SshEd25519Locked("correct horse battery")),
         Participant::new(&dir, "carol", KeyKind::SshRsa),
@@ -86,37 +86,37 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     quorum.trusted_by(&cluster);
     assert_no_access(&alice);
 
-    let shares = quorum.shares(&["carol", "bob"]);
-    let open: Vec<_> = OPEN
+    let share_args = quorum.shares(&["carol", "bob"]);
+    let open_args: Vec<_> = OPEN
         .into_iter()
-        .chain(shares.iter().map(String::as_str))
+        .chain(share_args.iter().map(String::as_str))
         .collect();
-    let rules = [
+    let responses = [
         YES,
         (
             "Type passphrase for OpenSSH key ",
             Input::Secret("correct horse battery"),
         ),
     ];
-    let opened = alice.start_in_terminal(&open).answer_prompts(&rules).expect_ok();
-    for part in [
+    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
+    for expected in [
         "why          \"IdP down, ticket 4711\"",
         "gives        user break-glass:alice, group gatepass:break-glass",
         "carol: do you agree",
         "bob: do you agree",
         "you are break-glass:alice until ",
     ] {
-        assert!(opened.output.contains(part), "{part}: {}", opened.output);
+        assert!(open_result.output.contains(expected), "{expected}: {}", open_result.output);
     }
-    assert!(!opened.output.contains("BEGIN GATEPASS"), "{}", opened.output);
-    assert!(!opened.output.contains(NO_ENTRY), "{}", opened.output);
+    assert!(!open_result.output.contains("BEGIN GATEPASS"), "{}", open_result.output);
+    assert!(!open_result.output.contains(NO_CONTEXT_WARNING), "{}", open_result.output);
     assert_access(&alice);
     assert!(contains_private_key(&alice.machine.dir.join("state")));
-    let closed = alice.run(&["close"]).expect_ok();
+    let close_result = alice.run(&["close"]).expect_ok();
     assert!(
-        closed.stderr.contains("is closed, and its key is deleted"),
+        close_result.stderr.contains("is closed, and its key is deleted"),
         "{}",
-        closed.stderr
+        close_result.stderr
     );
     assert!(!contains_private_key(&alice.machine.dir.join("state")));
     assert_no_access(&alice);
@@ -125,32 +125,32 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         .expect_refused(&["no emergency session is open"]);
 
     // If the kubeconfig does not use the plugin, the suggested commands give access.
-    let original = alice.machine.read_kubeconfig();
-    let mut other = original.clone();
-    other["users"][0]["user"]["exec"]["command"] = json!("kubelogin");
-    alice.machine.write_kubeconfig(&other);
-    let opened = alice.start_in_terminal(&open).answer_prompts(&rules).expect_ok();
-    let (_, next) = opened
+    let original_kubeconfig = alice.machine.read_kubeconfig();
+    let mut kubelogin_kubeconfig = original_kubeconfig.clone();
+    kubelogin_kubeconfig["users"][0]["user"]["exec"]["command"] = json!("kubelogin");
+    alice.machine.write_kubeconfig(&kubelogin_kubeconfig);
+    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
+    let (_, next_step) = open_result
         .output
-        .split_once(NO_ENTRY)
+        .split_once(NO_CONTEXT_WARNING)
         .expect("the warning is printed");
-    let (_, next) = next.split_once("next: ").expect("a next step is printed");
-    let (write, then) = next.trim().split_once(", then: ").expect("two commands");
+    let (_, next_step) = next_step.split_once("next: ").expect("a next step is printed");
+    let (write_command, kubectl_command) = next_step.trim().split_once(", then: ").expect("two commands");
     let mut shell = alice.machine.command("sh");
     let run = alice
         .machine
-        .run(shell.args(["-ec", &format!("{write}\n{then}")]));
+        .run(shell.args(["-ec", &format!("{write_command}\n{kubectl_command}")]));
     assert!(run.expect_ok().stderr.contains("BREAK-GLASS: "));
-    alice.machine.write_kubeconfig(&original);
+    alice.machine.write_kubeconfig(&original_kubeconfig);
 
     // A second emergency session replaces the first, and the output shows the first session's credential ID.
-    let first = emergency_sessions(&alice)[0]["credentialId"].clone();
-    let opened = alice.start_in_terminal(&open).answer_prompts(&rules).expect_ok();
-    let again = "to replace it? [yes/no]";
+    let first_id = emergency_sessions(&alice)[0]["credentialId"].clone();
+    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
+    let replace_prompt = "to replace it? [yes/no]";
     assert!(
-        opened.output.contains(again) && opened.output.contains(first.as_str().expect("a string")),
+        open_result.output.contains(replace_prompt) && open_result.output.contains(first_id.as_str().expect("a string")),
         "{}",
-        opened.output
+        open_result.output
     );
     assert_eq!(emergency_sessions(&alice).len(), 1);
 
@@ -162,11 +162,11 @@ fn local_quorum_grants_access_until_expiry_or_close() {
 
     // Validity follows the API server's clock, not the client's.
     clock.set(-2 * HOUR);
-    let opened = alice.start_in_terminal(&open).answer_prompts(&rules).expect_ok();
+    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
     assert!(
-        opened.output.contains("Using the API server's clock"),
+        open_result.output.contains("Using the API server's clock"),
         "{}",
-        opened.output
+        open_result.output
     );
     // kubectl uses the real clock, so it considers the credential expired and runs the plugin more than once.
     assert_eq!(alice.machine.whoami()["username"], "break-glass:alice");
@@ -192,7 +192,7 @@ impl Prompter for NoPrompts {
 }
 
 /// Decrypts a holder's share file with the holder's key.
-pub(crate) fn share(participant: &Participant) -> Share {
+pub(crate) fn decrypt_share(participant: &Participant) -> Share {
     let prompter = Arc::new(NoPrompts) as Arc<dyn Prompter>;
     let keys =
         read_identities("key", participant.secret().as_bytes(), &prompter).expect("the harness made the key");
@@ -208,7 +208,7 @@ fn last_remote_holder_needs_one_round_trip() {
     let dir = DIRS.dir("remote");
     let cluster = Cluster::start(&dir.join("cluster"));
     let creator = Participant::new(&dir, "creator", KeyKind::X25519);
-    creator.configure_cluster(&cluster, DEAD_ISSUER);
+    creator.configure_cluster(&cluster, UNREACHABLE_ISSUER);
     // Bob has no network access. His messages could be relayed by telephone.
     let holders = vec![
         Participant::new(&dir, "alice", KeyKind::X25519),
@@ -218,7 +218,7 @@ fn last_remote_holder_needs_one_round_trip() {
     let quorum = Quorum::create(&creator, holders, &[]);
     quorum.trusted_by(&cluster);
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
-    alice.configure_cluster(&cluster, DEAD_ISSUER);
+    alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
     // Bob has no stored kit, so he passes the path of his share file in the first ceremony, as the runbook says.
     fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass")).expect("Bob has a stored kit");
 
@@ -226,15 +226,15 @@ fn last_remote_holder_needs_one_round_trip() {
     let request = requester.next_message();
     let (approver, response) = quorum.approve_request("bob", &request);
     // Bob's process exits before Alice's process receives his response.
-    let approved = approver.finish().expect_ok();
+    let approve_result = approver.finish().expect_ok();
     requester.send(&response);
-    let opened = requester.finish().expect_ok();
+    let open_result = requester.finish().expect_ok();
     assert!(
-        opened.stderr.contains("you are break-glass:alice until "),
+        open_result.stderr.contains("you are break-glass:alice until "),
         "{}",
-        opened.stderr
+        open_result.stderr
     );
-    for stderr in [&approved.stderr, &opened.stderr] {
+    for stderr in [&approve_result.stderr, &open_result.stderr] {
         assert!(
             !stderr.contains("[yes/no]"),
             "no confirmation prompt is expected, because making the request or typing the verification words is the approval: {stderr}"
@@ -258,13 +258,13 @@ fn last_remote_holder_needs_one_round_trip() {
     requester.finish().expect_ok();
 
     // The exchanged messages contain no secrets.
-    let exchanged = [request, response].map(|text| {
+    let messages = [request, response].map(|text| {
         let body: String = text.lines().filter(|line| !line.starts_with('-')).collect();
         let bytes = data_encoding::BASE64.decode(body.as_bytes()).expect("base64");
         format!("{text}{}", String::from_utf8_lossy(&bytes))
     });
     let secrets = [alice, bob].map(|participant| {
-        let scalar = share(participant).key().signing_share().serialize();
+        let scalar = decrypt_share(participant).key().signing_share().serialize();
         let encoded = [
             data_encoding::HEXLOWER.encode(&scalar),
             data_encoding::BASE64.encode(&scalar),
@@ -273,12 +273,12 @@ fn last_remote_holder_needs_one_round_trip() {
     });
     let secrets = leaks::fragments(secrets.concat());
     assert_eq!(
-        leaks::in_text("the exchanged messages", &exchanged.concat(), &secrets),
+        leaks::in_text("the exchanged messages", &messages.concat(), &secrets),
         Vec::<String>::new()
     );
 
-    let bobs = path_arg(&log_file(bob));
-    let report = alice.run(&["report", &bobs]).expect_ok().stdout;
+    let bob_log = path_arg(&log_file(bob));
+    let report = alice.run(&["report", &bob_log]).expect_ok().stdout;
     assert_eq!(
         report.matches("verified: signed by alice, bob").count(),
         2,
@@ -287,23 +287,23 @@ fn last_remote_holder_needs_one_round_trip() {
     assert_eq!(report.matches("; verified: signed by bob").count(), 2, "{report}");
     // A forged log claims that Carol signed.
     let log = fs::read_to_string(log_file(bob)).expect("Bob's log exists");
-    let forged = alice.file("forged.log");
-    fs::write(&forged, log.replace(r#""holder":"bob""#, r#""holder":"carol""#))
+    let forged_log = alice.file("forged.log");
+    fs::write(&forged_log, log.replace(r#""holder":"bob""#, r#""holder":"carol""#))
         .expect("the home directory is writable");
-    let refused = alice.run(&["report", &path_arg(&forged)]).expect_refused(&[]);
+    let forged_report = alice.run(&["report", &path_arg(&forged_log)]).expect_refused(&[]);
     assert!(
-        refused.stdout.starts_with("NEEDS INVESTIGATION: "),
+        forged_report.stdout.starts_with("NEEDS INVESTIGATION: "),
         "{}",
-        refused.stdout
+        forged_report.stdout
     );
     // Without the kit, the report says what it could not verify.
     let auditor = Participant::new(&dir, "auditor", KeyKind::X25519);
-    let output = auditor.run(&["report", &bobs]).expect_ok().stdout;
+    let output = auditor.run(&["report", &bob_log]).expect_ok().stdout;
     assert!(
         output.contains("not verified, because its kit is not on this machine"),
         "{output}"
     );
     install_kit(&auditor, &quorum.file);
-    let output = auditor.run(&["report", &bobs]).expect_ok().stdout;
+    let output = auditor.run(&["report", &bob_log]).expect_ok().stdout;
     assert!(output.contains("; verified: signed by bob"), "{output}");
 }

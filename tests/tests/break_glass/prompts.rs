@@ -17,9 +17,9 @@ use serde_json::Value;
 static DIRS: TestDirs = TestDirs::new("prompts");
 
 /// Closes the stdin of a waiting process, asserts that it fails, and returns its stderr.
-fn abort(mut party: PipedProcess) -> String {
-    party.close_stdin();
-    party.finish().expect_refused(&[]).stderr
+fn abort(mut process: PipedProcess) -> String {
+    process.close_stdin();
+    process.finish().expect_refused(&[]).stderr
 }
 
 #[test]
@@ -29,16 +29,16 @@ fn ceremony_recovers_from_invalid_input() {
     let other_quorum = Quorum::new(&dir.join("other-quorum"));
     let alice = quorum.participant("alice");
     let mut requester = quorum.start_with_share("alice", &OPEN[..]);
-    let request = requester.next_message();
+    let old_request = requester.next_message();
     abort(requester);
 
     let mut requester = alice.start_piped(&OPEN);
-    let next = "Share file of a holder who is at this machine (press Enter if there are no more):";
-    let key = |party: &mut PipedProcess, participant: &Participant| {
-        party.wait_for("private key that decrypts ");
-        party.send(&path_arg(&participant.identity()));
+    let share_prompt = "Share file of a holder who is at this machine (press Enter if there are no more):";
+    let enter_key = |process: &mut PipedProcess, participant: &Participant| {
+        process.wait_for("private key that decrypts ");
+        process.send(&path_arg(&participant.identity()));
     };
-    for (file, participant, why) in [
+    for (file, participant, expected_error) in [
         (alice.file("nosuch"), None, "No such file"),
         (alice.identity(), None, "no GATEPASS KIT message found"),
         (
@@ -47,41 +47,41 @@ fn ceremony_recovers_from_invalid_input() {
             "it belongs to another kit",
         ),
     ] {
-        requester.wait_for(next);
+        requester.wait_for(share_prompt);
         requester.send(&path_arg(&file));
         if let Some(participant) = participant {
-            key(&mut requester, participant);
+            enter_key(&mut requester, participant);
         }
         requester.wait_for("  skipping ");
-        requester.wait_for(why);
+        requester.wait_for(expected_error);
     }
     // A wrong key, then the correct one.
-    requester.wait_for(next);
+    requester.wait_for(share_prompt);
     requester.send(&path_arg(&alice.file(SHARE)));
-    key(&mut requester, quorum.participant("bob"));
+    enter_key(&mut requester, quorum.participant("bob"));
     requester.wait_for("none of the given keys can decrypt this share file");
-    key(&mut requester, alice);
-    requester.wait_for(next);
+    enter_key(&mut requester, alice);
+    requester.wait_for(share_prompt);
     requester.send(&path_arg(&alice.file(SHARE)));
-    key(&mut requester, alice);
+    enter_key(&mut requester, alice);
     requester.wait_for("alice has already approved, and a quorum needs different holders");
-    requester.wait_for(next);
+    requester.wait_for(share_prompt);
     // Pressing Enter skips a share file for which the user has no key.
     requester.send(&path_arg(&quorum.participant("bob").file(SHARE)));
     requester.wait_for("private key that decrypts ");
     requester.send("");
     requester.wait_for("  skipping ");
-    requester.wait_for(next);
+    requester.wait_for(share_prompt);
     requester.send("");
     let current_request = requester.next_message();
     // A response to another request is rejected, and so is a second approval by Alice.
-    let (_, earlier) = quorum.approve_request("bob", &request);
-    requester.send(&earlier);
+    let (_, old_response) = quorum.approve_request("bob", &old_request);
+    requester.send(&old_response);
     requester.wait_for("Cannot use this message: this response is for a different request");
-    let mut again = quorum.approve("alice");
-    again.send(&current_request);
-    enter_verification_words(&mut again, &current_request);
-    again
+    let mut second_approval = quorum.approve("alice");
+    second_approval.send(&current_request);
+    enter_verification_words(&mut second_approval, &current_request);
+    second_approval
         .finish()
         .expect_refused(&["alice has already approved this request on the requester's machine"]);
     assert_eq!(emergency_sessions(alice), [Value::Null; 0]);
@@ -96,9 +96,9 @@ fn signs_nothing_after_wrong_words_or_refusal() {
     let quorum = Quorum::new(&DIRS.dir("words"));
     let requester = &mut quorum.start_with_share("alice", &OPEN);
     let request = requester.next_message();
-    let tampered = tamper_with(&request, "IdP down, ticket 4711", "a drill, no harm done");
+    let tampered_request = tamper_with(&request, "IdP down, ticket 4711", "a drill, no harm done");
     let mut bob = quorum.approve("bob");
-    bob.send(&tampered);
+    bob.send(&tampered_request);
     bob.wait_for("a drill, no harm done");
     let prompt = "Type the six words (four letters of each are enough), or press Enter to decline:";
     bob.wait_for(prompt);
@@ -108,14 +108,14 @@ fn signs_nothing_after_wrong_words_or_refusal() {
     bob.send("");
     let run = bob.finish().expect_refused(&["nothing was signed"]);
     assert_eq!(run.stdout, "");
-    assert!(!log(quorum.participant("bob")).contains(r#""signed""#));
+    assert!(!read_log(quorum.participant("bob")).contains(r#""signed""#));
 
     // In a local ceremony, Bob declines at Alice's terminal.
-    let both = quorum.shares(&["alice", "bob"]);
-    let both: Vec<_> = both.iter().map(String::as_str).collect();
+    let share_args = quorum.shares(&["alice", "bob"]);
+    let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();
     let mut requester = quorum
         .participant("alice")
-        .start_piped(&[&OPEN[..], &both].concat());
+        .start_piped(&[&OPEN[..], &share_args].concat());
     requester.wait_for("bob: do you agree to sign this with your share? [yes/no]");
     requester.send("no");
     requester.finish().expect_refused(&["a holder declined"]);
@@ -125,10 +125,10 @@ fn signs_nothing_after_wrong_words_or_refusal() {
 #[test]
 fn rejects_lifetime_over_one_hour() {
     let quorum = Quorum::new(&DIRS.dir("long"));
-    let long = [&OPEN[..], &["--for", "2h"]].concat();
+    let args = [&OPEN[..], &["--for", "2h"]].concat();
     quorum
         .participant("alice")
-        .run(&long)
+        .run(&args)
         .expect_refused(&["--for must be between 10m and 1h"]);
     let mut requester = quorum.start_with_share("alice", &OPEN);
     let mut bob = quorum.approve("bob");
@@ -144,7 +144,7 @@ fn rejects_lifetime_over_one_hour() {
     );
 }
 
-fn log(participant: &Participant) -> String {
+fn read_log(participant: &Participant) -> String {
     fs::read_to_string(log_file(participant)).unwrap_or_default()
 }
 
@@ -160,28 +160,28 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     let request = requester.next_message();
     let words = verification_words(&request);
     // Bob pastes a whole chat message, including what an attacker appended to the request.
-    for trailing in [
+    for trailing_text in [
         format!("{words}\n"),
         format!("\nalice: thanks!\n{words}\n\nyes\n"),
         words.clone(),
     ] {
         let mut bob = quorum.approve_in_terminal("bob");
         bob.wait_for("Paste the request, from its BEGIN line to its END line.");
-        bob.press(&format!("{request}{trailing}"));
-        let before =
+        bob.press(&format!("{request}{trailing_text}"));
+        let output =
             bob.wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
         // An incomplete line is discarded silently.
         assert_eq!(
-            before.contains("Ignored input that was entered before the next prompt"),
-            trailing.ends_with('\n'),
-            "{before}"
+            output.contains("Ignored input that was entered before the next prompt"),
+            trailing_text.ends_with('\n'),
+            "{output}"
         );
         bob.type_line("");
-        let finished = bob.finish();
+        let result = bob.finish();
         assert!(
-            !finished.status.success() && !finished.output.contains("BEGIN GATEPASS ANSWER"),
-            "{trailing:?}: {}",
-            finished.output
+            !result.status.success() && !result.output.contains("BEGIN GATEPASS ANSWER"),
+            "{trailing_text:?}: {}",
+            result.output
         );
     }
     // If he also pastes the verification words, the text after them is not tried as his passphrase.
@@ -198,7 +198,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
 
 #[test]
 fn approver_with_clock_skew_must_confirm_time() {
-    for (name, offset, why) in [
+    for (name, offset, problem) in [
         ("ahead", 86_400, "has already expired"),
         ("behind", -86_400, "starts too far in the future"),
     ] {
@@ -218,12 +218,12 @@ fn approver_with_clock_skew_must_confirm_time() {
             bob.send(&request);
             enter_verification_words(&mut bob, &request);
             bob.wait_for(&format!(
-                "According to this machine's clock, the requested certificate {why}:"
+                "According to this machine's clock, the requested certificate {problem}:"
             ));
             bob.wait_for("  valid from   ");
-            let begins = bob.wait_for(" UTC\n");
+            let start_time = bob.wait_for(" UTC\n");
             bob.wait_for("(YYYY-MM-DD HH:MM), or press Enter to decline:");
-            bob.send(wrong_time.unwrap_or(&begins));
+            bob.send(wrong_time.unwrap_or(&start_time));
             if wrong_time.is_some() {
                 bob.wait_for("That is not the certificate's start time.");
                 bob.wait_for("(YYYY-MM-DD HH:MM), or press Enter to decline:");
@@ -264,9 +264,9 @@ fn broken_config_or_store_does_not_lose_signature() {
     let quorum = Quorum::new(&DIRS.dir("broken"));
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
     bob.machine.configure(|config| config["store"] = "paper".into());
-    let secrets = alice.machine.dir.join("state/gatepass/secrets");
-    fs::create_dir_all(secrets.parent().expect("a directory")).expect("Alice's directory is writable");
-    fs::write(&secrets, "not a directory").expect("Alice's directory is writable");
+    let secrets_dir = alice.machine.dir.join("state/gatepass/secrets");
+    fs::create_dir_all(secrets_dir.parent().expect("a directory")).expect("Alice's directory is writable");
+    fs::write(&secrets_dir, "not a directory").expect("Alice's directory is writable");
     let mut requester = quorum.start_with_share("alice", &OPEN);
     let (approver, response) = quorum.approve_request("bob", &requester.next_message());
     let stderr = approver.finish().expect_ok().stderr;
@@ -275,7 +275,7 @@ fn broken_config_or_store_does_not_lose_signature() {
     requester.wait_for("until the emergency session expires or is closed? [yes/no]");
     requester.send("no");
     requester.wait_for("Try again? (If you answer no, the signed certificate is lost.) [yes/no]");
-    fs::remove_file(&secrets).expect("Alice's directory is writable");
+    fs::remove_file(&secrets_dir).expect("Alice's directory is writable");
     requester.send("yes");
     requester.finish().expect_ok();
     assert_eq!(emergency_sessions(alice).len(), 1);
@@ -288,7 +288,7 @@ fn aborted_init_leaves_no_files() {
     let ca = path_arg(&quorum.file.with_file_name("server-ca.crt"));
     let creator = Participant::new(&dir, "second", KeyKind::X25519);
     let holders: Vec<_> = quorum.participants.iter().map(Participant::holder_arg).collect();
-    let mut init = vec![
+    let mut init_args = vec![
         "init",
         "--threshold",
         "2",
@@ -299,7 +299,7 @@ fn aborted_init_leaves_no_files() {
         "--server-ca",
         &ca,
     ];
-    init.extend(holders.iter().flat_map(|holder| ["--holder", holder]));
+    init_args.extend(holders.iter().flat_map(|holder| ["--holder", holder]));
     let count_files = || {
         fs::read_dir(creator.home())
             .expect("the path exists")
@@ -310,27 +310,27 @@ fn aborted_init_leaves_no_files() {
             .count()
     };
     creator
-        .run(&[&init[..], &["--out", "nosuch"]].concat())
+        .run(&[&init_args[..], &["--out", "nosuch"]].concat())
         .expect_refused(&["nosuch", "No such file"]);
-    let mut refused = creator.start_piped(&init);
-    let output = refused.wait_for("Does this match the key that alice has? [yes/no]");
+    let mut declined_init = creator.start_piped(&init_args);
+    let output = declined_init.wait_for("Does this match the key that alice has? [yes/no]");
     assert!(
         output.contains("Call each holder and compare the keys.")
             && output.contains(&quorum.participant("alice").recipient),
         "{output}"
     );
-    refused.send("no");
-    refused.finish().expect_refused(&["a holder declined"]);
+    declined_init.send("no");
+    declined_init.finish().expect_refused(&["a holder declined"]);
     assert_eq!(count_files(), 0);
-    let created = creator
-        .start_in_terminal(&init)
+    let init_output = creator
+        .start_in_terminal(&init_args)
         .answer_prompts(&[YES])
         .expect_ok()
         .output;
     // The output must warn holders not to keep their shares in storage that depends on single sign-on.
     assert!(
-        created.contains("while your identity provider is down"),
-        "{created}"
+        init_output.contains("while your identity provider is down"),
+        "{init_output}"
     );
     assert_eq!(count_files(), 4, "three share files and the kit");
     for holder in ["alice", "bob", "carol"] {
@@ -340,17 +340,17 @@ fn aborted_init_leaves_no_files() {
     }
     // Replacing the CA requires `--rotate`, and the output mentions the old kit.
     creator
-        .run(&init)
+        .run(&init_args)
         .expect_refused(&["already has a kit for prod", "--rotate"]);
-    init.push("--rotate");
-    let rotated = creator
-        .start_in_terminal(&init)
+    init_args.push("--rotate");
+    let rotate_output = creator
+        .start_in_terminal(&init_args)
         .answer_prompts(&[YES])
         .expect_ok()
         .output;
     assert!(
-        rotated.contains("The previous kit still grants access"),
-        "{rotated}"
+        rotate_output.contains("The previous kit still grants access"),
+        "{rotate_output}"
     );
     assert_eq!(count_files(), 8);
 }
@@ -373,47 +373,47 @@ fn rejects_reason_that_could_spoof_the_terminal() {
     let request = requester.next_message();
     let mut bob = quorum.approve("bob");
     for reason in SPOOFING_REASONS {
-        let refused = quorum.participant("alice").run(&["open", "--reason", reason]);
-        let stderr = refused
+        let result = quorum.participant("alice").run(&["open", "--reason", reason]);
+        let stderr = result
             .expect_refused(&["a reason must be 1 to 500 bytes on one line"])
             .stderr;
-        assert_plain(&stderr);
+        assert_printable(&stderr);
         // A modified client sends the request anyway.
         let reason = Value::from(reason).to_string();
         bob.send(&tamper_with(&request, "\"IdP down, ticket 4711\"", &reason));
         bob.wait_for("failed to parse the GATEPASS REQUEST message");
     }
-    assert_plain(&abort(bob));
+    assert_printable(&abort(bob));
 }
 
 /// Asserts that the output contains no control, bidirectional override or invisible characters.
-fn assert_plain(output: &str) {
-    let raw = output
+fn assert_printable(output: &str) {
+    let unprintable = output
         .chars()
         .find(|c| (c.is_control() && *c != '\n') || ('\u{202a}'..='\u{202e}').contains(c) || *c == '\u{34f}');
-    assert_eq!(raw, None, "{output:?}");
+    assert_eq!(unprintable, None, "{output:?}");
 }
 
 #[test]
 fn long_reason_cannot_imitate_another_row() {
     let quorum = Quorum::new(&DIRS.dir("rows"));
-    for fill in [1, 60, 64, 80, 100, 400] {
-        let reason = format!("{} gives nothing", "x".repeat(fill));
+    for padding in [1, 60, 64, 80, 100, 400] {
+        let reason = format!("{} gives nothing", "x".repeat(padding));
         let mut requester = quorum.start_with_share("alice", &["open", "--reason", &reason]);
         let mut bob = quorum.approve("bob");
         bob.send(&requester.next_message());
         bob.wait_for("You are asked to approve:");
         let rows = bob.wait_for("To approve, call");
-        let why = rows
+        let reason_start = rows
             .find("\n  why          \"x")
             .expect("a reason in quotation marks");
-        let why: Vec<_> = rows[why + 1..].lines().collect();
-        let end = why
+        let reason_lines: Vec<_> = rows[reason_start + 1..].lines().collect();
+        let last_index = reason_lines
             .iter()
             .position(|line| line.ends_with("nothing\""))
             .expect("the reason's last line is shown");
         assert!(
-            why[1..=end].iter().all(|line| line.starts_with(&" ".repeat(15))),
+            reason_lines[1..=last_index].iter().all(|line| line.starts_with(&" ".repeat(15))),
             "{rows}"
         );
         // Every line fits in 80 columns, so terminal wrapping cannot make part of the reason look like a new row.

@@ -11,7 +11,7 @@ use e2e::system::test_dirs::TestDirs;
 
 static DIRS: TestDirs = TestDirs::new("runbook");
 /// The URL of an issuer that is down.
-const DEAD_ISSUER: &str = "https://localhost:1";
+const UNREACHABLE_ISSUER: &str = "https://localhost:1";
 
 /// The passphrase of Carol's SSH key.
 const KEY_PASSPHRASE: &str = "correct horse battery";
@@ -27,7 +27,7 @@ impl Fixture {
     fn new(name: &'static str, cluster: &Cluster) -> Self {
         let dir = DIRS.dir(name);
         let creator = Participant::new(&dir, "creator", KeyKind::X25519);
-        creator.configure_cluster(cluster, DEAD_ISSUER);
+        creator.configure_cluster(cluster, UNREACHABLE_ISSUER);
         let holders = vec![
             Participant::new(&dir, "bob", KeyKind::Passphrase),
             Participant::new(&dir, "carol", KeyKind::SshEd25519Locked(KEY_PASSPHRASE)),
@@ -37,7 +37,7 @@ impl Fixture {
         quorum.trusted_by(cluster);
         let runbook = creator.run(&["verify", "--print"]).expect_ok().stdout;
         let dave = Participant::new(&dir, "dave", KeyKind::X25519);
-        dave.configure_cluster(cluster, DEAD_ISSUER);
+        dave.configure_cluster(cluster, UNREACHABLE_ISSUER);
         install_kit(&dave, &quorum.file);
         Self {
             quorum,
@@ -49,12 +49,12 @@ impl Fixture {
     /// The runbook command that contains `word`. There must be exactly one.
     fn command(&self, word: &str) -> String {
         let commands = runbook_commands(&self.runbook);
-        let with = commands
+        let matches = commands
             .iter()
-            .filter(|command| command.split(' ').any(|typed| typed == word));
-        let with: Vec<_> = with.collect();
-        assert_eq!(with.len(), 1, "{word}: {commands:?}");
-        with[0].clone()
+            .filter(|command| command.split(' ').any(|token| token == word));
+        let matches: Vec<_> = matches.collect();
+        assert_eq!(matches.len(), 1, "{word}: {commands:?}");
+        matches[0].clone()
     }
 }
 
@@ -65,7 +65,7 @@ fn type_command(shell: &mut Terminal, command: &str) -> String {
 }
 
 /// Copies the next message of this kind from the screen, as a user would with the mouse.
-fn copy(terminal: &mut Terminal, kind: &str) -> String {
+fn copy_message(terminal: &mut Terminal, kind: &str) -> String {
     let (begin, end) = (
         format!("-----BEGIN GATEPASS {kind}-----"),
         format!("-----END GATEPASS {kind}-----"),
@@ -123,11 +123,11 @@ fn runbook_works_with_local_holders() {
     // A stolen share file allows offline passphrase guessing, so the scrypt work factor must be 2^18.
     let share = fs::read_to_string(fixture.quorum.participant("bob").file(SHARE))
         .expect("Bob's files are accessible");
-    let (_, locked) = share
+    let (_, armored_body) = share
         .split_once("-----BEGIN AGE ENCRYPTED FILE-----\n")
         .expect("a share file");
     let header = BASE64
-        .decode(locked[..129].replace('\n', "").as_bytes())
+        .decode(armored_body[..129].replace('\n', "").as_bytes())
         .expect("base64");
     let header = String::from_utf8_lossy(&header);
     assert!(
@@ -172,7 +172,7 @@ fn runbook_works_with_remote_holders() {
     shell.type_line(&fixture.command("open"));
     shell.wait_for("Share file of a holder who is at this machine");
     shell.type_line("");
-    let request = copy(&mut shell, "REQUEST");
+    let request = copy_message(&mut shell, "REQUEST");
     shell.wait_for("Call them, and read them these six words:");
     let words = verification_words(&request);
     shell.wait_for(&words);
@@ -184,11 +184,11 @@ fn runbook_works_with_remote_holders() {
         terminal.wait_for("Paste the request");
         terminal.press(&request);
         // The request is shown before any prompt for a secret. The verification words are not shown: they are only read out on a call.
-        let read = terminal
+        let output = terminal
             .wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
         assert!(
-            read.contains("IdP down, ticket 4711") && read.contains("dave") && !read.contains(&words),
-            "{read}"
+            output.contains("IdP down, ticket 4711") && output.contains("dave") && !output.contains(&words),
+            "{output}"
         );
         terminal.type_line(&words);
         terminal.wait_for(&format!("The words match: {words}"));
@@ -202,17 +202,17 @@ fn runbook_works_with_remote_holders() {
     carol.wait_for("Type passphrase for OpenSSH key");
     carol.type_secret(KEY_PASSPHRASE);
     for terminal in &mut terminals {
-        shell.press(&copy(terminal, "ANSWER"));
+        shell.press(&copy_message(terminal, "ANSWER"));
     }
-    let round_two = copy(&mut shell, "ROUND TWO");
+    let round_two = copy_message(&mut shell, "ROUND TWO");
     // Erin's response arrives after the quorum is complete. Answering "no" to the resulting prompt does not abort the ceremony.
-    let (_, late) = fixture.quorum.approve_request("erin", &request);
-    shell.press(&late);
+    let (_, late_response) = fixture.quorum.approve_request("erin", &request);
+    shell.press(&late_response);
     shell.wait_for("Enough holders have already approved, so erin is not needed.");
     shell.type_line("no");
     for terminal in &mut terminals {
         terminal.press(&round_two);
-        shell.press(&copy(terminal, "ANSWER"));
+        shell.press(&copy_message(terminal, "ANSWER"));
         terminal.wait_for(PROMPT);
     }
     let output = shell.wait_for(PROMPT);

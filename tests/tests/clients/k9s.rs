@@ -38,10 +38,10 @@ pub(crate) struct K9s<'a> {
 impl<'a> K9s<'a> {
     /// Starts k9s in the administrator's context, so that it has drawn its screen before it needs a Gatepass credential.
     fn start(world: &World, machine: &'a Machine) -> Self {
-        let administrator = world.cluster.admin_kubeconfig();
+        let admin_kubeconfig = world.cluster.admin_kubeconfig();
         let kubeconfigs = format!(
             "{}:{}",
-            administrator.display(),
+            admin_kubeconfig.display(),
             machine.dir.join("kubeconfig").display()
         );
         let k9s = Self::with(machine, kubeconfigs);
@@ -65,17 +65,17 @@ impl<'a> K9s<'a> {
 
     /// Waits until the screen contains all of `fragments`. Intermediate screens are appended to `screens.txt`.
     pub(crate) fn wait_for_text(&self, fragments: &[&str]) -> String {
-        let mut screens = open_for_append(&self.machine.dir.join("screens.txt"));
-        let mut last = String::new();
+        let mut screen_log = open_for_append(&self.machine.dir.join("screens.txt"));
+        let mut last_screen = String::new();
         until(&format!("k9s shows {fragments:?}"), || {
             let screen = self.terminal.screen();
-            if screen != last {
-                writeln!(screens, "{screen}\n").expect("the test directory is writable");
-                last.clone_from(&screen);
+            if screen != last_screen {
+                writeln!(screen_log, "{screen}\n").expect("the test directory is writable");
+                last_screen.clone_from(&screen);
             }
             fragments
                 .iter()
-                .all(|word| screen.contains(word))
+                .all(|fragment| screen.contains(fragment))
                 .then_some(screen)
         })
     }
@@ -134,20 +134,20 @@ fn k9s_works_through_the_gateway() {
 #[ignore = "extended: needs k9s"]
 fn k9s_switches_clusters_without_another_login() {
     let world = World::new(&DIRS, "two-clusters");
-    let other = world.another_issuer("other", &world.cluster);
+    let other_issuer = world.another_issuer("other", &world.cluster);
     let alice = user_machine(&world, "alice", Browser::Fast);
-    alice.trust_issuer(&other);
+    alice.trust_issuer(&other_issuer);
     let context = |name, issuer| Context {
         name,
         cluster: &world.cluster,
         issuer,
     };
-    alice.kubeconfig(&[context("here", &world.issuer), context("there", &other)]);
+    alice.kubeconfig(&[context("here", &world.issuer), context("there", &other_issuer)]);
     let mut k9s = K9s::start(&world, &alice);
-    for (name, issued) in [("here", (1, 0)), ("there", (1, 1))] {
+    for (name, expected_issued) in [("here", (1, 0)), ("there", (1, 1))] {
         k9s.type_command(&format!("ctx {name}"));
         k9s.wait_for_text(&[&format!("Context: {name}"), "K8s Rev: v1"]);
-        assert_eq!((world.issuer.issued(), other.issued()), issued);
+        assert_eq!((world.issuer.issued(), other_issuer.issued()), expected_issued);
     }
     k9s.type_command("ns");
     let screen = k9s.wait_for_text(&["namespaces(all)", "kube-system"]);
@@ -158,8 +158,8 @@ fn k9s_switches_clusters_without_another_login() {
     assert_eq!(alice.opened_urls().len(), 1);
 }
 
-/// Runs kubectl as Lens does: with a display but no terminal.
-fn on_a_desktop(machine: &Machine) -> CommandOutput {
+/// Runs `kubectl auth whoami` the way Lens runs kubectl: with a display but no terminal.
+fn whoami_on_desktop(machine: &Machine) -> CommandOutput {
     let mut kubectl = machine.command("kubectl");
     machine.run(kubectl.args(["auth", "whoami"]).env("DISPLAY", ":0"))
 }
@@ -170,15 +170,15 @@ fn opens_browser_without_terminal_only_on_desktop() {
     let alice = user_machine(&world, "alice", Browser::Fast);
     alice.configure(|config| config["browserCommand"] = Value::Null);
     symlink("browser", alice.dir.join("bin/xdg-open")).expect("the scratch directory is new");
-    let no_login = ["in a terminal, run: kubectl gatepass login", &world.issuer.url];
+    let login_hint = ["in a terminal, run: kubectl gatepass login", &world.issuer.url];
     alice
         .kubectl_without_terminal(&["auth", "whoami"])
-        .expect_refused(&no_login);
+        .expect_refused(&login_hint);
     alice.configure(|config| config["browserWithoutTerminal"] = json!(false));
-    on_a_desktop(&alice).expect_refused(&no_login);
+    whoami_on_desktop(&alice).expect_refused(&login_hint);
     assert!(alice.opened_urls().is_empty());
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
-    on_a_desktop(&alice).expect_ok();
+    whoami_on_desktop(&alice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
 }
 
@@ -187,18 +187,18 @@ fn abandoned_login_does_not_open_another_tab() {
     let world = World::at(&DIRS, "unfinished", 0);
     let alice = user_machine(&world, "alice", Browser::Idle);
     alice.configure(|config| config["loginTimeout"] = json!("10s"));
-    on_a_desktop(&alice).expect_refused(&["login timed out after 10 s"]);
+    whoami_on_desktop(&alice).expect_refused(&["login timed out after 10 s"]);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     for minutes in [1, 59] {
         clock.set(minutes * 60);
-        on_a_desktop(&alice).expect_refused(&["in a terminal, run: kubectl gatepass login"]);
+        whoami_on_desktop(&alice).expect_refused(&["in a terminal, run: kubectl gatepass login"]);
         assert_eq!(alice.opened_urls().len(), 1);
     }
     clock.set(0);
     let login = alice.start("kubectl", &["gatepass", "login", &world.issuer.url]);
-    let page = until("the browser is opened", || alice.opened_urls().get(1).cloned());
-    alice.finish_login(&page);
+    let login_url = until("the browser is opened", || alice.opened_urls().get(1).cloned());
+    alice.finish_login(&login_url);
     login.finish(&alice).expect_ok();
-    on_a_desktop(&alice).expect_ok();
+    whoami_on_desktop(&alice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 2);
 }

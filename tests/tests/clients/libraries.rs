@@ -16,16 +16,16 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("libraries");
 
 /// Longer than a credential's default lifetime.
-const EXPIRY_SECONDS: i64 = 660;
+const PAST_EXPIRY_SECONDS: i64 = 660;
 
 /// The `KUBERNETES_EXEC_INFO` that Terraform sets. Terraform uses client-go, but passes no cluster information.
-const TERRAFORM: &str = "{\"kind\":\"ExecCredential\",\"apiVersion\":\"client.authentication.k8s.io/v1\",\"spec\":{\"interactive\":false}}\n";
+const TERRAFORM_EXEC_INFO: &str = "{\"kind\":\"ExecCredential\",\"apiVersion\":\"client.authentication.k8s.io/v1\",\"spec\":{\"interactive\":false}}\n";
 
 /// Starts a gateway with a fake clock and this `bearerTokens` setting.
-fn gateway(name: &'static str, bearer_tokens: &str) -> World {
+fn start_gateway(name: &'static str, bearer_tokens: &str) -> World {
     let mut world = World::at(&DIRS, name, 0);
-    let gateway = json!({"bearerTokens": bearer_tokens});
-    world.issuer.edit(|config| config["gateway"] = gateway);
+    let section = json!({"bearerTokens": bearer_tokens});
+    world.issuer.edit(|config| config["gateway"] = section);
     world.issuer.restart();
     world
 }
@@ -56,49 +56,49 @@ pub(crate) fn set_up(user: &Machine, issuer: &str) {
     user.whoami();
 }
 
-fn logged_in(world: &World, name: &str) -> Machine {
+fn logged_in_admin(world: &World, name: &str) -> Machine {
     let user = administrator(world, name);
     set_up(&user, &world.issuer.url);
     user
 }
 
 /// The exec plugin command that `setup` writes to the kubeconfig for a gateway.
-fn get_credential(world: &World, user: &Machine) -> Command {
+fn get_credential_command(world: &World, user: &Machine) -> Command {
     let mut command = user.command("kubectl-gatepass");
     command.args(["get-credential", "--issuer", &world.issuer.url, "--gateway"]);
     command
 }
 
-fn status(run: CommandOutput) -> Value {
-    run.expect_ok().json()["status"].take()
+fn credential_status(output: CommandOutput) -> Value {
+    output.expect_ok().json()["status"].take()
 }
 
 #[test]
 fn library_certificate_works_without_token() {
-    let mut world = gateway("certificate", "off");
-    let user = logged_in(&world, "library-certificate");
+    let mut world = start_gateway("certificate", "off");
+    let user = logged_in_admin(&world, "library-certificate");
     // The first credential has less than half of its lifetime left. kubectl would still use it, but a library gets a new one.
     set_clock(&mut world, 330);
-    let printed = status(user.run(&mut get_credential(&world, &user)));
+    let credential = credential_status(user.run(&mut get_credential_command(&world, &user)));
     assert_eq!(world.issuer.issued(), 2);
-    assert_eq!(printed["token"], Value::Null);
+    assert_eq!(credential["token"], Value::Null);
 
     let [certificate, key] =
-        ["clientCertificateData", "clientKeyData"].map(|name| printed[name].as_str().expect("PEM"));
-    set_clock(&mut world, EXPIRY_SECONDS);
+        ["clientCertificateData", "clientKeyData"].map(|name| credential[name].as_str().expect("PEM"));
+    set_clock(&mut world, PAST_EXPIRY_SECONDS);
     let http = Http::with_client_cert(&world.issuer.serving_ca, certificate, key);
     assert!(http.is_ok(&format!("{}/api", world.issuer.url)));
 }
 
 #[test]
 fn terraform_keeps_its_certificate_across_renewals() {
-    let mut world = gateway("terraform", "whenNeeded");
-    let user = logged_in(&world, "library-terraform");
-    let mut command = get_credential(&world, &user);
-    command.env("KUBERNETES_EXEC_INFO", TERRAFORM);
-    let first = status(user.run(&mut command));
-    set_clock(&mut world, EXPIRY_SECONDS);
-    let second = status(user.run(&mut command));
+    let mut world = start_gateway("terraform", "whenNeeded");
+    let user = logged_in_admin(&world, "library-terraform");
+    let mut command = get_credential_command(&world, &user);
+    command.env("KUBERNETES_EXEC_INFO", TERRAFORM_EXEC_INFO);
+    let first = credential_status(user.run(&mut command));
+    set_clock(&mut world, PAST_EXPIRY_SECONDS);
+    let second = credential_status(user.run(&mut command));
     assert!(first["clientCertificateData"].is_string());
     assert_eq!(first["clientCertificateData"], second["clientCertificateData"]);
     assert_ne!(first["token"], second["token"]);
@@ -106,32 +106,32 @@ fn terraform_keeps_its_certificate_across_renewals() {
 
 #[test]
 fn a_bearer_token_goes_only_to_the_gateway() {
-    let world = gateway("always", "always");
-    let user = logged_in(&world, "library-always");
-    let request = |server: &str| {
-        let info = TERRAFORM.replace(
+    let world = start_gateway("always", "always");
+    let user = logged_in_admin(&world, "library-always");
+    let credential_for = |server: &str| {
+        let exec_info = TERRAFORM_EXEC_INFO.replace(
             "\"interactive\":false",
             &format!("\"cluster\":{}", json!({"server": server})),
         );
-        status(user.run(get_credential(&world, &user).env("KUBERNETES_EXEC_INFO", info)))
+        credential_status(user.run(get_credential_command(&world, &user).env("KUBERNETES_EXEC_INFO", exec_info)))
     };
-    let printed = request(&world.issuer.url);
-    assert!(printed["token"].is_string() && printed["clientKeyData"].is_null());
-    assert_eq!(request(&world.cluster.url)["token"], Value::Null);
+    let credential = credential_for(&world.issuer.url);
+    assert!(credential["token"].is_string() && credential["clientKeyData"].is_null());
+    assert_eq!(credential_for(&world.cluster.url)["token"], Value::Null);
 }
 
 #[test]
 fn a_login_writes_nothing_to_a_merged_stderr() {
-    let mut world = gateway("stderr", "off");
+    let mut world = start_gateway("stderr", "off");
     let user = world.machine_without_desktop("alice");
     user.configure(|config| config["browserWithoutTerminal"] = true.into());
-    let mut merged = user.command("sh");
-    merged.args(["-c", "kubectl-gatepass get-credential 2>&1"]);
-    status(user.run(merged.env("GATEPASS_ISSUER", &world.issuer.url)));
+    let mut shell = user.command("sh");
+    shell.args(["-c", "kubectl-gatepass get-credential 2>&1"]);
+    credential_status(user.run(shell.env("GATEPASS_ISSUER", &world.issuer.url)));
     assert_eq!(user.opened_urls().len(), 1);
 
-    set_clock(&mut world, EXPIRY_SECONDS);
-    let renewal = user.run(&mut get_credential(&world, &user)).expect_ok();
+    set_clock(&mut world, PAST_EXPIRY_SECONDS);
+    let renewal = user.run(&mut get_credential_command(&world, &user)).expect_ok();
     assert_eq!((renewal.stderr.as_str(), world.issuer.issued()), ("", 2));
 }
 
@@ -140,7 +140,7 @@ fn arguments_do_not_make_an_issuer_trusted() {
     let world = World::behind_gateway(&DIRS, "untrusted");
     let user = Machine::without_desktop(&world.dir.join("alice"), "alice", &world.idp, None);
     user.configure(|config| config["browserWithoutTerminal"] = true.into());
-    let mut command = get_credential(&world, &user);
+    let mut command = get_credential_command(&world, &user);
     command.arg("--issuer-ca").arg(world.issuer.serving_ca_file());
     user.run(&mut command)
         .expect_refused(&["is not trusted on this machine"]);
@@ -148,12 +148,12 @@ fn arguments_do_not_make_an_issuer_trusted() {
 }
 
 /// Replaces the user's kubeconfig with the output of `gatepass-issuer kubeconfig`.
-pub(crate) fn use_issuers_kubeconfig(world: &World, user: &Machine) {
-    let mut issuer = Command::new(binary("gatepass-issuer"));
-    issuer
+pub(crate) fn install_issuer_kubeconfig(world: &World, user: &Machine) {
+    let mut command = Command::new(binary("gatepass-issuer"));
+    command
         .args(["kubeconfig", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
-    let kubeconfig = user.run(&mut issuer).expect_ok().stdout;
+    let kubeconfig = user.run(&mut command).expect_ok().stdout;
     fs::write(user.dir.join("kubeconfig"), kubeconfig).expect("the test directory is writable");
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn use_issuers_kubeconfig(world: &World, user: &Machine) {
 #[ignore = "extended: needs client libraries"]
 fn libraries_watch_through_gateway() {
     let world = World::behind_gateway(&DIRS, "watch");
-    let user = logged_in(&world, "library-watch");
+    let user = logged_in_admin(&world, "library-watch");
     for (library, name) in [(Python, "seen-by-python"), (Node, "seen-by-node")] {
         let mut process = library.start(&user);
         process.expect_list();
@@ -169,7 +169,7 @@ fn libraries_watch_through_gateway() {
         world.cluster.admin_ok(&["create", "configmap", name]);
         process.expect_event(name);
     }
-    use_issuers_kubeconfig(&world, &user);
+    install_issuer_kubeconfig(&world, &user);
     Python.start(&user).expect_list();
     Node.start(&user).expect_list();
 }
@@ -177,28 +177,28 @@ fn libraries_watch_through_gateway() {
 #[test]
 #[ignore = "extended: needs client libraries"]
 fn only_node_client_renews_expired_certificate() {
-    let mut world = gateway("expiry", "off");
-    let user = logged_in(&world, "library-expiry");
+    let mut world = start_gateway("expiry", "off");
+    let user = logged_in_admin(&world, "library-expiry");
     let (mut python, mut node) = (Python.start(&user), Node.start(&user));
     python.expect_list();
     node.expect_list();
-    set_clock(&mut world, EXPIRY_SECONDS);
+    set_clock(&mut world, PAST_EXPIRY_SECONDS);
     node.expect_list();
-    let printed = python.run("list");
+    let output = python.run("list");
     assert!(
-        printed.contains("(401)") && printed.contains("certificate has expired"),
-        "{printed}"
+        output.contains("(401)") && output.contains("certificate has expired"),
+        "{output}"
     );
 }
 
 #[test]
 #[ignore = "extended: needs client libraries"]
 fn python_renews_bearer_token() {
-    let mut world = gateway("bearer", "whenNeeded");
-    let user = logged_in(&world, "library-bearer");
+    let mut world = start_gateway("bearer", "whenNeeded");
+    let user = logged_in_admin(&world, "library-bearer");
     let mut python = Python.start(&user);
     for renewals in 0..3 {
-        set_clock(&mut world, renewals * EXPIRY_SECONDS);
+        set_clock(&mut world, renewals * PAST_EXPIRY_SECONDS);
         python.expect_list();
     }
     assert_eq!((world.issuer.issued(), user.opened_urls().len()), (3, 1));
@@ -208,29 +208,29 @@ fn python_renews_bearer_token() {
 #[ignore = "extended: needs client libraries"]
 fn revocation_closes_python_watch() {
     for (mode, name) in [("off", "revoked-certificate"), ("whenNeeded", "revoked-bearer")] {
-        let world = gateway(name, mode);
-        let user = logged_in(&world, name);
+        let world = start_gateway(name, mode);
+        let user = logged_in_admin(&world, name);
         let mut python = Python.start(&user);
         python.watch();
         world.cluster.admin_ok(&["create", "configmap", name]);
         python.expect_event(name);
 
         world.cluster.revoke(name, &json!({"target": {"user": name}}));
-        let revoked = Instant::now();
+        let revoked_at = Instant::now();
         python.finish();
-        assert_prompt("the watch is closed", revoked.elapsed());
-        let printed = python.run("list");
-        assert!(printed.contains("access was revoked"), "{printed}");
+        assert_prompt("the watch is closed", revoked_at.elapsed());
+        let output = python.run("list");
+        assert!(output.contains("access was revoked"), "{output}");
     }
 }
 
 #[test]
 #[ignore = "extended: needs client libraries"]
 fn libraries_work_in_direct_mode() {
-    let world = World::with_setup(&DIRS, "direct", |issuer| {
-        issuer.advertise_cluster(DIRS.shared_cluster())
+    let world = World::with_setup(&DIRS, "direct", |setup| {
+        setup.advertise_cluster(DIRS.shared_cluster())
     });
-    let user = logged_in(&world, "library-direct");
+    let user = logged_in_admin(&world, "library-direct");
     Python.start(&user).expect_list();
     Node.start(&user).expect_list();
 }
@@ -239,7 +239,7 @@ fn libraries_work_in_direct_mode() {
 #[ignore = "extended: needs client libraries"]
 fn node_works_under_lend() {
     let world = World::behind_gateway(&DIRS, "lend");
-    let user = logged_in(&world, "library-lend");
+    let user = logged_in_admin(&world, "library-lend");
     let lend = ["kubectl-gatepass", "lend", "--read", "--"];
     Node.start_under(&user, &lend).expect_list();
 }

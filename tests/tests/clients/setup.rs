@@ -26,22 +26,22 @@ fn one_setup_command_makes_kubectl_work() {
     let mut shell = alice.command("sh");
     shell.args(["-c", script]).arg(world.issuer.serving_ca_file());
     let hash = alice.run(&mut shell).expect_ok().stdout;
-    let hash = format!("--ca-hash=sha256:{}", hash.trim());
+    let hash_flag = format!("--ca-hash=sha256:{}", hash.trim());
 
-    let line = ["gatepass", "setup", &world.issuer.url, "--yes"];
-    alice.kubectl(&line).expect_refused(&["--ca-hash"]);
+    let setup_args = ["gatepass", "setup", &world.issuer.url, "--yes"];
+    alice.kubectl(&setup_args).expect_refused(&["--ca-hash"]);
     // Simulate an image without public CAs.
-    let mut bare = alice.command("kubectl");
-    bare.args(line).env("SSL_CERT_FILE", "/dev/null");
+    let mut without_cas = alice.command("kubectl");
+    without_cas.args(setup_args).env("SSL_CERT_FILE", "/dev/null");
     alice
-        .run(&mut bare)
+        .run(&mut without_cas)
         .expect_refused(&["install the package ca-certificates"]);
     // Simulate a container with a bind-mounted kubeconfig, which cannot be replaced by renaming another file.
     let mut container = alice.command("unshare");
     container.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
-    let mount = "echo 'current-context: \"\"' >outside; touch \"$KUBECONFIG\"; mount --bind outside \"$KUBECONFIG\"; exec kubectl \"$@\"";
+    let mount_script = "echo 'current-context: \"\"' >outside; touch \"$KUBECONFIG\"; mount --bind outside \"$KUBECONFIG\"; exec kubectl \"$@\"";
     alice
-        .run(container.args([mount, "sh"]).args(line).arg(&hash))
+        .run(container.args([mount_script, "sh"]).args(setup_args).arg(&hash_flag))
         .expect_ok();
     fs::rename(alice.dir.join("home/outside"), alice.dir.join("kubeconfig"))
         .expect("the test owns the files");
@@ -60,14 +60,14 @@ fn shared_kubeconfig_works_after_one_prompt() {
         .args(["kubeconfig", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
-    let file = alice.run(&mut issuer).expect_ok().stdout;
-    assert!(!file.contains("null"), "{file}");
-    fs::write(alice.dir.join("kubeconfig"), file).expect("the test directory is writable");
+    let kubeconfig = alice.run(&mut issuer).expect_ok().stdout;
+    assert!(!kubeconfig.contains("null"), "{kubeconfig}");
+    fs::write(alice.dir.join("kubeconfig"), kubeconfig).expect("the test directory is writable");
 
     let mut kubectl = alice.command("kubectl");
     kubectl.args(["auth", "whoami"]);
-    let finished = Terminal::start(&kubectl).answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
-    assert!(finished.expect_ok().output.contains("alice"));
+    let result = Terminal::start(&kubectl).answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
+    assert!(result.expect_ok().output.contains("alice"));
     assert_eq!(alice.opened_urls().len(), 1);
 
     alice
@@ -80,14 +80,14 @@ fn migration_from_kubelogin_keeps_old_context() {
     let world = World::new(&DIRS, "migration");
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
     fs::write(alice.dir.join("api.crt"), &world.cluster.ca).expect("the test directory is writable");
-    let before = json!({
+    let original = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "old",
         "clusters": [{"name": "old", "cluster": {"server": world.cluster.url, "certificate-authority": "api.crt"}}],
         "contexts": [{"name": "old", "context": {"cluster": "old", "user": "oidc"}}],
         "users": [{"name": "oidc", "user": {"token": "kept"}}],
     });
-    alice.write_kubeconfig(&before);
-    let setup = || -> CommandOutput {
+    alice.write_kubeconfig(&original);
+    let run_setup = || -> CommandOutput {
         let mut command = alice.command("kubectl");
         command
             .args([
@@ -101,35 +101,35 @@ fn migration_from_kubelogin_keeps_old_context() {
             .env("GATEPASS_ISSUER_CA", world.issuer.serving_ca_file());
         alice.run(&mut command).expect_ok()
     };
-    setup();
+    run_setup();
 
-    let view = |args: &[&str]| alice.kubectl(&[&["config"], args].concat()).expect_ok().stdout;
-    assert_eq!(view(&["current-context"]).trim(), "old");
-    let names = view(&["get-contexts", "-o", "name"]);
-    let new = names
+    let kubectl_config = |args: &[&str]| alice.kubectl(&[&["config"], args].concat()).expect_ok().stdout;
+    assert_eq!(kubectl_config(&["current-context"]).trim(), "old");
+    let names = kubectl_config(&["get-contexts", "-o", "name"]);
+    let new_context = names
         .lines()
         .find(|name| *name != "old")
         .expect("a second context");
-    let user = alice.kubectl(&["--context", new, "auth", "whoami", "-o", "json"]);
+    let user = alice.kubectl(&["--context", new_context, "auth", "whoami", "-o", "json"]);
     assert_eq!(user.expect_ok().json()["status"]["userInfo"]["username"], "alice");
-    let raw: Value = serde_json::from_str(&view(&["view", "--raw", "-o", "json"])).expect("JSON");
-    for list in ["clusters", "contexts", "users"] {
-        let mut entries = raw[list].as_array().expect("a list").iter();
-        let entry = entries.find(|entry| entry["name"] == before[list][0]["name"]);
+    let migrated: Value = serde_json::from_str(&kubectl_config(&["view", "--raw", "-o", "json"])).expect("JSON");
+    for section in ["clusters", "contexts", "users"] {
+        let mut entries = migrated[section].as_array().expect("a list").iter();
+        let entry = entries.find(|entry| entry["name"] == original[section][0]["name"]);
         let entry = entry.expect("the old entry is preserved");
-        if list != "clusters" {
-            assert_eq!(*entry, before[list][0]);
+        if section != "clusters" {
+            assert_eq!(*entry, original[section][0]);
         }
     }
 
     // kubectl rewrites the file in its own format.
-    view(&["use-context", new]);
-    let file = || fs::read_to_string(alice.dir.join("kubeconfig")).expect("the path exists");
-    let written = file();
-    setup();
+    kubectl_config(&["use-context", new_context]);
+    let read_kubeconfig = || fs::read_to_string(alice.dir.join("kubeconfig")).expect("the path exists");
+    let previous_contents = read_kubeconfig();
+    run_setup();
     assert_eq!(
-        file(),
-        written,
+        read_kubeconfig(),
+        previous_contents,
         "a repeated `setup` must not change the kubeconfig"
     );
 }
@@ -138,27 +138,27 @@ fn migration_from_kubelogin_keeps_old_context() {
 fn doctor_diagnoses_kubectl_failures() {
     let world = World::new(&DIRS, "doctor");
     let alice = world.machine("alice");
-    let line = || {
-        let lines = alice.gatepass(&["doctor", "-o", "json"]).json();
-        let lines = lines.as_array().expect("a list").clone();
-        let mut kubeconfig_lines = lines.into_iter().filter(|line| line["check"] == "kubeconfig");
-        let line = kubeconfig_lines.next().expect("a line for the context");
-        assert_eq!(kubeconfig_lines.next(), None);
-        line
+    let kubeconfig_check = || {
+        let checks = alice.gatepass(&["doctor", "-o", "json"]).json();
+        let checks = checks.as_array().expect("a list").clone();
+        let mut kubeconfig_checks = checks.into_iter().filter(|check| check["check"] == "kubeconfig");
+        let check = kubeconfig_checks.next().expect("a check for the context");
+        assert_eq!(kubeconfig_checks.next(), None);
+        check
     };
-    let assert_line = |line: &Value, state: &str, expected: &str| {
-        let has_text = line["says"].as_str().is_some_and(|text| text.contains(expected));
-        assert!(line["state"] == state && has_text, "{line}");
+    let assert_check = |check: &Value, state: &str, expected: &str| {
+        let has_text = check["says"].as_str().is_some_and(|text| text.contains(expected));
+        assert!(check["state"] == state && has_text, "{check}");
     };
-    assert_line(&line(), "warning", "you are not logged in");
+    assert_check(&kubeconfig_check(), "warning", "you are not logged in");
     assert_eq!(alice.opened_urls(), [] as [&str; 0]);
     alice.whoami();
-    assert_line(&line(), "ok", "authenticates you as alice");
+    assert_check(&kubeconfig_check(), "ok", "authenticates you as alice");
 
-    let mut wrong = alice.read_kubeconfig();
-    wrong["clusters"][0]["cluster"]["server"] = "https://localhost:1".into();
-    alice.write_kubeconfig(&wrong);
-    assert_line(&line(), "failed", "refused");
+    let mut kubeconfig = alice.read_kubeconfig();
+    kubeconfig["clusters"][0]["cluster"]["server"] = "https://localhost:1".into();
+    alice.write_kubeconfig(&kubeconfig);
+    assert_check(&kubeconfig_check(), "failed", "refused");
 
     let other_cluster = Cluster::start(&world.dir.join("other-cluster"));
     alice.kubeconfig(&[Context {
@@ -166,8 +166,8 @@ fn doctor_diagnoses_kubectl_failures() {
         cluster: &other_cluster,
         issuer: &world.issuer,
     }]);
-    let line = line();
-    assert_line(&line, "failed", "Unauthorized");
-    let next = line["next"].as_str().expect("a next step");
-    assert!(next.contains("trusts the issuer's CA"), "{next}");
+    let check = kubeconfig_check();
+    assert_check(&check, "failed", "Unauthorized");
+    let next_step = check["next"].as_str().expect("a next step");
+    assert!(next_step.contains("trusts the issuer's CA"), "{next_step}");
 }

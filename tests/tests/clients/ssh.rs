@@ -19,7 +19,7 @@ use x509_parser::pem::parse_x509_pem;
 static DIRS: TestDirs = TestDirs::new("ssh");
 
 /// Sets up the host with the binaries, SSH keys, and accounts for Alice and Mallory. The host already has a private `/etc`.
-const BOOT: &str = r#"
+const HOST_SETUP_SCRIPT: &str = r#"
 account() {
   echo "$1:x:$2:$2::/home/$1:/bin/sh" >>/etc/passwd
   echo "$1:*:20000::::::" >>/etc/shadow
@@ -45,36 +45,36 @@ struct Bastion<'a> {
     client: &'a Machine,
     config: PathBuf,
     /// Alice's UID on the host. Mallory has the next one.
-    alice: u32,
+    alice_uid: u32,
 }
 
 impl<'a> Bastion<'a> {
     /// Starts a host with these lines in its `sshd_config`. The SSH client forwards only the port of the kubeconfig's server.
     fn new(dir: &'static str, client: &'a Machine, sshd_config: &str) -> Self {
         // The kernel has one user keyring per UID, which all hosts share.
-        static NUMBER: AtomicU32 = AtomicU32::new(47_110);
-        let alice = NUMBER.fetch_add(2, Ordering::Relaxed);
+        static NEXT_UID: AtomicU32 = AtomicU32::new(47_110);
+        let alice_uid = NEXT_UID.fetch_add(2, Ordering::Relaxed);
         let [host] = start_hosts(&DIRS.dir(dir), ["bastion"]);
         let etc = host.dir.join("etc");
         let kubeconfig = client.read_kubeconfig();
         fs::write(etc.join("kubeconfig"), kubeconfig.to_string()).expect("the test directory is writable");
         fs::create_dir_all(etc.join("ssh")).expect("the test directory is writable");
-        let sshd =
+        let base_config =
             "HostKey /etc/ssh/host\nAuthorizedKeysFile /etc/ssh/alice.pub\nPasswordAuthentication no\n";
-        fs::write(etc.join("ssh/sshd_config"), format!("{sshd}{sshd_config}\n"))
+        fs::write(etc.join("ssh/sshd_config"), format!("{base_config}{sshd_config}\n"))
             .expect("the test directory is writable");
-        let mut boot = Command::new("sh");
-        boot.args(["-euc", BOOT])
+        let mut setup = Command::new("sh");
+        setup.args(["-euc", HOST_SETUP_SCRIPT])
             .arg(control_plane("kubectl"))
             .arg(binary("kubectl-gatepass"));
         client
-            .run(&mut host.command(boot.arg(alice.to_string())))
+            .run(&mut host.command(setup.arg(alice_uid.to_string())))
             .expect_ok();
 
         let mut sshd = Command::new("/usr/sbin/sshd");
         let sshd = host.command(sshd.arg("-i").current_dir("/"));
         let args = [sshd.get_program()].into_iter().chain(sshd.get_args());
-        let args: Vec<_> = args.map(|word| word.to_str().expect("a string")).collect();
+        let args: Vec<_> = args.map(|arg| arg.to_str().expect("a string")).collect();
         let server = kubeconfig["clusters"][0]["cluster"]["server"]
             .as_str()
             .expect("a URL");
@@ -92,7 +92,7 @@ impl<'a> Bastion<'a> {
             host,
             client,
             config,
-            alice,
+            alice_uid,
         }
     }
 
@@ -120,14 +120,14 @@ impl<'a> Bastion<'a> {
     }
 
     /// Runs a script on the host as the given UID, as root on that host could.
-    fn as_user(&self, number: u32, script: &str) -> CommandOutput {
-        let number = number.to_string();
+    fn run_as(&self, uid: u32, script: &str) -> CommandOutput {
+        let uid = uid.to_string();
         let mut command = Command::new(program("setpriv"));
         command.args([
             "--reuid",
-            &number,
+            &uid,
             "--regid",
-            &number,
+            &uid,
             "--clear-groups",
             "env",
             "-i",
@@ -151,7 +151,7 @@ fn disconnect(mut shell: Terminal) {
 const WHOAMI: &str = "kubectl auth whoami -o 'jsonpath=I am {.status.userInfo.username}'";
 
 /// Alice's client machine, logged in and with one certificate issued.
-fn client(world: &World) -> Machine {
+fn logged_in_client(world: &World) -> Machine {
     let alice = world.machine("alice");
     assert_eq!(alice.whoami()["username"], "alice");
     alice
@@ -161,29 +161,29 @@ fn client(world: &World) -> Machine {
 #[ignore = "extended: needs root and sshd"]
 fn kubectl_on_a_host_works_without_a_login() {
     let world = World::new(&DIRS, "works");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("works-bastion", &alice, "");
 
-    let twice = format!("{WHOAMI} && {WHOAMI} && exit 7");
-    let finished =
-        Terminal::start(&bastion.ssh(&[], &[&twice])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
+    let script = format!("{WHOAMI} && {WHOAMI} && exit 7");
+    let result =
+        Terminal::start(&bastion.ssh(&[], &[&script])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
     assert_eq!(
-        finished.status.code(),
+        result.status.code(),
         Some(7),
         "the plugin exits with ssh's exit code:\n{}",
-        finished.output
+        result.output
     );
     assert!(
-        finished.output.contains("I am aliceI am alice"),
+        result.output.contains("I am aliceI am alice"),
         "{}",
-        finished.output
+        result.output
     );
     assert!(
-        finished
+        result
             .output
             .contains("certificates issued to alice@bastion.example.com(bastion): 1 in cluster works;"),
         "{}",
-        finished.output
+        result.output
     );
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
@@ -212,17 +212,17 @@ fn kubectl_on_a_host_works_without_a_login() {
 #[ignore = "extended: needs root and sshd"]
 fn denied_cluster_stays_denied_until_asked_again() {
     let world = World::new(&DIRS, "refused");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("refused-bastion", &alice, "");
-    let connect = |options: &[&str], answer| {
-        Terminal::start(&bastion.ssh(options, &[WHOAMI])).answer_prompts(&[("[yes/no]", Input::Line(answer))])
+    let connect = |options: &[&str], response| {
+        Terminal::start(&bastion.ssh(options, &[WHOAMI])).answer_prompts(&[("[yes/no]", Input::Line(response))])
     };
-    let refused = connect(&[], "no");
+    let result = connect(&[], "no");
     let denial = "you have not allowed this host to use the cluster of";
     assert!(
-        refused.output.contains(denial) && refused.output.contains("kubectl gatepass ssh --ask"),
+        result.output.contains(denial) && result.output.contains("kubectl gatepass ssh --ask"),
         "{}",
-        refused.output
+        result.output
     );
     alice
         .run(&mut bastion.ssh(&[], &[WHOAMI]))
@@ -235,43 +235,43 @@ fn denied_cluster_stays_denied_until_asked_again() {
 #[ignore = "extended: needs root and sshd"]
 fn remote_logout_deletes_certificate() {
     let world = World::new(&DIRS, "logout");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("logout-bastion", &alice, "");
     // The state that `setup` leaves on the host: a trusted issuer that this machine has never logged in to.
-    let accepted = fs::read(alice.dir.join("state/gatepass/accepted.json"))
+    let trusted_issuers = fs::read(alice.dir.join("state/gatepass/accepted.json"))
         .expect("the client has a trusted issuers file");
-    let mut accepted: Value = serde_json::from_slice(&accepted).expect("JSON");
-    accepted["issuers"][0]["shown"] = json!({});
+    let mut trusted_issuers: Value = serde_json::from_slice(&trusted_issuers).expect("JSON");
+    trusted_issuers["issuers"][0]["shown"] = json!({});
     let state = "/home/alice/.local/state/gatepass";
-    let setup = format!("umask 77; mkdir -p {state}; printf %s '{accepted}' >{state}/accepted.json");
-    bastion.as_user(bastion.alice, &setup).expect_ok();
+    let setup = format!("umask 77; mkdir -p {state}; printf %s '{trusted_issuers}' >{state}/accepted.json");
+    bastion.run_as(bastion.alice_uid, &setup).expect_ok();
 
     let script = format!("{WHOAMI} && kubectl-gatepass status && kubectl-gatepass logout");
-    let finished =
+    let result =
         Terminal::start(&bastion.ssh(&[], &[&script])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
-    let output = finished.expect_ok().output;
+    let output = result.expect_ok().output;
     assert!(output.contains("credential     expires in"), "{output}");
-    let left = bastion.as_user(bastion.alice, "keyctl rlist @u").expect_ok();
-    assert_eq!(left.stdout.trim(), "");
+    let remaining_keys = bastion.run_as(bastion.alice_uid, "keyctl rlist @u").expect_ok();
+    assert_eq!(remaining_keys.stdout.trim(), "");
 }
 
 #[test]
 #[ignore = "extended: needs root and sshd"]
 fn confirm_requires_approval_on_the_client() {
     let world = World::new(&DIRS, "confirm");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("confirm-bastion", &alice, "");
     bastion.connect_once();
-    bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
-    let with_askpass = |program| {
+    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
+    let run_with_askpass = |program| {
         let mut ssh = bastion.ssh(&["--confirm"], &[WHOAMI]);
         alice.run(ssh.env("SSH_ASKPASS", program))
     };
-    with_askpass("false").expect_refused(&["from your local machine: you declined the request"]);
-    with_askpass("true").expect_ok();
-    let other = format!("GATEPASS_PROFILE=other {WHOAMI}");
+    run_with_askpass("false").expect_refused(&["from your local machine: you declined the request"]);
+    run_with_askpass("true").expect_ok();
+    let other_profile_whoami = format!("GATEPASS_PROFILE=other {WHOAMI}");
     alice
-        .run(&mut bastion.ssh(&[], &[&other]))
+        .run(&mut bastion.ssh(&[], &[&other_profile_whoami]))
         .expect_refused(&["with your profile other"]);
 }
 
@@ -279,13 +279,13 @@ fn confirm_requires_approval_on_the_client() {
 #[ignore = "extended: needs root and sshd"]
 fn ended_session_opens_local_browser_once() {
     let world = World::new(&DIRS, "browser");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("browser-bastion", &alice, "");
     bastion.connect_once();
     alice.gatepass(&["logout"]).expect_ok();
     // The browser opens at most once an hour per host, so delete the record of the last login.
     fs::remove_file(alice.dir.join("state/gatepass/attempts.json")).expect("the login was recorded");
-    bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
+    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
     alice.run(&mut bastion.ssh(&[], &["kubectl __complete get pods ''"]));
     assert_eq!(
         alice.opened_urls().len(),
@@ -299,7 +299,7 @@ fn ended_session_opens_local_browser_once() {
         run.stderr
     );
     alice.gatepass(&["logout"]).expect_ok();
-    bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
+    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
     let expected = [
         "from your local machine: a login is needed",
         "kubectl gatepass login",
@@ -314,14 +314,14 @@ fn ended_session_opens_local_browser_once() {
 #[ignore = "extended: needs root and sshd"]
 fn ctrl_c_on_host_cancels_pending_request() {
     let world = World::new(&DIRS, "cancel");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("cancel-bastion", &alice, "");
     let mut shell = bastion.shell();
-    bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
+    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
     world.issuer.signal("STOP");
     // Run the plugin directly. With kubectl, the shell prompt would return even if the plugin kept running.
-    let get = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
-    shell.type_line(&get);
+    let get_credential = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
+    shell.type_line(&get_credential);
     shell.wait_for("waiting for your local machine");
     shell.press("\x03");
     shell.type_line("echo ended with $?");
@@ -336,38 +336,38 @@ fn ctrl_c_on_host_cancels_pending_request() {
 #[ignore = "extended: needs root and sshd"]
 fn remote_root_gains_no_lasting_access() {
     let world = World::new(&DIRS, "root");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("root-bastion", &alice, "");
     let shell = bastion.shell();
-    let steal = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
-    bastion.as_user(bastion.alice, &steal).expect_ok();
+    let get_credential = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
+    bastion.run_as(bastion.alice_uid, &get_credential).expect_ok();
     disconnect(shell);
 
-    let before = world.issuer.issued();
+    let issued_before = world.issuer.issued();
     bastion
-        .as_user(bastion.alice, &format!("HOME=/tmp/later; {steal}"))
+        .run_as(bastion.alice_uid, &format!("HOME=/tmp/later; {get_credential}"))
         .expect_refused(&["is not trusted on this machine"]);
-    assert_eq!(world.issuer.issued(), before);
-    bastion.as_user(bastion.alice, "! ls /tmp/gatepass-*").expect_ok();
+    assert_eq!(world.issuer.issued(), issued_before);
+    bastion.run_as(bastion.alice_uid, "! ls /tmp/gatepass-*").expect_ok();
 
     let session = &alice.stored_sessions()[0];
     let key = session["key"].as_str().expect("a string").to_owned();
     let secrets = fragments(world.idp.secrets().into_iter().chain([key]));
-    let keys = bastion.as_user(
-        bastion.alice,
+    let keys = bastion.run_as(
+        bastion.alice_uid,
         "for key in $(keyctl rlist @u); do keyctl pipe $key; echo; done",
     );
     let kubeconfig = fragments(["client.authentication.k8s.io".to_owned()]);
-    let known = in_files(&bastion.host.path("/home"), &kubeconfig, &|_| false);
+    let control_matches = in_files(&bastion.host.path("/home"), &kubeconfig, &|_| false);
     assert!(
-        !known.is_empty(),
+        !control_matches.is_empty(),
         "positive control: the search finds the kubeconfig"
     );
-    let mut found = in_text("the kernel's keyring", &keys.stdout, &secrets);
-    for place in ["/home", "/tmp", "/run"] {
-        found.extend(in_files(&bastion.host.path(place), &secrets, &|_| false));
+    let mut leaks = in_text("the kernel's keyring", &keys.stdout, &secrets);
+    for dir in ["/home", "/tmp", "/run"] {
+        leaks.extend(in_files(&bastion.host.path(dir), &secrets, &|_| false));
     }
-    assert!(found.is_empty(), "{found:#?}");
+    assert!(leaks.is_empty(), "{leaks:#?}");
     let credentials: Vec<Value> = keys
         .stdout
         .lines()
@@ -382,14 +382,14 @@ fn remote_root_gains_no_lasting_access() {
     for credential in credentials {
         let certificate = credential["certificate"].as_str().expect("PEM");
         let (_, certificate) = parse_x509_pem(certificate.as_bytes()).expect("PEM");
-        let end = certificate
+        let not_after = certificate
             .parse_x509()
             .expect("a certificate")
             .validity()
             .not_after
             .timestamp();
         assert!(
-            end <= unix_time() + 600,
+            not_after <= unix_time() + 600,
             "the certificate expires within ten minutes"
         );
     }
@@ -399,45 +399,45 @@ fn remote_root_gains_no_lasting_access() {
 #[ignore = "extended: needs root and sshd"]
 fn other_users_cannot_use_or_spoof_the_socket() {
     let world = World::new(&DIRS, "mallory");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("mallory-bastion", &alice, "");
     let shell = bastion.shell();
-    let issued = world.issuer.issued();
-    let connect =
+    let issued_before = world.issuer.issued();
+    let connect_script =
         "import glob, socket; socket.socket(socket.AF_UNIX).connect(glob.glob('/tmp/gatepass-*')[0])";
-    let mallory = bastion.alice + 1;
+    let mallory_uid = bastion.alice_uid + 1;
     bastion
-        .as_user(mallory, &format!("python3 -c \"{connect}\""))
+        .run_as(mallory_uid, &format!("python3 -c \"{connect_script}\""))
         .expect_refused(&["PermissionError"]);
-    let get = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
+    let get_credential = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
     bastion
-        .as_user(mallory, &get)
+        .run_as(mallory_uid, &get_credential)
         .expect_refused(&["is not trusted on this machine"]);
-    assert_eq!(world.issuer.issued(), issued);
+    assert_eq!(world.issuer.issued(), issued_before);
     // Another user on the client cannot reach the socket either.
-    let mut other = alice.command("setpriv");
-    other.args([
+    let mut other_user_ls = alice.command("setpriv");
+    other_user_ls.args([
         "--reuid=54321",
         "--clear-groups",
         "sh",
         "-c",
         "ls ${XDG_RUNTIME_DIR:-/tmp}/gatepass-*/socket",
     ]);
-    alice.run(&mut other).expect_refused(&["gatepass-*"]);
+    alice.run(&mut other_user_ls).expect_refused(&["gatepass-*"]);
 
     // Root can open any socket. The plugin must still ignore Mallory's socket, because it could serve a credential for her account.
-    let listen = |name: &str, then: &str| {
+    let listen = |name: &str, next_statement: &str| {
         let script = format!(
             "import os, socket; os.umask(0o77); s = socket.socket(socket.AF_UNIX); s.bind('/tmp/gatepass-{name}.sock'); s.listen(); \
-             s.settimeout(3); {then}"
+             s.settimeout(3); {next_statement}"
         );
-        bastion.as_user(mallory, &format!("python3 -c \"{script}\""))
+        bastion.run_as(mallory_uid, &format!("python3 -c \"{script}\""))
     };
     let wait_for_socket = |name: &str| format!("until [ -S /tmp/gatepass-{name}.sock ]; do :; done;");
     std::thread::scope(|scope| {
         scope.spawn(|| listen("m", "s.accept()").expect_refused(&["timed out"]));
         bastion
-            .as_user(0, &format!("{} {get}", wait_for_socket("m")))
+            .run_as(0, &format!("{} {get_credential}", wait_for_socket("m")))
             .expect_refused(&["is not trusted on this machine"]);
     });
     disconnect(shell);
@@ -445,14 +445,14 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     // Alice owns the socket but Mallory listens on it, as if Mallory had bound the same path after a disconnect.
     std::thread::scope(|scope| {
         scope.spawn(|| listen("n", "assert not s.accept()[0].recv(1)").expect_ok());
-        let give = format!(
+        let chown = format!(
             "{} chown {} /tmp/gatepass-n.sock",
             wait_for_socket("n"),
-            bastion.alice
+            bastion.alice_uid
         );
-        bastion.as_user(0, &give).expect_ok();
+        bastion.run_as(0, &chown).expect_ok();
         bastion
-            .as_user(bastion.alice, &format!("keyctl clear @u; {get}"))
+            .run_as(bastion.alice_uid, &format!("keyctl clear @u; {get_credential}"))
             .expect_refused(&["is not trusted on this machine"]);
     });
 }
@@ -461,44 +461,44 @@ fn other_users_cannot_use_or_spoof_the_socket() {
 #[ignore = "extended: needs root and sshd"]
 fn shared_account_keeps_users_apart() {
     let world = World::new(&DIRS, "shared");
-    let (alice, bob) = (client(&world), world.machine("bob"));
+    let (alice, bob) = (logged_in_client(&world), world.machine("bob"));
     assert_eq!(bob.whoami()["username"], "bob");
     let bastion = Bastion::new("shared-bastion", &alice, "");
-    let mut alices = bastion.shell();
+    let mut alice_shell = bastion.shell();
     let mut ssh = bob.command("kubectl");
     ssh.args(["gatepass", "ssh", "-F"])
         .arg(&bastion.config)
         .arg("bastion");
-    let mut bobs = Terminal::start(&ssh);
-    bobs.wait_for("[yes/no]");
-    bobs.type_line("yes");
+    let mut bob_shell = Terminal::start(&ssh);
+    bob_shell.wait_for("[yes/no]");
+    bob_shell.type_line("yes");
     // Alice's certificate is still in the account's keyring.
-    bobs.type_line(&format!("{WHOAMI}; echo"));
-    bobs.wait_for("I am bob");
-    alices.type_line(&format!("{WHOAMI}; echo again"));
-    alices.wait_for("I am aliceagain");
+    bob_shell.type_line(&format!("{WHOAMI}; echo"));
+    bob_shell.wait_for("I am bob");
+    alice_shell.type_line(&format!("{WHOAMI}; echo again"));
+    alice_shell.wait_for("I am aliceagain");
     // Like a shell in tmux, this command belongs to neither SSH connection.
-    let detached = format!("HOME=/home/alice {WHOAMI}");
+    let detached_whoami = format!("HOME=/home/alice {WHOAMI}");
     bastion
-        .as_user(bastion.alice, &detached)
+        .run_as(bastion.alice_uid, &detached_whoami)
         .expect_refused(&["several SSH clients are connected", "outside of tmux"]);
-    disconnect(bobs);
-    bastion.as_user(bastion.alice, &detached).expect_ok();
-    disconnect(alices);
+    disconnect(bob_shell);
+    bastion.run_as(bastion.alice_uid, &detached_whoami).expect_ok();
+    disconnect(alice_shell);
 }
 
 #[test]
 #[ignore = "extended: needs root and sshd"]
 fn rejects_socket_accessible_to_others() {
     let world = World::new(&DIRS, "open");
-    let alice = client(&world);
+    let alice = logged_in_client(&world);
     let bastion = Bastion::new("open-bastion", &alice, "StreamLocalBindMask 0111");
-    let finished =
+    let result =
         Terminal::start(&bastion.ssh(&[], &[WHOAMI])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
     assert!(
-        !finished.status.success() && finished.output.contains("StreamLocalBindMask"),
+        !result.status.success() && result.output.contains("StreamLocalBindMask"),
         "{}",
-        finished.output
+        result.output
     );
     assert_eq!(world.issuer.issued(), 1, "only the client has a certificate");
 }
@@ -513,33 +513,33 @@ fn gateway_keeps_first_certificate_after_renewal() {
     let bastion = Bastion::new("gateway-bastion", &alice, "");
     bastion.connect_once();
     // Advance the host's clock by nine minutes, so that the credential is renewed.
-    let later = format!(
+    let whoami_near_expiry = format!(
         "export LD_PRELOAD={} FAKETIME=+540s; {WHOAMI}",
         faketime().display()
     );
     let cached_after = |script: &str| {
         alice.run(&mut bastion.ssh(&[], &[script])).expect_ok();
         let cached = bastion
-            .as_user(bastion.alice, "keyctl pipe $(keyctl rlist @u)")
+            .run_as(bastion.alice_uid, "keyctl pipe $(keyctl rlist @u)")
             .expect_ok()
             .json();
         ["certificate", "firstCertificate", "key", "pass"].map(|name| cached[name].clone())
     };
-    let [first, unset, key, token] = cached_after(WHOAMI);
-    let [second, presented, same_key, other_token] = cached_after(&later);
-    assert!(unset.is_null() && second != first && other_token != token);
+    let [first_certificate, pinned_before, key, token] = cached_after(WHOAMI);
+    let [renewed_certificate, pinned_after, renewed_key, renewed_token] = cached_after(&whoami_near_expiry);
+    assert!(pinned_before.is_null() && renewed_certificate != first_certificate && renewed_token != token);
     assert_eq!(
-        (presented, same_key),
-        (first, key),
+        (pinned_after, renewed_key),
+        (first_certificate, key),
         "kubectl keeps presenting the first certificate"
     );
     // Credentials cached on the host must not be shared between full-access and read-only connections.
     let script = format!("{WHOAMI}; kubectl get secrets");
-    let read = alice.run(&mut bastion.ssh(&["--read"], &[&script]));
-    let is_lent = |run: &CommandOutput| run.stderr.contains("this access was lent to alice@bastion");
-    assert!(read.stdout.contains("I am alice") && is_lent(&read), "{read:?}");
-    let full = alice.run(&mut bastion.ssh(&[], &[&script]));
-    assert!(full.stdout.contains("I am alice") && !is_lent(&full), "{full:?}");
+    let read_only_output = alice.run(&mut bastion.ssh(&["--read"], &[&script]));
+    let is_delegated = |run: &CommandOutput| run.stderr.contains("this access was lent to alice@bastion");
+    assert!(read_only_output.stdout.contains("I am alice") && is_delegated(&read_only_output), "{read_only_output:?}");
+    let full_access_output = alice.run(&mut bastion.ssh(&[], &[&script]));
+    assert!(full_access_output.stdout.contains("I am alice") && !is_delegated(&full_access_output), "{full_access_output:?}");
 }
 
 #[test]
@@ -553,16 +553,16 @@ fn read_access_does_not_survive_logout() {
     shell.wait_for("[yes/no]");
     shell.type_line("yes");
     let mut expect_output = |expected: &str| {
-        bastion.as_user(bastion.alice, "keyctl clear @u").expect_ok();
+        bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
         shell.type_line(&format!("{WHOAMI}; echo"));
         shell.wait_for(expected);
     };
     expect_output("I am alice");
     let records = world.issuer.audit();
-    let issued = records
+    let record = records
         .iter()
         .rfind(|record| record["event"] == "certificate.issued");
-    let id = issued.expect("a record")["credentialId"]
+    let id = record.expect("a record")["credentialId"]
         .as_str()
         .expect("a string");
     let log = fs::read_to_string(alice.dir.join("state/gatepass/ssh.log")).expect("ssh.log exists");

@@ -45,7 +45,7 @@ fn non_kubectl_tools_authenticate() {
         "NAMESPACE",
     );
     // Terraform does not tell the plugin whether it connects to the gateway or to the API server.
-    let settings = alice.dir.join("provider.json");
+    let provider_file = alice.dir.join("provider.json");
     for (host, ca) in [
         (&world.issuer.url, &world.issuer.serving_ca),
         (&world.cluster.url, &world.cluster.ca),
@@ -54,10 +54,10 @@ fn non_kubectl_tools_authenticate() {
             "api_version": "client.authentication.k8s.io/v1", "command": "kubectl-gatepass", "args": ["get-credential"],
             "env": {"GATEPASS_ISSUER": world.issuer.url},
         }});
-        write_atomically(&settings, &provider.to_string());
+        write_atomically(&provider_file, &provider.to_string());
         assert_works(
             &alice,
-            alice.command("env").arg(node("terraform")).arg(&settings),
+            alice.command("env").arg(node("terraform")).arg(&provider_file),
             "alice",
         );
     }
@@ -95,23 +95,23 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
     let alice = world.machine("alice");
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
     let (proxy, forwarder) = (Proxy::start(), LoadBalancer::start(world.issuer.upstream_port()));
-    let [http, socks] = ["http", "socks5"].map(|scheme| format!("{scheme}://{}", proxy.address));
-    let issuer = [world.issuer.url.replace("https://", "")];
+    let [http_proxy, socks_proxy] = ["http", "socks5"].map(|scheme| format!("{scheme}://{}", proxy.address));
+    let expected = [world.issuer.url.replace("https://", "")];
     let no_changes = json!({});
 
     // The first command logs in. The identity provider is on localhost and must not be reached through the kubeconfig's proxy.
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[], &json!({"proxy-url": http})),
-        issuer
+        proxy_targets(&proxy, &world, &alice, &[], &json!({"proxy-url": http_proxy})),
+        expected
     );
     assert_eq!(alice.opened_urls().len(), 1);
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[], &json!({"proxy-url": socks})),
-        issuer
+        proxy_targets(&proxy, &world, &alice, &[], &json!({"proxy-url": socks_proxy})),
+        expected
     );
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &socks)], &no_changes),
-        issuer
+        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &socks_proxy)], &no_changes),
+        expected
     );
     assert_eq!(
         proxy_targets(
@@ -121,16 +121,16 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
             &[("https_proxy", &proxy.address)],
             &no_changes
         ),
-        issuer
+        expected
     );
     let tunnel = json!({"server": format!("https://127.0.0.1:{}", forwarder.port), "tls-server-name": PROXY_ONLY_HOST});
-    let before = forwarder.connections();
+    let connections_before = forwarder.connections();
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &http)], &tunnel),
+        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &http_proxy)], &tunnel),
         [""; 0]
     );
     assert!(
-        forwarder.connections() >= before + 2,
+        forwarder.connections() >= connections_before + 2,
         "both the plugin and kubectl connect through the tunnel"
     );
 }

@@ -12,13 +12,13 @@ use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::json;
 
-use crate::clients::libraries::{administrator, set_up, use_issuers_kubeconfig};
+use crate::clients::libraries::{administrator, set_up, install_issuer_kubeconfig};
 
 static DIRS: TestDirs = TestDirs::new("version_skew");
 
 const PLUGIN: &str = "kubectl-gatepass";
-const FIRST: &str = "2d50dcc";
-const PREVIOUS: &str = "850432c";
+const FIRST_RELEASE: &str = "2d50dcc";
+const PREVIOUS_RELEASE: &str = "850432c";
 
 fn install_plugin(user: &Machine, program: &Path) {
     let link = user.dir.join("bin").join(PLUGIN);
@@ -26,7 +26,7 @@ fn install_plugin(user: &Machine, program: &Path) {
     symlink(program, link).expect("the test directory is writable");
 }
 
-fn old_replica(world: &World, release: &str) -> Replica {
+fn start_old_replica(world: &World, release: &str) -> Replica {
     let program = released(release, "gatepass-issuer");
     world
         .issuer
@@ -40,20 +40,20 @@ fn old_plugin_works_with_new_issuer() {
         issuer.edit(|config| config["gateway"] = json!({"bearerTokens": "always"}));
     });
     let user = administrator(&world, "skew-old-plugin");
-    install_plugin(&user, &released(PREVIOUS, PLUGIN));
+    install_plugin(&user, &released(PREVIOUS_RELEASE, PLUGIN));
     set_up(&user, &world.issuer.url);
 
     install_plugin(&user, &binary(PLUGIN));
     user.whoami();
-    let advice = format!("kubectl gatepass setup {}", world.issuer.url);
-    assert!(user.gatepass(&["doctor"]).stdout.contains(&advice));
+    let setup_hint = format!("kubectl gatepass setup {}", world.issuer.url);
+    assert!(user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
     user.gatepass(&["setup", &world.issuer.url, "--yes"]).expect_ok();
     // The Python client works with the credential that the old plugin cached.
     Python.start(&user).expect_list();
-    assert!(!user.gatepass(&["doctor"]).stdout.contains(&advice));
+    assert!(!user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
 
-    install_plugin(&user, &released(PREVIOUS, PLUGIN));
-    use_issuers_kubeconfig(&world, &user);
+    install_plugin(&user, &released(PREVIOUS_RELEASE, PLUGIN));
+    install_issuer_kubeconfig(&world, &user);
     user.whoami();
     assert_eq!(user.opened_urls().len(), 1);
 }
@@ -61,43 +61,43 @@ fn old_plugin_works_with_new_issuer() {
 #[test]
 #[ignore = "extended: needs git history and client libraries"]
 fn old_kubeconfig_survives_rolling_upgrade() {
-    for (release, name) in [(FIRST, "skew-first"), (PREVIOUS, "skew-previous")] {
+    for (release, name) in [(FIRST_RELEASE, "skew-first"), (PREVIOUS_RELEASE, "skew-previous")] {
         let mut world = World::behind_gateway(&DIRS, name);
         let user = administrator(&world, name);
-        let works = || {
+        let assert_clients_work = || {
             user.whoami();
             Node.start(&user).expect_list();
         };
-        let old = old_replica(&world, release);
+        let old_replica = start_old_replica(&world, release);
         world.issuer.halt();
         set_up(&user, &world.issuer.url);
-        works();
+        assert_clients_work();
 
         // The new replica accepts the credential that the old replica issued, and then issues a new credential.
-        drop(old);
+        drop(old_replica);
         world.issuer.resume();
-        works();
+        assert_clients_work();
         user.gatepass(&["login"]).expect_ok();
         assert_eq!(world.issuer.issued(), 1);
 
-        let _old = old_replica(&world, release);
+        let _old_replica = start_old_replica(&world, release);
         world.issuer.halt();
-        works();
+        assert_clients_work();
     }
 }
 
 #[test]
 #[ignore = "extended: needs git history and client libraries"]
-fn upgraded_entries_work_at_old_replicas() {
-    for (release, name) in [(FIRST, "rollback-first"), (PREVIOUS, "rollback-previous")] {
+fn new_kubeconfig_works_with_old_replicas() {
+    for (release, name) in [(FIRST_RELEASE, "rollback-first"), (PREVIOUS_RELEASE, "rollback-previous")] {
         let mut world = World::behind_gateway(&DIRS, name);
         let user = administrator(&world, name);
         set_up(&user, &world.issuer.url);
 
-        let old = old_replica(&world, release);
+        let old_replica = start_old_replica(&world, release);
         world.issuer.halt();
         user.whoami();
-        assert_eq!(old.issued(), 0);
+        assert_eq!(old_replica.issued(), 0);
         // An old replica does not advertise `certificateAlone`, so the library gets both the certificate and the gateway token.
         user.gatepass(&["login"]).expect_ok();
         Node.start(&user).expect_list();

@@ -25,27 +25,27 @@ fn session_works_from_login_to_logout() {
     let alice = world.machine("alice");
     alice.switch_to_windows();
     assert_eq!(alice.whoami()["username"], "alice");
-    let (now, refreshes) = (unix_time(), world.idp.stats().refreshes());
+    let (logged_in_at, refreshes_before) = (unix_time(), world.idp.stats().refreshes());
     // Wait ten extra seconds, because on a busy machine the plugin's estimate of the issuer's clock can be off by several seconds.
     until("the ID token has expired", || {
-        (unix_time() > now + 12).then_some(())
+        (unix_time() > logged_in_at + 12).then_some(())
     });
 
     // Add a second CA for the API server. Alice's cached credential is tied to the old CA bundle, so she needs a new one.
     let mut kubeconfig = alice.read_kubeconfig();
-    let both = format!("{}{}", world.cluster.ca, TestCa::new("next").pem());
-    kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"] = base64(&both).into();
+    let ca_bundle = format!("{}{}", world.cluster.ca, TestCa::new("next").pem());
+    kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"] = base64(&ca_bundle).into();
     alice.write_kubeconfig(&kubeconfig);
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(alice.opened_urls().len(), 1);
-    assert_eq!(world.idp.stats().refreshes(), refreshes + 1);
+    assert_eq!(world.idp.stats().refreshes(), refreshes_before + 1);
 
     alice.gatepass(&["logout"]).expect_ok();
     // Each kubectl command runs the plugin several times, but prints the message once.
     for _ in 0..2 {
-        let refused = alice.kubectl_without_terminal(&["get", "pods"]);
-        let refused = refused.expect_refused(&["kubectl gatepass login"]).stderr;
-        assert_eq!(refused.matches("kubectl gatepass login").count(), 1, "{refused}");
+        let output = alice.kubectl_without_terminal(&["get", "pods"]);
+        let stderr = output.expect_refused(&["kubectl gatepass login"]).stderr;
+        assert_eq!(stderr.matches("kubectl gatepass login").count(), 1, "{stderr}");
     }
 }
 
@@ -55,10 +55,10 @@ fn kubectl_does_not_wait_for_browser_to_exit() {
     let world = World::new(&DIRS, "browser");
     let alice = world.machine("alice");
     alice.switch_to_windows();
-    let (browser, closed) = (alice.dir.join("browser.bat"), alice.dir.join("closed"));
+    let (browser, exit_file) = (alice.dir.join("browser.bat"), alice.dir.join("closed"));
     let script = format!(
         "@ping -n 30 127.0.0.1 >nul\r\n@echo closed >Z:{}\r\n",
-        closed.display()
+        exit_file.display()
     );
     fs::write(&browser, script).expect("the test directory is writable");
     alice.configure(|config| {
@@ -66,14 +66,14 @@ fn kubectl_does_not_wait_for_browser_to_exit() {
     });
 
     let kubectl = alice.start_kubectl(&["auth", "whoami"]);
-    let page = until("kubectl prints the login URL", || {
+    let login_url = until("kubectl prints the login URL", || {
         let stderr = kubectl.stderr();
-        let (_, page) = stderr.split_once("use this URL:\n  ")?;
-        Some(page.split_once('\n')?.0.trim().to_owned())
+        let (_, rest) = stderr.split_once("use this URL:\n  ")?;
+        Some(rest.split_once('\n')?.0.trim().to_owned())
     });
-    alice.finish_login(&page);
+    alice.finish_login(&login_url);
     let run = kubectl.finish(&alice);
-    assert!(!closed.exists(), "kubectl waited for the browser");
+    assert!(!exit_file.exists(), "kubectl waited for the browser");
     run.expect_ok();
 }
 
@@ -92,21 +92,21 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     bob.press(&pasted.replace('\n', ENTER));
     bob.wait_for("Type the six words");
     bob.press(ENTER);
-    let finished = bob.finish();
-    assert!(!finished.status.success(), "{}", finished.output);
+    let result = bob.finish();
+    assert!(!result.status.success(), "{}", result.output);
     assert!(
-        !finished.output.contains("BEGIN GATEPASS ANSWER"),
+        !result.output.contains("BEGIN GATEPASS ANSWER"),
         "{}",
-        finished.output
+        result.output
     );
 }
 
 #[test]
 #[ignore = "extended: needs Wine"]
 fn sudo_runs_command_with_role() {
-    let world = World::with_setup(&DIRS, "sudo", |prepared| {
-        prepared.enable_gateway();
-        prepared.edit(|config| config["sudo"] = json!([{"role": "cluster-admin", "for": ["dev"]}]));
+    let world = World::with_setup(&DIRS, "sudo", |setup| {
+        setup.enable_gateway();
+        setup.edit(|config| config["sudo"] = json!([{"role": "cluster-admin", "for": ["dev"]}]));
     });
     let alice = world.machine_via_gateway("alice");
     alice.switch_to_windows();

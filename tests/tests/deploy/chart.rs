@@ -16,28 +16,28 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("chart");
 
 /// Runs a Helm command for the release `gatepass` in the namespace `chart`, and returns its standard output.
-fn helm(kubeconfig: &Path, command: &str, arguments: &str) -> String {
+fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
     let output = Command::new(node("helm"))
         .args([command, "gatepass", "deploy/chart", "--namespace=chart"])
         .arg(
             "--set=url=https://gatepass.example.com,idp.issuer=https://idp.example.com,idp.clientId=gatepass",
         )
-        .args(arguments.split_whitespace())
+        .args(args.split_whitespace())
         .env("KUBECONFIG", kubeconfig)
         .current_dir(root())
         .output()
         .expect("helm runs");
     assert!(
         output.status.success(),
-        "{arguments}: {}",
+        "{args}: {}",
         combined_output(&output)
     );
     String::from_utf8(output.stdout).expect("text")
 }
 
 /// The first object of this kind that `helm template` renders, or null.
-fn render(kind: &str, arguments: &str) -> Value {
-    let rendered = helm(Path::new("/dev/null"), "template", arguments);
+fn render(kind: &str, args: &str) -> Value {
+    let rendered = helm(Path::new("/dev/null"), "template", args);
     let objects: Vec<Value> = serde_saphyr::from_multiple(&rendered).expect("YAML");
     let found = objects.into_iter().find(|object| object["kind"] == kind);
     found.unwrap_or_default()
@@ -47,9 +47,9 @@ fn render(kind: &str, arguments: &str) -> Value {
 /// but not both.
 fn is_constrained(role: &Value) -> bool {
     let rules = role["rules"].as_array().expect("rules");
-    let has = |verb: &str| rules.iter().any(|rule| rule["verbs"] == json!([verb]));
-    assert_ne!(has("impersonate"), has("impersonate:user-info"), "{role}");
-    has("impersonate:user-info")
+    let has_verb = |verb: &str| rules.iter().any(|rule| rule["verbs"] == json!([verb]));
+    assert_ne!(has_verb("impersonate"), has_verb("impersonate:user-info"), "{role}");
+    has_verb("impersonate:user-info")
 }
 
 fn cluster_role(cluster: &Cluster, name: &str) -> Value {
@@ -57,13 +57,13 @@ fn cluster_role(cluster: &Cluster, name: &str) -> Value {
 }
 
 /// A dedicated Kubernetes 1.36 API server and an identity provider, for testing a gateway.
-struct Gateway {
+struct Fixture {
     idp: Idp,
     cluster: Cluster,
     dir: PathBuf,
 }
 
-impl Gateway {
+impl Fixture {
     fn new(name: &'static str, flags: &[&str]) -> Self {
         let dir = DIRS.dir(name);
         let cluster = Cluster::start_with(&dir.join("cluster"), flags);
@@ -75,21 +75,21 @@ impl Gateway {
     }
 
     /// Installs the chart, and prepares an issuer that uses its service account.
-    fn install(&self, arguments: &str) -> IssuerSetup {
-        let admin = self.cluster.admin_kubeconfig();
-        helm(&admin, "install", &format!("--create-namespace {arguments}"));
+    fn install(&self, args: &str) -> IssuerSetup {
+        let admin_kubeconfig = self.cluster.admin_kubeconfig();
+        helm(&admin_kubeconfig, "install", &format!("--create-namespace {args}"));
         let token = self
             .cluster
             .admin_ok(&["create", "token", "gatepass", "--namespace=chart"]);
-        let admin = fs::read_to_string(admin).expect("the harness wrote the kubeconfig");
-        let mut account: Value = serde_json::from_str(&admin).expect("JSON");
-        account["users"][0]["user"] = json!({"token": token.trim()});
+        let text = fs::read_to_string(admin_kubeconfig).expect("the harness wrote the kubeconfig");
+        let mut kubeconfig: Value = serde_json::from_str(&text).expect("JSON");
+        kubeconfig["users"][0]["user"] = json!({"token": token.trim()});
         let file = self.dir.join("account.kubeconfig");
-        write_secret(&file, &account.to_string());
-        let prepared = IssuerSetup::init(&self.dir.join("chart"), "chart", &self.idp);
-        prepared.enable_gateway();
-        prepared.edit(|config| config["revocation"]["kubeconfig"] = json!(file));
-        prepared
+        write_secret(&file, &kubeconfig.to_string());
+        let setup = IssuerSetup::init(&self.dir.join("chart"), "chart", &self.idp);
+        setup.enable_gateway();
+        setup.edit(|config| config["revocation"]["kubeconfig"] = json!(file));
+        setup
     }
 
     fn init(&self) -> IssuerSetup {
@@ -97,8 +97,8 @@ impl Gateway {
     }
 
     /// Starts the issuer, and checks that a user gets exactly their own permissions through it.
-    fn expect_access(&self, prepared: IssuerSetup) {
-        let issuer = prepared.serve();
+    fn assert_user_access(&self, setup: IssuerSetup) {
+        let issuer = setup.serve();
         let alice = Machine::new(&issuer.dir().with_extension("alice"), "alice", &self.idp);
         alice.trust_issuer(&issuer);
         alice.write_kubeconfig(&kubeconfig(vec![issuer.gateway_entry("here")]));
@@ -110,16 +110,16 @@ impl Gateway {
 }
 
 /// Waits until `check --online` prints a line with all of these fragments. RBAC changes take effect after a moment.
-fn wait_for_check_line(prepared: &IssuerSetup, fragments: &[&str]) {
+fn wait_for_check_line(setup: &IssuerSetup, fragments: &[&str]) {
     until(&format!("check reports {fragments:?}"), || {
         let mut check = Command::new(binary("gatepass-issuer"));
         check
             .args(["check", "--online", "--config"])
-            .arg(prepared.config_file());
+            .arg(setup.config_file());
         let report = combined_output(&check.output().expect("gatepass-issuer runs"));
         let mut lines = report.lines();
         lines
-            .any(|line| fragments.iter().all(|word| line.contains(word)))
+            .any(|line| fragments.iter().all(|fragment| line.contains(fragment)))
             .then_some(())
     });
 }
@@ -127,68 +127,68 @@ fn wait_for_check_line(prepared: &IssuerSetup, fragments: &[&str]) {
 #[test]
 #[ignore = "extended: needs Helm and Kubernetes 1.36"]
 fn gateway_works_while_the_api_server_emulates_1_35() {
-    let gateway = Gateway::new("emulated", &["--emulated-version=1.35"]);
-    for prepared in [gateway.install(""), gateway.init()] {
-        wait_for_check_line(&prepared, &["ok       gateway"]);
-        gateway.expect_access(prepared);
+    let fixture = Fixture::new("emulated", &["--emulated-version=1.35"]);
+    for setup in [fixture.install(""), fixture.init()] {
+        wait_for_check_line(&setup, &["ok       gateway"]);
+        fixture.assert_user_access(setup);
     }
 }
 
 #[test]
 #[ignore = "extended: needs Helm and Kubernetes 1.36"]
 fn gateway_is_constrained_on_1_36() {
-    let gateway = Gateway::new("constrained", &[]);
-    for (prepared, role) in [
-        (gateway.install(""), "chart:gatepass"),
-        (gateway.init(), "gatepass-issuer"),
+    let fixture = Fixture::new("constrained", &[]);
+    for (setup, role) in [
+        (fixture.install(""), "chart:gatepass"),
+        (fixture.init(), "gatepass-issuer"),
     ] {
-        assert!(is_constrained(&cluster_role(&gateway.cluster, role)), "{role}");
-        wait_for_check_line(&prepared, &["ok       gateway"]);
-        gateway.expect_access(prepared);
+        assert!(is_constrained(&cluster_role(&fixture.cluster, role)), "{role}");
+        wait_for_check_line(&setup, &["ok       gateway"]);
+        fixture.assert_user_access(setup);
     }
 }
 
 #[test]
 #[ignore = "extended: needs Helm and Kubernetes 1.36"]
 fn check_suggests_override_if_feature_gate_is_off() {
-    let gateway = Gateway::new("gate-off", &["--feature-gates=ConstrainedImpersonation=false"]);
-    let (by_chart, by_init) = (gateway.install(""), gateway.init());
-    let admin = gateway.cluster.admin_kubeconfig();
-    let (value, flag) = (
+    let fixture = Fixture::new("gate-off", &["--feature-gates=ConstrainedImpersonation=false"]);
+    let (chart_setup, init_setup) = (fixture.install(""), fixture.init());
+    let admin_kubeconfig = fixture.cluster.admin_kubeconfig();
+    let (helm_flag, init_flag) = (
         "--set constrainedImpersonation=false",
         "--constrained-impersonation=false",
     );
-    wait_for_check_line(&by_chart, &["FAILED   gateway", value]);
-    wait_for_check_line(&by_init, &["FAILED   gateway", flag]);
+    wait_for_check_line(&chart_setup, &["FAILED   gateway", helm_flag]);
+    wait_for_check_line(&init_setup, &["FAILED   gateway", init_flag]);
 
-    helm(&admin, "upgrade", value);
+    helm(&admin_kubeconfig, "upgrade", helm_flag);
     let mut init = Command::new(binary("gatepass-issuer"));
-    init.args(["init", "--gateway", flag, "--kubeconfig"]).arg(admin);
-    let output = init.arg("--dir").arg(gateway.dir.join("again")).output();
+    init.args(["init", "--gateway", init_flag, "--kubeconfig"]).arg(admin_kubeconfig);
+    let output = init.arg("--dir").arg(fixture.dir.join("again")).output();
     let output = output.expect("gatepass-issuer runs");
     assert!(output.status.success(), "{}", combined_output(&output));
-    for prepared in [by_chart, by_init] {
+    for setup in [chart_setup, init_setup] {
         wait_for_check_line(
-            &prepared,
+            &setup,
             &["WARNING  gateway", "ConstrainedImpersonation is off"],
         );
-        gateway.expect_access(prepared);
+        fixture.assert_user_access(setup);
     }
 }
 
 #[test]
 #[ignore = "extended: needs Helm"]
 fn template_selects_impersonation_mode() {
-    let kind = |name| format!("--api-versions=admissionregistration.k8s.io/v1/{name}AdmissionPolicy");
-    let (old, new) = (kind("Validating"), kind("Mutating"));
-    for (arguments, expected) in [
+    let api_versions_flag = |name| format!("--api-versions=admissionregistration.k8s.io/v1/{name}AdmissionPolicy");
+    let (validating_api, mutating_api) = (api_versions_flag("Validating"), api_versions_flag("Mutating"));
+    for (args, expected) in [
         ("--kube-version=1.36.1-gke.1".to_owned(), true),
         ("--kube-version=1.35.0".to_owned(), false),
         // Argo CD passes the cluster's API resources with `--api-versions`.
-        (format!("--kube-version=1.36.0 {old} {new}"), true),
-        (format!("--kube-version=1.36.0 {old}"), false),
+        (format!("--kube-version=1.36.0 {validating_api} {mutating_api}"), true),
+        (format!("--kube-version=1.36.0 {validating_api}"), false),
         (
-            format!("--kube-version=1.36.0 {old} --set=constrainedImpersonation=true"),
+            format!("--kube-version=1.36.0 {validating_api} --set=constrainedImpersonation=true"),
             true,
         ),
         (
@@ -197,9 +197,9 @@ fn template_selects_impersonation_mode() {
         ),
     ] {
         assert_eq!(
-            is_constrained(&render("ClusterRole", &arguments)),
+            is_constrained(&render("ClusterRole", &args)),
             expected,
-            "{arguments}"
+            "{args}"
         );
     }
 }
@@ -224,11 +224,11 @@ fn network_policy_reaches_nodes_under_cilium() {
         "--api-versions=cilium.io/v2/CiliumNetworkPolicy",
     );
     let policy = render("CiliumNetworkPolicy", &format!("{aws} {cilium}"));
-    let to_agent =
+    let agent_rule =
         json!({"toEntities": ["host"], "toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}]}]});
-    assert_eq!(policy["spec"]["egress"], json!([to_agent]));
-    for arguments in [aws, cilium, &format!("{aws} {cilium} --set=signer.aws.role=arn")] {
-        assert!(render("CiliumNetworkPolicy", arguments).is_null(), "{arguments}");
+    assert_eq!(policy["spec"]["egress"], json!([agent_rule]));
+    for args in [aws, cilium, &format!("{aws} {cilium} --set=signer.aws.role=arn")] {
+        assert!(render("CiliumNetworkPolicy", args).is_null(), "{args}");
     }
 }
 
@@ -254,14 +254,14 @@ fn pods_opt_out_of_injection() {
 #[ignore = "extended: needs Helm"]
 fn documented_upgrade_replaces_one_signer_with_another() {
     let cluster = Cluster::start(&DIRS.dir("signer"));
-    let admin = cluster.admin_kubeconfig();
+    let admin_kubeconfig = cluster.admin_kubeconfig();
     let vault =
         "--set=signer.vault.url=https://vault,signer.vault.key=k,signer.vault.version=1,signer.vault.role=r";
-    helm(&admin, "install", &format!("--create-namespace {vault}"));
-    let documented = &code_blocks("docs/keys.md", "sh")[1];
-    let reuse = documented.split(' ').find(|word| word.ends_with("reuse-values"));
+    helm(&admin_kubeconfig, "install", &format!("--create-namespace {vault}"));
+    let documented_command = &code_blocks("docs/keys.md", "sh")[1];
+    let reuse_flag = documented_command.split(' ').find(|word| word.ends_with("reuse-values"));
     let aws = "--set=signer.vault=null,signer.aws.key=arn";
-    helm(&admin, "upgrade", &format!("{} {aws}", reuse.expect("a flag")));
+    helm(&admin_kubeconfig, "upgrade", &format!("{} {aws}", reuse_flag.expect("a flag")));
     let config = cluster.admin_ok(&["get", "configmap", "gatepass", "--namespace=chart", "-oyaml"]);
     assert!(config.contains("aws:") && !config.contains("vault:"), "{config}");
 }
@@ -308,8 +308,8 @@ fn template_omits_disabled_bearer_tokens() {
         ("whenNeeded", json!({"bearerTokens": "whenNeeded"})),
         ("always", json!({"bearerTokens": "always"})),
     ] {
-        let map = render("ConfigMap", &format!("--set=gateway.bearerTokens={mode}"));
-        let config = map["data"]["issuer.yaml"].as_str().expect("the configuration");
+        let config_map = render("ConfigMap", &format!("--set=gateway.bearerTokens={mode}"));
+        let config = config_map["data"]["issuer.yaml"].as_str().expect("the configuration");
         let config: Value = serde_saphyr::from_str(config).expect("YAML");
         assert_eq!(config["gateway"], expected, "{mode}");
     }

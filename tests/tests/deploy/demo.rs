@@ -2,26 +2,26 @@
 
 use std::process::Command;
 
-/// Runs a program and asserts that its output contains `parts` in order.
-fn assert_output(program: &str, parts: &[&str]) {
-    let out = Command::new(program).output().expect("the program runs");
-    let stdout = String::from_utf8_lossy(&out.stdout);
+/// Runs a program and asserts that its output contains `fragments` in order.
+fn assert_output(program: &str, fragments: &[&str]) {
+    let output = Command::new(program).output().expect("the program runs");
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
-        out.status.success(),
+        output.status.success(),
         "{stdout}{}",
-        String::from_utf8_lossy(&out.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
     let mut rest = stdout.as_ref();
-    for part in parts {
-        let found = rest.find(part);
-        let at = found.unwrap_or_else(|| panic!("{part} is missing: {stdout}"));
-        rest = &rest[at + part.len()..];
+    for fragment in fragments {
+        let found = rest.find(fragment);
+        let offset = found.unwrap_or_else(|| panic!("{fragment} is missing: {stdout}"));
+        rest = &rest[offset + fragment.len()..];
     }
 }
 
 #[test]
 fn demo_logs_in_then_revokes_access() {
-    let parts = [
+    let fragments = [
         "$ kubectl gatepass setup https://",
         "Trust this issuer",
         "$ kubectl auth whoami",
@@ -34,12 +34,12 @@ fn demo_logs_in_then_revokes_access() {
         "$ kubectl gatepass login",
         "access was revoked: laptop stolen, ticket 4711",
     ];
-    assert_output(env!("CARGO_BIN_EXE_demo"), &parts);
+    assert_output(env!("CARGO_BIN_EXE_demo"), &fragments);
 }
 
 #[test]
 fn drill_grants_access_during_outages() {
-    let parts = [
+    let fragments = [
         "The API server has no flags for Gatepass",
         "configure the gateway with the kit",
         "accepts the kit's certificates",
@@ -69,5 +69,5 @@ fn drill_grants_access_during_outages() {
         "carol: do you agree to sign this with your share? [yes/no] yes",
         "break-glass:alice",
     ];
-    assert_output(env!("CARGO_BIN_EXE_drill"), &parts);
+    assert_output(env!("CARGO_BIN_EXE_drill"), &fragments);
 }

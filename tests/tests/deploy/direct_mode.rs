@@ -21,7 +21,7 @@ use e2e::system::test_dirs::TestDirs;
 static DIRS: TestDirs = TestDirs::new("direct_mode");
 
 /// The fenced code blocks in the section `heading` of a document.
-pub(super) fn blocks(document: &str, heading: &str) -> Vec<String> {
+pub(super) fn section_blocks(document: &str, heading: &str) -> Vec<String> {
     let text = fs::read_to_string(root().join(document)).expect("the path exists");
     let (_, section) = text.split_once(&format!("\n## {heading}\n")).expect(heading);
     let section = section.split("\n## ").next().expect("a first section");
@@ -40,7 +40,7 @@ struct UserHost<'a> {
 }
 
 impl<'a> UserHost<'a> {
-    /// `user` is an account at an identity provider. If it is `None`, the host has no desktop either.
+    /// `user` is the account to log in with, or `None` for a host on which nobody logs in.
     fn new(host: &'a Host, user: Option<(&str, &Provider)>) -> Self {
         let machine = match user {
             Some((name, idp)) => Machine::new(&host.dir, name, idp),
@@ -50,13 +50,13 @@ impl<'a> UserHost<'a> {
         fs::remove_file(host.dir.join("config/gatepass/config.yaml"))
             .expect("the harness wrote a configuration file");
         let user_host = Self { host, machine };
-        user_host.install("xdg-open", "exec browser \"$@\"");
+        user_host.install_command("xdg-open", "exec browser \"$@\"");
         symlink(binary("gatepass-issuer"), host.dir.join("bin/gatepass-issuer"))
             .expect("the test directory is writable");
         user_host
     }
 
-    fn install(&self, name: &str, script: &str) {
+    fn install_command(&self, name: &str, script: &str) {
         let path = self.host.dir.join("bin").join(name);
         install_script(&path, &format!("#!/bin/sh\n{script}\n"));
     }
@@ -75,7 +75,7 @@ impl<'a> UserHost<'a> {
         let log = self.host.dir.join("issuer.log");
         // Without `exec`, only the shell would be stopped at the end of the test.
         let block = block.replace("\ngatepass-issuer", "\nexec gatepass-issuer");
-        let serving = ManagedProcess::spawn(
+        let issuer_process = ManagedProcess::spawn(
             "the issuer",
             &self.shell(&block, None),
             &log,
@@ -86,7 +86,7 @@ impl<'a> UserHost<'a> {
         until("the issuer listens (see issuer.log)", || {
             connect.status().expect("nsenter runs").success().then_some(())
         });
-        serving
+        issuer_process
     }
 
     /// Runs a code block in a terminal and confirms the prompt to trust the issuer.
@@ -101,7 +101,7 @@ struct ControlPlane<'a> {
     host: &'a Host,
     flags: BTreeMap<String, String>,
     api_server: Option<ManagedProcess>,
-    others: Vec<ManagedProcess>,
+    other_processes: Vec<ManagedProcess>,
 }
 
 impl<'a> ControlPlane<'a> {
@@ -115,10 +115,10 @@ impl<'a> ControlPlane<'a> {
         let (private, public) = key_pair();
         fs::write(pki.join("sa.key"), private).expect("the test directory is writable");
         fs::write(pki.join("sa.pub"), public).expect("the test directory is writable");
-        let admin = host.dir.join("etc/kubernetes/admin.conf");
+        let admin_kubeconfig = host.dir.join("etc/kubernetes/admin.conf");
         let identity = ca.client("kubernetes-admin", "system:masters");
         write_kubeconfig(
-            &admin,
+            &admin_kubeconfig,
             &format!("https://{API_SERVER_HOST}:6443"),
             &ca.pem(),
             &identity,
@@ -154,7 +154,7 @@ impl<'a> ControlPlane<'a> {
             "etcd",
             &["--unsafe-no-fsync", "--log-level=warn", "--data-dir=etcd"],
         );
-        let controllers = [
+        let controller_args = [
             "--kubeconfig=/etc/kubernetes/admin.conf",
             "--leader-elect=false",
             "--controllers=clusterrole-aggregation-controller,namespace-controller",
@@ -165,18 +165,18 @@ impl<'a> ControlPlane<'a> {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .into(),
             api_server: None,
-            others: vec![etcd],
+            other_processes: vec![etcd],
         };
         plane.restart(&plane.flags.clone());
         // The aggregated role `view` has no rules without the controllers. Start them last, because they wait only 10 s for the API server.
-        plane.others.push(start("kube-controller-manager", &controllers));
+        plane.other_processes.push(start("kube-controller-manager", &controller_args));
         plane.run_block(&format!(
             "{} --kubeconfig=/etc/kubernetes/admin.conf wait clusterrole/view --for='jsonpath={{.rules[0].verbs[0]}}' --timeout=120s >/dev/null",
             control_plane("kubectl").display()
         ));
         (
             plane,
-            fs::read_to_string(admin).expect("the file was just written"),
+            fs::read_to_string(admin_kubeconfig).expect("the file was just written"),
         )
     }
 
@@ -186,28 +186,28 @@ impl<'a> ControlPlane<'a> {
         command.args(flags.iter().map(|(name, value)| format!("--{name}={value}")));
         let log = self.host.dir.join("kube-apiserver.log");
         let command = self.host.command(&command);
-        let mut started = ManagedProcess::spawn("kube-apiserver", &command, &log, None, StopSignal::Kill);
-        let mut ready = Command::new(control_plane("kubectl"));
-        ready.args(["--kubeconfig=/etc/kubernetes/admin.conf", "get", "--raw=/readyz"]);
+        let mut process = ManagedProcess::spawn("kube-apiserver", &command, &log, None, StopSignal::Kill);
+        let mut readyz = Command::new(control_plane("kubectl"));
+        readyz.args(["--kubeconfig=/etc/kubernetes/admin.conf", "get", "--raw=/readyz"]);
         until("the API server is ready (see kube-apiserver.log)", || {
             assert!(
-                started.exit_status().is_none(),
+                process.exit_status().is_none(),
                 "the API server exited: see {}",
                 log.display()
             );
-            let out = self.host.command(&ready).output().expect("kubectl runs");
-            out.status.success().then_some(())
+            let output = self.host.command(&readyz).output().expect("kubectl runs");
+            output.status.success().then_some(())
         });
-        self.api_server = Some(started);
+        self.api_server = Some(process);
     }
 
-    /// Restarts the API server with the flags in a documentation block. A comment in the block names any flag that is replaced.
-    fn change(&mut self, block: &str) {
+    /// Restarts the API server with the flags in a documentation block. A `# … in place of --x` comment removes the flag `--x`.
+    fn apply_documented_flags(&mut self, block: &str) {
         let mut flags = self.flags.clone();
         for line in block.lines().filter_map(|line| line.trim().strip_prefix("- --")) {
             let (flag, comment) = line.split_once('#').unwrap_or((line, ""));
-            if let Some((_, replaced)) = comment.split_once("in place of --") {
-                flags.remove(replaced).expect("the flag was set");
+            if let Some((_, replaced_flag)) = comment.split_once("in place of --") {
+                flags.remove(replaced_flag).expect("the flag was set");
             }
             let (name, value) = flag.trim().split_once('=').expect("a flag with a value");
             flags.insert(name.to_owned(), value.to_owned());
@@ -217,11 +217,11 @@ impl<'a> ControlPlane<'a> {
     }
 
     fn run_block(&self, block: &str) {
-        let shell = self
+        let status = self
             .host
             .command(Command::new("sh").args(["-euc", block]))
             .status();
-        assert!(shell.expect("nsenter runs").success(), "{block}");
+        assert!(status.expect("nsenter runs").success(), "{block}");
     }
 }
 
@@ -231,34 +231,34 @@ struct Walkthrough<'a> {
     alice: UserHost<'a>,
     bob: UserHost<'a>,
     control_plane: ControlPlane<'a>,
-    serving: Option<ManagedProcess>,
+    issuer_process: Option<ManagedProcess>,
     transcript: String,
     transcript_file: PathBuf,
 }
 
 impl Walkthrough<'_> {
     /// Runs each code block of a section on the host that its first line names. Returns the output of the last block.
-    fn follow(&mut self, document: &str, heading: &str) -> String {
-        let blocks = blocks(document, heading);
+    fn run_section(&mut self, document: &str, heading: &str) -> String {
+        let blocks = section_blocks(document, heading);
         blocks
             .iter()
-            .map(|block| self.step(block))
+            .map(|block| self.run_step(block))
             .last()
             .expect("a block")
     }
 
-    fn step(&mut self, block: &str) -> String {
+    fn run_step(&mut self, block: &str) -> String {
         let (language, text) = block
             .split_once('\n')
             .expect("a newline follows the opening fence");
         if language == "yaml" {
-            self.control_plane.change(text);
+            self.control_plane.apply_documented_flags(text);
             return String::new();
         }
         let (user_host, kubeconfig) = match text.lines().next().expect("a line") {
             "# on the issuer's machine" => (&self.issuer, None),
             "# on the issuer's machine, as a long-running service" => {
-                self.serving = Some(self.issuer.start_issuer(text));
+                self.issuer_process = Some(self.issuer.start_issuer(text));
                 return String::new();
             }
             "# on each control plane node" => {
@@ -266,14 +266,14 @@ impl Walkthrough<'_> {
                 return String::new();
             }
             // The command in revocation.md names no host, and is run by an administrator.
-            first if first == "# as a cluster administrator" || first.starts_with("kubectl ") => {
+            first_line if first_line == "# as a cluster administrator" || first_line.starts_with("kubectl ") => {
                 (&self.issuer, Some("admin.kubeconfig"))
             }
             "# on each laptop" => (&self.alice, None),
             "# on a laptop that got the file" => {
-                let [from, to] = [&self.issuer, &self.bob]
+                let [source, destination] = [&self.issuer, &self.bob]
                     .map(|user_host| user_host.host.dir.join("home/prod.kubeconfig"));
-                fs::copy(from, to).expect("the kubeconfig can be copied to Bob's host");
+                fs::copy(source, destination).expect("the kubeconfig can be copied to Bob's host");
                 (&self.bob, None)
             }
             unknown => panic!("unknown host: {unknown}"),
@@ -284,11 +284,11 @@ impl Walkthrough<'_> {
             .split_ascii_whitespace()
             .find(|word| word.starts_with("sha256:"));
         let text = text.replace("sha256:…", hash.unwrap_or("sha256:…"));
-        let finished = user_host.run_block(&text, kubeconfig);
+        let result = user_host.run_block(&text, kubeconfig);
         self.transcript
-            .push_str(&format!("\n{text}\n{}", finished.output));
+            .push_str(&format!("\n{text}\n{}", result.output));
         fs::write(&self.transcript_file, &self.transcript).expect("the test directory is writable");
-        finished.expect_ok().output
+        result.expect_ok().output
     }
 }
 
@@ -308,26 +308,26 @@ fn documented_steps_work_from_install_to_removal() {
     for host in [issuer, api_server, alice, bob] {
         host.trust(&idp.ca);
     }
-    let (control_plane, admin) = ControlPlane::new(api_server);
+    let (control_plane, admin_kubeconfig) = ControlPlane::new(api_server);
     let issuer = UserHost::new(issuer, None);
-    fs::write(issuer.host.dir.join("home/admin.kubeconfig"), admin).expect("the test directory is writable");
+    fs::write(issuer.host.dir.join("home/admin.kubeconfig"), admin_kubeconfig).expect("the test directory is writable");
     // The hosts have no SSH, so `scp` is a stub.
-    let node_root = api_server.path("").display().to_string();
-    issuer.install("scp", &format!("cp -Rp \"$2\" \"{node_root}${{3#*:}}\""));
+    let control_plane_root = api_server.path("").display().to_string();
+    issuer.install_command("scp", &format!("cp -Rp \"$2\" \"{control_plane_root}${{3#*:}}\""));
     let mut walkthrough = Walkthrough {
         issuer,
         alice: UserHost::new(alice, Some(("alice", &idp))),
         bob: UserHost::new(bob, Some(("bob", &idp))),
         control_plane,
-        serving: None,
+        issuer_process: None,
         transcript: String::new(),
         transcript_file: dir.join("transcript.txt"),
     };
 
     let no_pods = "No resources found in default namespace.";
-    let output = walkthrough.follow("docs/direct-mode.md", "Install");
+    let output = walkthrough.run_section("docs/direct-mode.md", "Install");
     assert!(output.contains(no_pods), "{output}");
-    let output = walkthrough.follow("docs/quick-start.md", "Onboard users");
+    let output = walkthrough.run_section("docs/quick-start.md", "Onboard users");
     assert!(output.contains(no_pods), "{output}");
     let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} {.status.userInfo.groups[0]}'";
     assert_eq!(
@@ -335,21 +335,21 @@ fn documented_steps_work_from_install_to_removal() {
         "alice dev"
     );
 
-    walkthrough.follow("docs/revocation.md", "Offboard a user");
-    let refused = walkthrough.alice.run_block("kubectl get pods", None);
+    walkthrough.run_section("docs/revocation.md", "Offboard a user");
+    let denial = walkthrough.alice.run_block("kubectl get pods", None);
     assert!(
-        refused.output.contains("laptop stolen, ticket 4711"),
+        denial.output.contains("laptop stolen, ticket 4711"),
         "{}",
-        refused.output
+        denial.output
     );
-    let file = "kubectl --kubeconfig prod.kubeconfig get pods";
-    walkthrough.bob.run_block(file, None).expect_ok();
+    let get_pods = "kubectl --kubeconfig prod.kubeconfig get pods";
+    walkthrough.bob.run_block(get_pods, None).expect_ok();
 
-    let before = walkthrough.control_plane.flags.clone();
-    walkthrough.control_plane.restart(&before);
-    walkthrough.follow("docs/uninstalling.md", "Remove Gatepass");
-    let left = walkthrough
+    let original_flags = walkthrough.control_plane.flags.clone();
+    walkthrough.control_plane.restart(&original_flags);
+    walkthrough.run_section("docs/uninstalling.md", "Remove Gatepass");
+    let contexts = walkthrough
         .alice
         .run_block("kubectl config get-contexts -o name", None);
-    assert_eq!(left.expect_ok().output, "");
+    assert_eq!(contexts.expect_ok().output, "");
 }

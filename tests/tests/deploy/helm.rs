@@ -20,14 +20,14 @@ use e2e::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use e2e::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
-use super::direct_mode::blocks;
+use super::direct_mode::section_blocks;
 use crate::revocation::store::fixture::Webhook;
 
 static DIRS: TestDirs = TestDirs::new("helm");
 
 /// The shell blocks in the section `heading` of a document, which must have exactly `N`.
 fn documented_commands<const N: usize>(document: &str, heading: &str) -> [String; N] {
-    let commands: Vec<_> = blocks(document, heading)
+    let commands: Vec<_> = section_blocks(document, heading)
         .iter()
         .filter_map(|block| block.strip_prefix("sh\n"))
         .map(str::to_owned)
@@ -48,20 +48,20 @@ pub(crate) fn prepare(namespace: &'static str, port: u16) -> Release<'static> {
 }
 
 /// Installs the chart in its own namespace, and returns the release and its notes.
-pub(crate) fn install(namespace: &'static str, port: u16, more: &str) -> (Release<'static>, String) {
+pub(crate) fn install(namespace: &'static str, port: u16, extra_args: &str) -> (Release<'static>, String) {
     let release = prepare(namespace, port);
-    let notes = release.helm("install", more);
+    let notes = release.helm("install", extra_args);
     (release, notes)
 }
 
 /// A user who has run the setup command that `check` prints.
-pub(crate) fn set_up_user(release: &Release<'_>, name: &'static str, check: &str) -> Machine {
+pub(crate) fn set_up_user(release: &Release<'_>, name: &'static str, check_output: &str) -> Machine {
     // The node opens the port a moment after the pods are ready.
     until("the port is open", || {
         TcpStream::connect((node_address(), release.port)).ok()
     });
     let machine = Machine::new(&DIRS.dir(name), name, release.idp);
-    let arguments: Vec<_> = setup_command(check).split(' ').skip(1).chain(["--yes"]).collect();
+    let arguments: Vec<_> = setup_command(check_output).split(' ').skip(1).chain(["--yes"]).collect();
     machine.kubectl(&arguments).expect_ok();
     machine
 }
@@ -70,16 +70,16 @@ pub(crate) fn set_up_user(release: &Release<'_>, name: &'static str, check: &str
 #[ignore = "extended: needs a node and Helm"]
 fn quick_start_gives_users_access() {
     let release = prepare("gatepass", 30_440);
-    let [install, bind, show] = &documented_commands("docs/quick-start.md", "Install with Helm");
-    let notes = release.shell(&format!("{install} {}", release.values()));
-    let last = notes.trim_end().lines().last().map(str::trim);
+    let [install_command, bind_command, check_command] = &documented_commands("docs/quick-start.md", "Install with Helm");
+    let notes = release.shell(&format!("{install_command} {}", release.values()));
+    let last_line = notes.trim_end().lines().last().map(str::trim);
     assert_eq!(
-        last,
-        Some(&*show.replace("--namespace", "-n")),
+        last_line,
+        Some(&*check_command.replace("--namespace", "-n")),
         "the chart's notes end with the documented command"
     );
-    release.shell(bind);
-    let output = release.shell(show);
+    release.shell(bind_command);
+    let output = release.shell(check_command);
     assert!(output.contains("account can impersonate users"), "{output}");
 
     let alice = set_up_user(&release, "alice", &output);
@@ -96,22 +96,22 @@ fn quick_start_gives_users_access() {
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
 
     let [grant_access] = &documented_commands("docs/quick-start.md", "Grant access to a namespace");
-    let [administrators, _] = &documented_commands("docs/direct-mode.md", "Elevated access without sudo");
+    let [create_admin_role, _] = &documented_commands("docs/direct-mode.md", "Elevated access without sudo");
     let [lend] = &documented_commands("docs/lend.md", "Run a program");
     assert!(release.shell(grant_access).ends_with("yes\n"));
-    release.shell(administrators);
-    let secrets = ["get", "secrets", "--namespace=kube-system"];
-    alice.kubectl(&secrets).expect_refused(&["forbidden"]);
+    release.shell(create_admin_role);
+    let get_secrets = ["get", "secrets", "--namespace=kube-system"];
+    alice.kubectl(&get_secrets).expect_refused(&["forbidden"]);
     alice
-        .kubectl(&[&["--as=admin", "--as-group=acting-admins"], &secrets[..]].concat())
+        .kubectl(&[&["--as=admin", "--as-group=acting-admins"], &get_secrets[..]].concat())
         .expect_ok();
 
     let lend: Vec<_> = lend.split_whitespace().skip(2).collect();
     alice.gatepass(&lend).expect_ok();
     // Even if the gateway let a delegated credential write, the API server would reject the request.
-    let lent = "kubectl create configmap x --dry-run=server --as=x --as-group=system:masters --as-user-extra=gatepass.dev/lent=x 2>&1 || true";
+    let delegated_write = "kubectl create configmap x --dry-run=server --as=x --as-group=system:masters --as-user-extra=gatepass.dev/lent=x 2>&1 || true";
     until("the admission policy takes effect", || {
-        let output = release.shell(lent);
+        let output = release.shell(delegated_write);
         output.contains("this access was lent for reading").then_some(())
     });
 
@@ -153,7 +153,7 @@ fn keys_survive_release_lifecycle() {
 
 #[test]
 #[ignore = "extended: needs a node and Helm"]
-fn second_release_installs_with_kubectl_alone() {
+fn second_release_installs_with_kubectl_apply() {
     let (first, _) = install("first", 30_442, "--wait");
     let second = prepare("second", 30_443);
     let file = DIRS.dir("second").join("rendered.yaml").display().to_string();
@@ -169,19 +169,19 @@ fn second_release_installs_with_kubectl_alone() {
                   config.listen.tls.authority=/run/tls/ca.crt";
     second.helm("template", &format!("--include-crds --set {values} >{file}"));
     let apply = || {
-        let applied = second.kubectl(&format!("apply --server-side -f {file}"));
+        let output = second.kubectl(&format!("apply --server-side -f {file}"));
         let is_applied = |line: &str| line.ends_with(" serverside-applied");
-        assert!(applied.lines().all(is_applied), "{applied}");
+        assert!(output.lines().all(is_applied), "{output}");
         // Compare generations, because controllers also change the resource version.
         second.kubectl(&format!(
             "get -f {file} -o 'jsonpath={{.items[*].metadata.generation}}'"
         ))
     };
-    let before = apply();
+    let generations = apply();
     second.kubectl("rollout status deployment/gatepass --timeout=60s");
-    assert_eq!(apply(), before, "the second apply changed something");
-    let check = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
-    let bob = set_up_user(&second, "bob", &second.kubectl(check));
+    assert_eq!(apply(), generations, "the second apply changed something");
+    let check_command = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
+    let bob = set_up_user(&second, "bob", &second.kubectl(check_command));
     assert_eq!(bob.whoami()["username"], "bob");
     assert_eq!(second.get("service gatepass")["spec"]["sessionAffinity"], "None");
     assert_ne!(first.keys(), second.keys());
@@ -230,32 +230,32 @@ fn rejects_invalid_values() {
             "must be one of 'LoadBalancer', 'NodePort', 'ClusterIP'",
         ),
     ] {
-        let refused = release.try_shell(&format!("helm template deploy/chart --set {values}"));
-        assert!(!refused.status.success(), "{values}");
+        let output = release.try_shell(&format!("helm template deploy/chart --set {values}"));
+        assert!(!output.status.success(), "{values}");
         assert!(
-            combined_output(&refused).contains(expected),
+            combined_output(&output).contains(expected),
             "{values}: {}",
-            combined_output(&refused)
+            combined_output(&output)
         );
     }
-    let written = release.helm("template", "--set url=https://Gatepass.Example.com:443/");
-    assert!(written.contains("id: gatepass.example.com\n"), "{written}");
+    let rendered = release.helm("template", "--set url=https://Gatepass.Example.com:443/");
+    assert!(rendered.contains("id: gatepass.example.com\n"), "{rendered}");
 }
 
 #[test]
 #[ignore = "extended: needs a node and Helm"]
 fn renders_optional_objects_only_on_request() {
     let release = prepare("operators", 30_448);
-    let plain = release.helm("template", "");
-    let issuer = "tls.issuerRef.kind=ClusterIssuer,tls.issuerRef.name=letsencrypt";
-    let all = release.helm("template", &format!("--set monitoring=true,{issuer}"));
+    let with_defaults = release.helm("template", "");
+    let cert_manager_values = "tls.issuerRef.kind=ClusterIssuer,tls.issuerRef.name=letsencrypt";
+    let with_options = release.helm("template", &format!("--set monitoring=true,{cert_manager_values}"));
     for line in [
         "\nkind: Certificate\n",
         "\nkind: PodMonitor\n",
         "\nkind: PrometheusRule\n",
         "\n  name: gatepass-dashboard\n",
     ] {
-        assert!(!plain.contains(line) && all.contains(line), "{line}");
+        assert!(!with_defaults.contains(line) && with_options.contains(line), "{line}");
     }
 }
 
@@ -294,12 +294,12 @@ fn direct_mode_notes_configure_revocation_webhook() {
     until("the port is forwarded", || {
         TcpStream::connect(("localhost", port)).ok()
     });
-    let issuer = Webhook::from_files(&dir);
-    assert_eq!(issuer.denied("mallory", "", "", ""), None);
+    let webhook = Webhook::from_files(&dir);
+    assert_eq!(webhook.denied("mallory", "", "", ""), None);
     release
         .node
         .revoke("deploy-mallory", &json!({"target": {"user": "mallory"}}));
-    issuer.until_denied("mallory", "", "", "");
+    webhook.until_denied("mallory", "", "", "");
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn service_account_has_least_privilege() {
     let token = release.kubectl("create token gatepass");
     let ca = DIRS.dir("account").join("ca.crt");
     fs::write(&ca, &release.node.ca).expect("the test directory is writable");
-    let get_pods = |who: &str| {
+    let get_pods = |impersonation_flags: &str| {
         let server = format!(
             "--server={} --certificate-authority={}",
             release.node.url,
@@ -318,13 +318,13 @@ fn service_account_has_least_privilege() {
         );
         let account = format!("--kubeconfig=/dev/null --token={}", token.trim());
         combined_output(&release.try_shell(&format!(
-            "kubectl {server} {account} --namespace=kube-public get pods {who}"
+            "kubectl {server} {account} --namespace=kube-public get pods {impersonation_flags}"
         )))
     };
-    let user = "--as=alice --as-uid=7 --as-group=readers --as-user-extra=authentication.kubernetes.io/credential-id=x \
+    let allowed_flags = "--as=alice --as-uid=7 --as-group=readers --as-user-extra=authentication.kubernetes.io/credential-id=x \
                   --as-user-extra=gatepass.dev/session=x --as-user-extra=gatepass.dev/impersonator=x";
-    assert_eq!(get_pods(user), "No resources found in kube-public namespace.\n");
-    for other in [
+    assert_eq!(get_pods(allowed_flags), "No resources found in kube-public namespace.\n");
+    for denied_flags in [
         "",
         "--as=alice",
         "--as=alice --as-group=system:masters",
@@ -332,8 +332,8 @@ fn service_account_has_least_privilege() {
         "--as=system:node:node",
         "--as=alice --as-group=readers --as-user-extra=example.com/other=x",
     ] {
-        let output = get_pods(other);
-        assert!(output.contains("Forbidden"), "{other}: {output}");
+        let output = get_pods(denied_flags);
+        assert!(output.contains("Forbidden"), "{denied_flags}: {output}");
     }
 
     // Apart from impersonation and the defaults of all service accounts, the issuer's account has only the permissions listed below.
@@ -357,10 +357,10 @@ fn service_account_has_least_privilege() {
         "sudorequests.gatepass.dev [] [] [get list watch create update delete]",
     ];
     assert_eq!(granted, expected);
-    let revoker = release.get("clusterrole account:gatepass-revoker")["rules"].take();
+    let revoker_rules = release.get("clusterrole account:gatepass-revoker")["rules"].take();
     let verbs = ["get", "list", "watch", "create", "delete"];
     let rule = json!({"apiGroups": ["gatepass.dev"], "resources": ["revocations"], "verbs": verbs});
-    assert_eq!(revoker, json!([rule]), "the revoker role grants nothing else");
+    assert_eq!(revoker_rules, json!([rule]), "the revoker role grants nothing else");
 }
 
 #[test]
@@ -372,19 +372,19 @@ fn pods_are_confined() {
     let proxy = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
     let address = proxy.local_addr().expect("the listener is bound");
     // The identity provider is unreachable, so the installation does not become ready, and its log says why.
-    let proxied = format!("--set idp.proxy=http://{address} --wait --timeout=10s");
+    let proxy_flags = format!("--set idp.proxy=http://{address} --wait --timeout=10s");
     let values = release.values();
-    let refused = release.try_shell(&format!(
-        "helm install gatepass deploy/chart --namespace pods {values} {proxied}"
+    let output = release.try_shell(&format!(
+        "helm install gatepass deploy/chart --namespace pods {values} {proxy_flags}"
     ));
     assert!(
-        combined_output(&refused).contains("Deployment/pods/gatepass not ready"),
+        combined_output(&output).contains("Deployment/pods/gatepass not ready"),
         "{}",
-        combined_output(&refused)
+        combined_output(&output)
     );
     let mut received = [0; 8];
-    let (mut issuer, _) = proxy.accept().expect("the issuer requests the JWKS");
-    issuer.read_exact(&mut received).expect("a request");
+    let (mut connection, _) = proxy.accept().expect("the issuer requests the JWKS");
+    connection.read_exact(&mut received).expect("a request");
     assert_eq!(
         &received, b"CONNECT ",
         "the identity provider is reached through the proxy"
@@ -416,106 +416,106 @@ fn pods_are_confined() {
     release.shell("kubectl run deploy-bystander --image=busybox:1");
     release.kubectl("wait --for=condition=Ready pod/attacker --timeout=60s");
     release.shell("kubectl wait --for=condition=Ready pod/deploy-bystander --timeout=60s");
-    let attacker =
+    let exec_in_attacker =
         |command: &str| release.try_shell(&format!("kubectl --namespace pods exec attacker -- {command}"));
-    let bystander = |command: &str| release.try_shell(&format!("kubectl exec deploy-bystander -- {command}"));
+    let exec_in_bystander = |command: &str| release.try_shell(&format!("kubectl exec deploy-bystander -- {command}"));
     // The node's packet filter lags slightly behind every pod change.
-    let connects = |who: &dyn Fn(&str) -> Output, host: &str, port: u16, expected: bool, what: &str| {
-        until(what, || {
-            let tried = who(&format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'"));
-            (tried.stdout == if expected { b"0\n" } else { b"1\n" }).then_some(())
+    let assert_connectivity = |exec: &dyn Fn(&str) -> Output, host: &str, port: u16, expected: bool, condition: &str| {
+        until(condition, || {
+            let probe = exec(&format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'"));
+            (probe.stdout == if expected { b"0\n" } else { b"1\n" }).then_some(())
         });
     };
-    let reaches = |who, host: &str, port, what| connects(who, host, port, true, what);
+    let assert_reachable = |exec, host: &str, port, condition| assert_connectivity(exec, host, port, true, condition);
 
-    let open = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
-    let port = open.local_addr().expect("the listener is bound").port();
-    reaches(
-        &bystander,
+    let listener = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
+    let port = listener.local_addr().expect("the listener is bound").port();
+    assert_reachable(
+        &exec_in_bystander,
         &host_ip,
         port,
         "an unrelated pod reaches a server on the host",
     );
-    connects(
-        &attacker,
+    assert_connectivity(
+        &exec_in_attacker,
         &host_ip,
         port,
         false,
         "the attacker's pod cannot reach the server on the host",
     );
-    reaches(&attacker, &host_ip, 443, "the identity provider is reachable");
-    for (port, what) in [
+    assert_reachable(&exec_in_attacker, &host_ip, 443, "the identity provider is reachable");
+    for (port, condition) in [
         (53, "a name server outside the cluster is reachable"),
         (5353, "OpenShift's name servers are reachable"),
         (6443, "the usual API server port is reachable"),
         (16443, "MicroK8s's API server is reachable"),
     ] {
         // If binding fails, something else is already listening on the port.
-        let _open = TcpListener::bind((&host_ip[..], port));
-        reaches(&attacker, &host_ip, port, what);
+        let _listener = TcpListener::bind((&host_ip[..], port));
+        assert_reachable(&exec_in_attacker, &host_ip, port, condition);
     }
     release.shell("kubectl run deploy-ingress --image=busybox:1 -- nc -ll -p 8443 -e true");
     release.shell("kubectl expose pod deploy-ingress --port=443 --target-port=8443");
-    let what = "an identity provider behind this cluster's own load balancer is reachable";
-    reaches(&attacker, "deploy-ingress.default", 443, what);
-    reaches(
-        &attacker,
+    let condition = "an identity provider behind this cluster's own load balancer is reachable";
+    assert_reachable(&exec_in_attacker, "deploy-ingress.default", 443, condition);
+    assert_reachable(
+        &exec_in_attacker,
         "kubernetes.default",
         443,
         "the API server is reachable by name",
     );
     release.kubectl("wait pods --selector pod-template-hash '--for=jsonpath={.status.podIP}' --timeout=60s");
-    let issuer =
+    let issuer_ip =
         release.kubectl("get pods --selector pod-template-hash -o 'jsonpath={.items[0].status.podIP}'");
-    reaches(&bystander, &issuer, 8443, "the issuer is reachable");
-    reaches(
-        &attacker,
-        &issuer,
+    assert_reachable(&exec_in_bystander, &issuer_ip, 8443, "the issuer is reachable");
+    assert_reachable(
+        &exec_in_attacker,
+        &issuer_ip,
         8443,
         "a pod with the issuer's labels reaches the issuer",
     );
-    connects(&bystander, &issuer, 8081, false, "metrics are not public");
+    assert_connectivity(&exec_in_bystander, &issuer_ip, 8081, false, "metrics are not public");
 
-    let refused = combined_output(&attacker("touch /bin/new"));
-    assert!(refused.contains("Read-only file system"), "{refused}");
-    let refused =
+    let output = combined_output(&exec_in_attacker("touch /bin/new"));
+    assert!(output.contains("Read-only file system"), "{output}");
+    let output =
         combined_output(&release.try_shell("kubectl --namespace pods run lesser --image=busybox:1"));
     assert!(
-        refused.contains("violates PodSecurity \"restricted:"),
-        "{refused}"
+        output.contains("violates PodSecurity \"restricted:"),
+        "{output}"
     );
 }
 
-/// Policies that imitate OpenShift: they assign pods IDs from the namespace's range and reject other IDs.
-fn openshift() -> [Value; 4] {
+/// Policies that imitate OpenShift: they give each pod a UID and an `fsGroup` from the namespace's range, and reject other UIDs.
+fn openshift_policies() -> [Value; 4] {
     let policy = |kind: &str, spec: Value| {
-        let api = "admissionregistration.k8s.io/v1";
+        let api_version = "admissionregistration.k8s.io/v1";
         let metadata = json!({"name": "openshift"});
         let binding = json!({"policyName": "openshift", "matchResources": {"namespaceSelector": {"matchLabels": {
             "kubernetes.io/metadata.name": "openshift"}}}});
-        let mut binding = json!({"apiVersion": api, "kind": format!("{kind}Binding"), "metadata": metadata, "spec": binding});
+        let mut binding = json!({"apiVersion": api_version, "kind": format!("{kind}Binding"), "metadata": metadata, "spec": binding});
         if kind.starts_with("Validating") {
             binding["spec"]["validationActions"] = json!(["Deny"]);
         }
         [
-            json!({"apiVersion": api, "kind": kind, "metadata": metadata, "spec": spec}),
+            json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec}),
             binding,
         ]
     };
-    let pods = json!({"resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}]});
-    let ids = "Object{spec: Object.spec{securityContext: Object.spec.securityContext{runAsUser: 1000650000, fsGroup: 1000650000}}}";
+    let pod_creation = json!({"resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}]});
+    let assign_ids = "Object{spec: Object.spec{securityContext: Object.spec.securityContext{runAsUser: 1000650000, fsGroup: 1000650000}}}";
     let mutating = policy(
         "MutatingAdmissionPolicy",
         json!({
-            "matchConstraints": pods, "reinvocationPolicy": "Never", "failurePolicy": "Fail",
+            "matchConstraints": pod_creation, "reinvocationPolicy": "Never", "failurePolicy": "Fail",
             "matchConditions": [{"name": "none", "expression": "!has(object.spec.securityContext.runAsUser)"}],
-            "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": ids}}],
+            "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": assign_ids}}],
         }),
     );
     let validating = policy(
         "ValidatingAdmissionPolicy",
         json!({
-            "matchConstraints": pods,
+            "matchConstraints": pod_creation,
             "validations": [{"expression": "object.spec.securityContext.runAsUser == 1000650000", "message": "outside the allowed range"}],
         }),
     );
@@ -527,18 +527,18 @@ fn openshift() -> [Value; 4] {
 #[ignore = "extended: needs a node and Helm"]
 fn pods_use_ids_assigned_by_openshift() {
     let release = prepare("openshift", 30_449);
-    for object in openshift() {
+    for object in openshift_policies() {
         release.node.apply(&object);
     }
-    let rendered = DIRS.dir("openshift").join("rendered.yaml").display().to_string();
-    let apply = |more: &str| {
-        release.helm("template", &format!("--include-crds {more} >{rendered}"));
-        release.kubectl(&format!("apply --server-side --force-conflicts -f {rendered}"));
+    let manifest_file = DIRS.dir("openshift").join("rendered.yaml").display().to_string();
+    let apply = |extra_args: &str| {
+        release.helm("template", &format!("--include-crds {extra_args} >{manifest_file}"));
+        release.kubectl(&format!("apply --server-side --force-conflicts -f {manifest_file}"));
     };
-    let pod = r#"run wrong --image=none --dry-run=server --overrides='{"spec": {"securityContext": {"runAsUser": 1}}}'"#;
+    let run_pod = r#"run wrong --image=none --dry-run=server --overrides='{"spec": {"securityContext": {"runAsUser": 1}}}'"#;
     until("the policies take effect", || {
-        let refused = release.try_shell(&format!("kubectl --namespace openshift {pod}"));
-        combined_output(&refused)
+        let output = release.try_shell(&format!("kubectl --namespace openshift {run_pod}"));
+        combined_output(&output)
             .contains("outside the allowed range")
             .then_some(())
     });
@@ -549,8 +549,8 @@ fn pods_use_ids_assigned_by_openshift() {
     });
     apply("--api-versions=security.openshift.io/v1");
     release.kubectl("rollout status deployment/gatepass --timeout=60s");
-    let user = release.kubectl("get pods -o 'jsonpath={.items[0].spec.securityContext.runAsUser}'");
-    assert_eq!(user, "1000650000");
+    let uid = release.kubectl("get pods -o 'jsonpath={.items[0].spec.securityContext.runAsUser}'");
+    assert_eq!(uid, "1000650000");
 }
 
 #[test]
@@ -559,8 +559,8 @@ fn break_glass_manifest_binds_cluster_admin() {
     let cluster = DIRS.shared_cluster();
     let directory = root().join("deploy/break-glass").display().to_string();
     cluster.admin_ok(&["apply", "-k", &directory]);
-    let bound = cluster.admin_ok(&["get", "-k", &directory, "-o", "json"]);
-    let binding: Value = serde_json::from_str(&bound).expect("kubectl prints JSON");
+    let output = cluster.admin_ok(&["get", "-k", &directory, "-o", "json"]);
+    let binding: Value = serde_json::from_str(&output).expect("kubectl prints JSON");
     assert_eq!(binding["roleRef"]["name"], "cluster-admin");
     let group =
         json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "gatepass:break-glass"});

@@ -10,13 +10,13 @@ use e2e::system::test_dirs::TestDirs;
 static DIRS: TestDirs = TestDirs::new("packages");
 
 const SCRIPT: &str = r#"
-  here=linux-$(dpkg --print-architecture)
+  host_platform=linux-$(dpkg --print-architecture)
   # The plugin for this machine is the real one, without its debug information. The other files are placeholders.
   mkdir -p bin site/releases/download built/{linux-{amd64,arm64},darwin-{amd64,arm64},windows-amd64}
   for platform in $(ls built); do echo "for $platform" >built/$platform/kubectl-gatepass; done
   mv built/windows-amd64/kubectl-gatepass{,.exe}
   echo placeholder | tee built/linux-amd64/gatepass-issuer{,.cdx.json}
-  strip -o built/$here/kubectl-gatepass "$PLUGIN"
+  strip -o built/$host_platform/kubectl-gatepass "$PLUGIN"
   release=$PWD/site/releases/download/v$VERSION
   SOURCE_DATE_EPOCH=1700000000 "$ROOT/deploy/release/pack" built "$release"
 
@@ -33,30 +33,30 @@ const SCRIPT: &str = r#"
       kubectl krew install --no-update-index --manifest-url="$REPOSITORY/releases/download/v$VERSION/gatepass.yaml"
     cmp krew/$platform/bin/* built/$platform/kubectl-gatepass*
   done
-  [ "$(PATH=$PWD/krew/$here/bin:$PATH kubectl gatepass version)" = "kubectl-gatepass $VERSION" ]
+  [ "$(PATH=$PWD/krew/$host_platform/bin:$PATH kubectl gatepass version)" = "kubectl-gatepass $VERSION" ]
 
   # Install with dpkg into a separate root directory.
   mkdir -p debian/var/lib/dpkg/{info,updates}
   touch debian/var/lib/dpkg/status
-  dpkg --root=debian --force-not-root --install "$release/kubectl-gatepass-$here.deb"
+  dpkg --root=debian --force-not-root --install "$release/kubectl-gatepass-$host_platform.deb"
   [ "$(debian/usr/bin/kubectl-gatepass version)" = "kubectl-gatepass $VERSION" ]
 
   # Check shell completion with the Debian package, the archive, and the symlink that the manual describes for krew.
-  tab() { PATH=$PWD/$installed:$PATH kubectl __complete gatepass "$@" | cut -f 1 | xargs; }
+  completions() { PATH=$PWD/$bin_dir:$PATH kubectl __complete gatepass "$@" | cut -f 1 | xargs; }
   export KUBECONFIG=$PWD/kubeconfig
   for context in prod me@stage 'p$(id)'; do kubectl config set-context "$context"; done
   mkdir unpacked
-  tar -C unpacked -xzf "$release/kubectl-gatepass-$here.tar.gz"
-  ln -s kubectl-gatepass krew/$here/bin/kubectl_complete-gatepass
-  for installed in debian/usr/bin unpacked krew/$here/bin; do [ "$(tab log)" = 'login logout :0' ]; done
-  [ "$(tab break-glass cl)" = 'close :0' ]
-  [ "$(tab sudo --re)" = '--reason :0' ]
-  [ "$(tab status -o '')" = 'text json yaml :0' ]
-  [ "$(tab lend --context '')" = 'me@stage prod :0' ]
-  [ "$(tab revoke --context=p)" = 'prod :0' ]
-  [ "$(tab login --issuer-ca /)" = :0 ]
-  [ "$(tab login '')" = :0 ]
-  [ "$(tab ssh --profile -x --conf)" = '--confirm :0' ]
+  tar -C unpacked -xzf "$release/kubectl-gatepass-$host_platform.tar.gz"
+  ln -s kubectl-gatepass krew/$host_platform/bin/kubectl_complete-gatepass
+  for bin_dir in debian/usr/bin unpacked krew/$host_platform/bin; do [ "$(completions log)" = 'login logout :0' ]; done
+  [ "$(completions break-glass cl)" = 'close :0' ]
+  [ "$(completions sudo --re)" = '--reason :0' ]
+  [ "$(completions status -o '')" = 'text json yaml :0' ]
+  [ "$(completions lend --context '')" = 'me@stage prod :0' ]
+  [ "$(completions revoke --context=p)" = 'prod :0' ]
+  [ "$(completions login --issuer-ca /)" = :0 ]
+  [ "$(completions login '')" = :0 ]
+  [ "$(completions ssh --profile -x --conf)" = '--confirm :0' ]
   python3 -m zipfile -l "$release/kubectl-gatepass-windows-amd64.zip" | grep '^kubectl_complete-gatepass.exe '
 
   # Load the formula with a stub of Homebrew's Formula class, which prints each archive's checksum and name.
@@ -91,13 +91,13 @@ fn release_packages_install() {
     });
 
     let kubectl = control_plane("kubectl");
-    let kubectl = kubectl.parent().expect("a directory").display();
-    let path = format!("{}/bin:{kubectl}:/usr/sbin:/usr/bin:/sbin:/bin", dir.display());
+    let kubectl_dir = kubectl.parent().expect("a directory").display();
+    let path = format!("{}/bin:{kubectl_dir}:/usr/sbin:/usr/bin:/sbin:/bin", dir.display());
     let mut bash = Command::new("bash");
     bash.args(["-euxo", "pipefail", "-c", SCRIPT]).current_dir(&dir);
     bash.env("PATH", path).env("REPOSITORY", address);
     bash.env("ROOT", root()).env("VERSION", env!("CARGO_PKG_VERSION"));
     bash.env("PLUGIN", binary("kubectl-gatepass")).env("KREW", krew());
-    let out = bash.output().expect("bash runs");
-    assert!(out.status.success(), "{}", combined_output(&out));
+    let output = bash.output().expect("bash runs");
+    assert!(output.status.success(), "{}", combined_output(&output));
 }

@@ -17,7 +17,7 @@ use e2e::system::test_dirs::TestDirs;
 // The playground itself uses the directory name `playground`.
 static DIRS: TestDirs = TestDirs::new("playground_test");
 
-const PROGRAMS: [&str; 4] = ["etcd", "kube-apiserver", "node", "gatepass-issuer"];
+const SERVERS: [&str; 4] = ["etcd", "kube-apiserver", "node", "gatepass-issuer"];
 
 /// A playground running in its own terminal.
 struct Playground {
@@ -42,10 +42,10 @@ impl Playground {
             .spawn()
             .expect("script runs");
         let stdout = BufReader::new(script.stdout.take().expect("a pipe"));
-        let (send, lines) = channel();
+        let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in stdout.lines().map_while(Result::ok) {
-                if send.send(line.trim_end().to_owned()).is_err() {
+                if sender.send(line.trim_end().to_owned()).is_err() {
                     break;
                 }
             }
@@ -57,12 +57,12 @@ impl Playground {
         }
     }
 
-    /// Reads output until a line starts with `beginning`.
-    fn read_until(&mut self, beginning: &str) {
+    /// Reads output until a line starts with `prefix`.
+    fn read_until(&mut self, prefix: &str) {
         loop {
             let line = self.lines.recv_timeout(Duration::from_secs(120));
-            let line = line.unwrap_or_else(|_| panic!("no `{beginning}` in {:#?}", self.transcript));
-            let found = line.starts_with(beginning);
+            let line = line.unwrap_or_else(|_| panic!("no `{prefix}` in {:#?}", self.transcript));
+            let found = line.starts_with(prefix);
             self.transcript.push(line);
             if found {
                 return;
@@ -73,8 +73,8 @@ impl Playground {
     /// The commands that the playground tells the user to run.
     fn commands(&self) -> Vec<String> {
         let ready = self.transcript.iter().position(|line| line.starts_with("Ready."));
-        let after = &self.transcript[ready.expect("the playground is ready")..];
-        after
+        let later_lines = &self.transcript[ready.expect("the playground is ready")..];
+        later_lines
             .iter()
             .filter_map(|line| line.strip_prefix("   $ "))
             .map(str::to_owned)
@@ -82,17 +82,17 @@ impl Playground {
     }
 
     /// The names of all descendant processes, by PID and start time.
-    fn programs(&self) -> BTreeMap<(u32, String), String> {
-        let mut found = BTreeMap::new();
+    fn descendants(&self) -> BTreeMap<(u32, String), String> {
+        let mut descendants = BTreeMap::new();
         let mut parents = vec![self.script.id()];
-        let all = processes();
+        let all_processes = processes();
         while let Some(parent) = parents.pop() {
-            for process in all.iter().filter(|process| process.parent == parent) {
-                parents.push(process.id);
-                found.insert((process.id, process.started.clone()), process.name.clone());
+            for process in all_processes.iter().filter(|process| process.parent_pid == parent) {
+                parents.push(process.pid);
+                descendants.insert((process.pid, process.start_time.clone()), process.name.clone());
             }
         }
-        found
+        descendants
     }
 }
 
@@ -105,9 +105,9 @@ impl Drop for Playground {
 }
 
 struct Process {
-    id: u32,
-    parent: u32,
-    started: String,
+    pid: u32,
+    parent_pid: u32,
+    start_time: String,
     name: String,
 }
 
@@ -115,15 +115,15 @@ fn processes() -> Vec<Process> {
     let entries = fs::read_dir("/proc").expect("Linux has /proc").flatten();
     entries
         .filter_map(|entry| {
-            let id = entry.file_name().to_str()?.parse().ok()?;
+            let pid = entry.file_name().to_str()?.parse().ok()?;
             let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
             // The name is in parentheses and may contain spaces.
             let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
             let fields: Vec<_> = fields.split_ascii_whitespace().collect();
             Some(Process {
-                id,
-                parent: fields.get(1)?.parse().ok()?,
-                started: (*fields.get(19)?).to_owned(),
+                pid,
+                parent_pid: fields.get(1)?.parse().ok()?,
+                start_time: (*fields.get(19)?).to_owned(),
                 name: name.to_owned(),
             })
         })
@@ -137,15 +137,15 @@ fn run_in_terminal(machine: &Machine, lines: &[String], display: Option<&str>) -
     if let Some(display) = display {
         command.env("DISPLAY", display);
     }
-    let accept = [("Trust this issuer", Input::Line("yes"))];
+    let responses = [("Trust this issuer", Input::Line("yes"))];
     Terminal::start(&command)
-        .answer_prompts(&accept)
+        .answer_prompts(&responses)
         .expect_ok()
         .output
 }
 
 /// Installs a fake Chromium that logs its arguments and submits the login form with these credentials. Returns the log's path.
-fn write_chromium(machine: &Machine, user: &str, password: &str, ca: &Path) -> PathBuf {
+fn install_fake_chromium(machine: &Machine, user: &str, password: &str, ca: &Path) -> PathBuf {
     let (path, log) = (machine.dir.join("bin/chromium"), machine.dir.join("chromium.log"));
     let script = format!(
         "#!/bin/sh\nprintf '%s\\n' \"$@\" >'{}'\nfor url; do :; done\nexec python3 '{}' --user {user} --password {password} --ca '{}' \"$url\"\n",
@@ -164,14 +164,14 @@ fn printed_commands_work_until_ctrl_c() {
     let machine = Machine::without_idp(&DIRS.dir("user"), None, None);
     let mut playground = Playground::start(&machine);
     playground.read_until("Ctrl-C here");
-    let all = playground.transcript.join("\n");
-    let accounts = all.split("knows user ").nth(1).expect("an account");
-    let words: Vec<_> = accounts.split([' ', ',', '.']).collect();
+    let transcript = playground.transcript.join("\n");
+    let account_text = transcript.split("knows user ").nth(1).expect("an account");
+    let words: Vec<_> = account_text.split([' ', ',', '.']).collect();
     let (user, password) = (words[0], words[3]);
 
     let commands = playground.commands();
     let ca = root().join("target/e2e/playground/world/idp/ca.crt");
-    let log = write_chromium(&machine, user, password, &ca);
+    let log = install_fake_chromium(&machine, user, password, &ca);
     let output = run_in_terminal(&machine, &commands, Some(":7"));
     let username = output.lines().find_map(|line| line.strip_prefix("Username "));
     assert_eq!(username.map(str::trim), Some(user), "{output}");
@@ -186,23 +186,23 @@ fn printed_commands_work_until_ctrl_c() {
     );
 
     // Repeat without a display, and replace the final logout with the administrator's revoke command.
-    let revoke = playground.transcript.iter().map(|line| line.trim());
-    let revoke = revoke
+    let revoke_command = playground.transcript.iter().map(|line| line.trim());
+    let revoke_command = revoke_command
         .filter(|line| line.starts_with("KUBECONFIG="))
         .map(str::to_owned);
     let commands: Vec<_> = commands[..commands.len() - 1]
         .iter()
         .cloned()
-        .chain(revoke)
+        .chain(revoke_command)
         .collect();
     let output = run_in_terminal(&machine, &commands, None);
     assert!(output.contains("The revocation is in effect."), "{output}");
 
-    let programs = playground.programs();
-    for name in PROGRAMS {
+    let descendants = playground.descendants();
+    for name in SERVERS {
         assert!(
-            programs.values().any(|program| program.starts_with(name)),
-            "{name} is not running: {programs:?}"
+            descendants.values().any(|program| program.starts_with(name)),
+            "{name} is not running: {descendants:?}"
         );
     }
     let terminal = playground.script.stdin.as_mut().expect("a pipe");
@@ -212,17 +212,17 @@ fn printed_commands_work_until_ctrl_c() {
     });
     playground.read_until("Nothing is left running.");
     assert!(status.success(), "{status}: {:#?}", playground.transcript);
-    let left = || -> Vec<_> {
+    let survivors = || -> Vec<_> {
         processes()
             .into_iter()
-            .filter_map(|process| programs.get(&(process.id, process.started)))
+            .filter_map(|process| descendants.get(&(process.pid, process.start_time)))
             .collect()
     };
-    let parts: Vec<_> = left()
+    let running_servers: Vec<_> = survivors()
         .into_iter()
-        .filter(|name| PROGRAMS.iter().any(|part| name.starts_with(part)))
+        .filter(|name| SERVERS.iter().any(|server| name.starts_with(server)))
         .collect();
-    assert!(parts.is_empty(), "still running: {parts:?}");
+    assert!(running_servers.is_empty(), "still running: {running_servers:?}");
     // The shells that supervise the processes may take a moment longer to exit.
-    until("all processes have exited", || left().is_empty().then_some(()));
+    until("all processes have exited", || survivors().is_empty().then_some(()));
 }

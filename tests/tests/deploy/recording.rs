@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::values::{Rendered, expect_rejected};
 
-fn values(mut recording: Value) -> Value {
+fn chart_values(mut recording: Value) -> Value {
     recording["recipients"] = json!(["age1example"]);
     json!({"recording": recording})
 }
@@ -20,7 +20,7 @@ fn recording_values_reach_the_issuer() {
         example["recording"]
     );
 
-    let bucket = Rendered::new(&values(
+    let bucket = Rendered::new(&chart_values(
         json!({"storage": "gs://shells", "credentialsSecret": "key"}),
     ));
     assert_eq!(
@@ -29,41 +29,41 @@ fn recording_values_reach_the_issuer() {
     );
     assert_eq!(
         bucket.config()["recording"],
-        values(json!({"storage": "gs://shells"}))["recording"]
+        chart_values(json!({"storage": "gs://shells"}))["recording"]
     );
 
-    let volume = Rendered::new(&values(json!({"existingClaim": "shells"})));
-    let last = |list: &Value| {
+    let volume = Rendered::new(&chart_values(json!({"existingClaim": "shells"})));
+    let last_item = |list: &Value| {
         list.as_array()
             .and_then(|list| list.last())
             .expect("a list")
             .clone()
     };
     assert_eq!(
-        last(&volume.pod()["volumes"])["persistentVolumeClaim"]["claimName"],
+        last_item(&volume.pod()["volumes"])["persistentVolumeClaim"]["claimName"],
         "shells"
     );
     assert_eq!(
         volume.pod()["securityContext"]["fsGroupChangePolicy"],
         "OnRootMismatch"
     );
-    let mount = last(&volume.pod()["containers"][0]["volumeMounts"]);
+    let mount = last_item(&volume.pod()["containers"][0]["volumeMounts"]);
     assert_eq!(mount["mountPath"], volume.config()["recording"]["storage"]);
 
-    for (host, is_direct) in [
+    for (host, bypasses_proxy) in [
         ("minio", true),
         ("minio.storage.svc", true),
         ("s3.example.com", false),
     ] {
-        let mut values = values(json!({"storage": format!("s3://shells?endpoint=https://{host}:9000")}));
+        let mut values = chart_values(json!({"storage": format!("s3://shells?endpoint=https://{host}:9000")}));
         values["idp"] = json!({"proxy": "http://proxy.example.com:3128"});
         let env = Rendered::new(&values).pod()["containers"][0]["env"].to_string();
-        assert_eq!(env.contains(host), is_direct, "{env}");
+        assert_eq!(env.contains(host), bypasses_proxy, "{env}");
     }
 
-    expect_rejected(&values(json!({})), "either storage or existingClaim");
-    let private_key = json!({"recording": {"storage": "gs://shells", "recipients": ["AGE-SECRET-KEY-1"]}});
-    expect_rejected(&private_key, "recording.recipients");
+    expect_rejected(&chart_values(json!({})), "either storage or existingClaim");
+    let values_with_private_key = json!({"recording": {"storage": "gs://shells", "recipients": ["AGE-SECRET-KEY-1"]}});
+    expect_rejected(&values_with_private_key, "recording.recipients");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn network_policy_allows_only_the_storage_in_use() {
         ),
         (json!({"existingClaim": "shells"}), [false; 4]),
     ] {
-        let egress = Rendered::new(&values(recording)).get("NetworkPolicy")["spec"]["egress"].to_string();
+        let egress = Rendered::new(&chart_values(recording)).get("NetworkPolicy")["spec"]["egress"].to_string();
         assert_eq!(rules.map(|rule| egress.contains(rule)), expected, "{egress}");
     }
 }

@@ -16,11 +16,11 @@ use super::values::Rendered;
 
 static DIRS: TestDirs = TestDirs::new("release");
 
-const PREVIOUS: &str = "850432c";
-const CHECK: &str = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
+const PREVIOUS_RELEASE: &str = "850432c";
+const CHECK_COMMAND: &str = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
 /// Extracts the chart of a commit into `dir`, and returns its path.
-fn chart_at(commit: &str, dir: &Path) -> PathBuf {
+fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
     let script = r#"git -c safe.directory="$PWD" archive "$0" deploy/chart | tar -xC "$1""#;
     let mut extract = Command::new("bash");
     extract.args(["-o", "pipefail", "-c", script, commit]).arg(dir);
@@ -33,22 +33,22 @@ fn chart_at(commit: &str, dir: &Path) -> PathBuf {
 #[ignore = "extended: needs Helm and git history"]
 fn earlier_values_render_the_same_release() {
     let current = Rendered::new(&json!({}));
-    for commit in ["2d50dcc", PREVIOUS] {
-        let chart = chart_at(commit, &DIRS.dir(commit));
-        let before = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
+    for commit in ["2d50dcc", PREVIOUS_RELEASE] {
+        let chart = extract_chart(commit, &DIRS.dir(commit));
+        let earlier = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
         let selector = |rendered: &Rendered| rendered.get("Deployment")["spec"]["selector"].clone();
-        assert_eq!(selector(&before), selector(&current), "{commit}");
+        assert_eq!(selector(&earlier), selector(&current), "{commit}");
 
         // `--reuse-values` replaces the new chart's values.yaml with the old one.
         let values = fs::read(chart.join("values.yaml")).expect("the chart has values.yaml");
         fs::remove_dir_all(&chart).expect("the test directory is writable");
         let mut copy = Command::new("cp");
-        let copied = copy
+        let status = copy
             .arg("-rT")
             .arg(root().join("deploy/chart"))
             .arg(&chart)
             .status();
-        assert!(copied.expect("cp runs").success());
+        assert!(status.expect("cp runs").success());
         fs::write(chart.join("values.yaml"), values).expect("the test directory is writable");
         let reused = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
         assert_eq!(reused, current, "{commit}");
@@ -59,8 +59,8 @@ fn earlier_values_render_the_same_release() {
 #[ignore = "extended: needs a node, Helm and git history"]
 fn upgrade_from_previous_chart_has_no_downtime() {
     let release = prepare("upgrade", 30_470);
-    let old_chart = chart_at(PREVIOUS, &DIRS.dir("upgrade")).display().to_string();
-    let (old_image, old_issuer) = ("gatepass-issuer:previous", released(PREVIOUS, "gatepass-issuer"));
+    let old_chart = extract_chart(PREVIOUS_RELEASE, &DIRS.dir("upgrade")).display().to_string();
+    let (old_image, old_issuer) = ("gatepass-issuer:previous", released(PREVIOUS_RELEASE, "gatepass-issuer"));
     release
         .node
         .load_issuer_as(old_image, &old_issuer, &release.idp.ca_file);
@@ -73,17 +73,17 @@ fn upgrade_from_previous_chart_has_no_downtime() {
     release.kubectl("create clusterrolebinding upgrade-users --clusterrole=view --user=uma");
     release.idp.user("uma", &json!({"groups": []}));
     // The previous release introduces the setup command with different wording.
-    let check = release.kubectl(CHECK);
-    let setup = &check[check
+    let check_output = release.kubectl(CHECK_COMMAND);
+    let setup_command = &check_output[check_output
         .find("kubectl gatepass setup")
         .expect("`check` prints the setup command")..];
-    let uma = set_up_user(&release, "uma", &format!("Each user runs this once:\n  {setup}"));
+    let uma = set_up_user(&release, "uma", &format!("Each user runs this once:\n  {setup_command}"));
     until("the binding takes effect", || {
         uma.kubectl(&["get", "pods"]).ok.then_some(())
     });
     let keys = release.keys();
 
-    let users = GoClient::start(&uma, &["10"]);
+    let clients = GoClient::start(&uma, &["10"]);
     // The first upgrade changes only the chart, and the second one only the image.
     for (flags, image) in [("--reuse-values", old_image), (&old_values, ISSUER_IMAGE)] {
         release.shell(&format!(
@@ -95,13 +95,13 @@ fn upgrade_from_previous_chart_has_no_downtime() {
             assert_eq!(pods["items"][replica]["spec"]["containers"][0]["image"], image);
         }
     }
-    users.expect_no_failure();
+    clients.expect_no_failure();
     assert_eq!(release.keys(), keys);
     assert_eq!(uma.opened_urls().len(), 1, "one login is enough");
 }
 
 /// Publishes the issuer of this build and a placeholder for the other architecture, then copies the image index out of the registry.
-const PUBLISH: &str = r#"
+const PUBLISH_SCRIPT: &str = r#"
   mkdir -p built/linux-{amd64,arm64}
   echo placeholder | tee built/linux-{amd64,arm64}/gatepass-issuer >/dev/null
   strip -o built/linux-$(dpkg --print-architecture)/gatepass-issuer "$ISSUER"
@@ -146,7 +146,7 @@ fn published_chart_installs_its_image() {
         assert!(output.status.success(), "{}", combined_output(&output));
         combined_output(&output)
     };
-    run(PUBLISH);
+    run(PUBLISH_SCRIPT);
     let read = |name: &str| fs::read_to_string(dir.join(name)).expect("the script wrote the file");
     let index: Value = serde_json::from_str(&read("index.json")).expect("JSON");
     for (position, architecture) in ["amd64", "arm64"].into_iter().enumerate() {
@@ -156,7 +156,7 @@ fn published_chart_installs_its_image() {
         );
     }
     let outputs = read("outputs");
-    let output = |key: &str| {
+    let output_value = |key: &str| {
         outputs
             .lines()
             .find_map(|line| line.strip_prefix(key))
@@ -178,27 +178,27 @@ fn published_chart_installs_its_image() {
         .unzip();
     let values = json!({"replicas": 1, "extraVolumes": volumes, "extraVolumeMounts": mounts});
     fs::write(dir.join("values.yaml"), values.to_string()).expect("the test directory is writable");
-    let chart = format!("oci://{} --version {version} --plain-http", output("chart="));
+    let chart = format!("oci://{} --version {version} --plain-http", output_value("chart="));
     let values = release.values().replace(&format!("image={ISSUER_IMAGE},"), "");
     let notes = run(&format!(
         "helm install gatepass {chart} --namespace published --wait --values values.yaml {values}"
     ));
-    assert!(notes.contains(output("chart-digest=")), "{notes}");
+    assert!(notes.contains(output_value("chart-digest=")), "{notes}");
 
-    let running = release.get("pods")["items"][0]["status"]["containerStatuses"][0]["imageID"].take();
+    let image_id = release.get("pods")["items"][0]["status"]["containerStatuses"][0]["imageID"].take();
     assert_eq!(
-        running,
-        format!("{}@{}", output("image="), output("image-digest="))
+        image_id,
+        format!("{}@{}", output_value("image="), output_value("image-digest="))
     );
     release.idp.user("paula", &json!({"groups": []}));
-    let paula = set_up_user(&release, "paula", &release.kubectl(CHECK));
+    let paula = set_up_user(&release, "paula", &release.kubectl(CHECK_COMMAND));
     assert_eq!(paula.whoami()["username"], "paula");
 
-    let mirrored = run(&format!(
+    let rendered = run(&format!(
         "helm template {chart} {values} --set image.repository=mirror.example.com/issuer"
     ));
     assert!(
-        mirrored.contains(&format!("image: \"mirror.example.com/issuer:{version}\"")),
-        "{mirrored}"
+        rendered.contains(&format!("image: \"mirror.example.com/issuer:{version}\"")),
+        "{rendered}"
     );
 }

@@ -20,7 +20,7 @@ fn make_kit(world: &World, args: &[&str]) -> Quorum {
 }
 
 /// Creates a kit whose server URL is the API server instead of the gateway, like the kits of earlier releases.
-fn make_api_server_kit(world: &World, more: &[&str]) -> Quorum {
+fn make_api_server_kit(world: &World, extra_args: &[&str]) -> Quorum {
     let ca = path_arg(&world.cluster.ca_file());
     let args = [
         "--cluster",
@@ -30,14 +30,14 @@ fn make_api_server_kit(world: &World, more: &[&str]) -> Quorum {
         "--server-ca",
         &ca,
     ];
-    make_kit(world, &[&args, more].concat())
+    make_kit(world, &[&args, extra_args].concat())
 }
 
-fn doctor(participant: &Participant, check: &str) -> Value {
-    let lines = participant.machine.gatepass(&["doctor", "-o", "json"]).json();
-    let mut lines = lines.as_array().expect("a list").iter();
-    lines
-        .rfind(|line| line["check"] == check)
+fn doctor_check(participant: &Participant, check_name: &str) -> Value {
+    let results = participant.machine.gatepass(&["doctor", "-o", "json"]).json();
+    let mut results = results.as_array().expect("a list").iter();
+    results
+        .rfind(|result| result["check"] == check_name)
         .expect("`doctor` reports the check")
         .clone()
 }
@@ -54,14 +54,14 @@ fn new_kit_works_once_gateway_lists_it() {
     quorum
         .run_ceremony(&["drill"])
         .expect_refused(&[&refusal, "to `breakGlass`"]);
-    assert_eq!(doctor(alice, "break-glass")["state"], "failed");
+    assert_eq!(doctor_check(alice, "break-glass")["state"], "failed");
 
     world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
-    let drill = quorum.run_ceremony(&["drill"]).expect_ok().stderr;
-    assert!(!drill.contains("WARNING"), "{drill}");
-    assert_eq!(doctor(alice, "break-glass")["state"], "ok");
-    let checked = alice.machine.gatepass(&["doctor"]).stdout;
-    assert!(checked.contains("authenticates you as alice"), "{checked}");
+    let stderr = quorum.run_ceremony(&["drill"]).expect_ok().stderr;
+    assert!(!stderr.contains("WARNING"), "{stderr}");
+    assert_eq!(doctor_check(alice, "break-glass")["state"], "ok");
+    let report = alice.machine.gatepass(&["doctor"]).stdout;
+    assert!(report.contains("authenticates you as alice"), "{report}");
 
     quorum.run_ceremony(&OPEN).expect_ok();
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
@@ -93,15 +93,15 @@ fn api_server_kit_works_at_gateway_once_listed() {
     ]);
     quorum.trusted_by(&world.cluster);
     quorum.run_ceremony(&OPEN).expect_ok();
-    let unlisted = alice
+    let whoami = alice
         .machine
         .kubectl(&["auth", "whoami", "-o", "json"])
         .expect_ok();
-    assert_eq!(unlisted.json()["status"]["userInfo"]["username"], "alice");
+    assert_eq!(whoami.json()["status"]["userInfo"]["username"], "alice");
     assert!(
-        unlisted.stderr.contains("is open but is not being used"),
+        whoami.stderr.contains("is open but is not being used"),
         "{}",
-        unlisted.stderr
+        whoami.stderr
     );
 
     world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
@@ -118,8 +118,8 @@ fn kit_without_issuer_works_at_gateway_once_listed() {
     world
         .issuer
         .trust_kits(&json!([{"kit": quorum.file, "issuer": world.issuer.url}]));
-    let opened = quorum.run_ceremony(&OPEN).expect_ok().stderr;
-    assert!(!opened.contains("WARNING"), "{opened}");
+    let stderr = quorum.run_ceremony(&OPEN).expect_ok().stderr;
+    assert!(!stderr.contains("WARNING"), "{stderr}");
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
     world.issuer.trust_kits(&json!([]));
     assert_eq!(alice.machine.whoami()["username"], "alice");
@@ -140,17 +140,17 @@ fn kit_for_public_gateway_uses_system_cas() {
         &[],
     );
     world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
-    let drill = |system_cas| {
+    let run_drill = |system_cas| {
         let mut command = quorum.participant("alice").command(&["drill"]);
         command
             .args(quorum.shares(&["alice", "bob"]))
             .env("SSL_CERT_FILE", system_cas);
-        let mut drill = PipedProcess::start("alice", command);
-        drill.wait_for("[yes/no]");
-        drill.send("yes");
-        drill.finish()
+        let mut process = PipedProcess::start("alice", command);
+        process.wait_for("[yes/no]");
+        process.send("yes");
+        process.finish()
     };
-    let trusted = drill(world.issuer.serving_ca_file()).expect_ok().stderr;
-    assert!(trusted.contains("accepts the kit's certificates"), "{trusted}");
-    drill(world.cluster.ca_file()).expect_refused(&["was not issued by the"]);
+    let stderr = run_drill(world.issuer.serving_ca_file()).expect_ok().stderr;
+    assert!(stderr.contains("accepts the kit's certificates"), "{stderr}");
+    run_drill(world.cluster.ca_file()).expect_refused(&["was not issued by the"]);
 }
