@@ -43,8 +43,8 @@ This adds a context, a cluster and the following user to the kubeconfig:
 
 /// Parses the command line. Exits if it is invalid or requests help.
 pub fn parse(args: &[OsString]) -> Command {
-    let fast = parse_get_credential(args.get(1..).unwrap_or_default());
-    fast.map_or_else(|| Cli::parse_from(args).command, Command::GetCredential)
+    let get_credential_args = parse_get_credential(args.get(1..).unwrap_or_default());
+    get_credential_args.map_or_else(|| Cli::parse_from(args).command, Command::GetCredential)
 }
 
 /// Parses `get-credential`, which kubectl runs each time, without the cost of building the other commands. `arguments` excludes the
@@ -53,8 +53,8 @@ pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs>
     if arguments.first()? != "get-credential" {
         return None;
     }
-    let options = GetCredentialArgs::augment_args(clap::Command::new("get-credential"));
-    GetCredentialArgs::from_arg_matches(&options.try_get_matches_from(arguments).ok()?).ok()
+    let command = GetCredentialArgs::augment_args(clap::Command::new("get-credential"));
+    GetCredentialArgs::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()
 }
 
 /// The commands.
@@ -363,12 +363,12 @@ mod tests {
             &["-v", "--", "host"],
         ] {
             let args = ["kubectl-gatepass", "ssh", "--ask", "--issuer=https://i"];
-            let read = Cli::parse_from(args.iter().chain(ssh_args)).command;
-            let Command::Ssh(read) = read else {
-                panic!("{read:?}")
+            let parsed = Cli::parse_from(args.iter().chain(ssh_args)).command;
+            let Command::Ssh(parsed) = parsed else {
+                panic!("{parsed:?}")
             };
-            assert!(read.ask && !read.confirm && read.issuer == ["https://i"]);
-            assert_eq!(read.arguments, ssh_args);
+            assert!(parsed.ask && !parsed.confirm && parsed.issuer == ["https://i"]);
+            assert_eq!(parsed.arguments, ssh_args);
         }
     }
 
@@ -385,16 +385,16 @@ mod tests {
             "--gateway",
             "--credential=certificate",
         ];
-        let read = Command::GetCredential(parse_get_credential(&args.map(OsString::from)[1..]).unwrap());
+        let parsed = Command::GetCredential(parse_get_credential(&args.map(OsString::from)[1..]).unwrap());
         assert_eq!(
-            format!("{read:?}"),
+            format!("{parsed:?}"),
             format!("{:?}", Cli::parse_from(args).command)
         );
-        for other in ["--help", "-h", "extra"] {
-            let args = ["kubectl-gatepass", "get-credential", other];
+        for extra_arg in ["--help", "-h", "extra"] {
+            let args = ["kubectl-gatepass", "get-credential", extra_arg];
             assert!(
                 parse_get_credential(&args.map(OsString::from)[1..]).is_none(),
-                "{other}"
+                "{extra_arg}"
             );
         }
     }

@@ -62,7 +62,7 @@ const MIN_REMAINING_SECONDS: i64 = 10;
 /// A local time more than this many seconds before the session was opened means that the clock was set back.
 const CLOCK_SET_BACK_SECONDS: i64 = 60;
 
-/// Maximum session lifetime. A larger clock offset means that the local clock was wrong and may have been corrected since.
+/// Maximum session lifetime. A clock offset above this value means that the local clock was wrong and may have been corrected since.
 const MAX_LIFETIME_SECONDS: i64 = 3600;
 
 /// Maximum number of seconds that kubectl caches the credential, so that long-running clients notice a closed session.
@@ -120,17 +120,17 @@ impl EmergencySession {
     /// the offset exceeds the maximum lifetime, or if the clock shows a time before the session was opened.
     pub fn state(&self, now: OffsetDateTime) -> State {
         let now = now.unix_timestamp();
-        let set_back = now < self.opened.saturating_sub(CLOCK_SET_BACK_SECONDS);
-        let left = self.not_after.saturating_sub(self.offset).saturating_sub(now);
-        if !set_back && left >= MIN_REMAINING_SECONDS {
-            return State::Open(Duration::seconds(left));
+        let is_set_back = now < self.opened.saturating_sub(CLOCK_SET_BACK_SECONDS);
+        let remaining = self.not_after.saturating_sub(self.offset).saturating_sub(now);
+        if !is_set_back && remaining >= MIN_REMAINING_SECONDS {
+            return State::Open(Duration::seconds(remaining));
         }
-        let left_without_offset = self.not_after.saturating_sub(now);
-        let may_be_adjusted = set_back || self.offset.saturating_abs() > MAX_LIFETIME_SECONDS;
-        if may_be_adjusted && now >= self.not_before && left_without_offset >= MIN_REMAINING_SECONDS {
-            return State::Open(Duration::seconds(left_without_offset));
+        let remaining_without_offset = self.not_after.saturating_sub(now);
+        let may_be_adjusted = is_set_back || self.offset.saturating_abs() > MAX_LIFETIME_SECONDS;
+        if may_be_adjusted && now >= self.not_before && remaining_without_offset >= MIN_REMAINING_SECONDS {
+            return State::Open(Duration::seconds(remaining_without_offset));
         }
-        if set_back {
+        if is_set_back {
             State::ClockSetBack
         } else {
             State::Expired
@@ -139,11 +139,11 @@ impl EmergencySession {
 
     /// The local time at which kubectl must request the credential again: after `now`, and before the certificate expires.
     pub fn expires(&self, now: OffsetDateTime) -> OffsetDateTime {
-        let left = match self.state(now) {
-            State::Open(left) => left.whole_seconds().saturating_sub(MIN_REMAINING_SECONDS / 2),
+        let cache_seconds = match self.state(now) {
+            State::Open(remaining) => remaining.whole_seconds().saturating_sub(MIN_REMAINING_SECONDS / 2),
             State::Expired | State::ClockSetBack => 0,
         };
-        now.saturating_add(Duration::seconds(left.min(MAX_CACHE_SECONDS)))
+        now.saturating_add(Duration::seconds(cache_seconds.min(MAX_CACHE_SECONDS)))
     }
 
     /// Whether this kit's quorum signed the certificate.
@@ -151,7 +151,7 @@ impl EmergencySession {
         self.kit_hash == kit.hash()
     }
 
-    /// Whether the session is for this issuer's cluster. A kit for a gateway names the issuer as its server.
+    /// Whether the session is for this issuer's cluster. In a kit for a gateway, the server URL is the issuer's URL.
     pub fn is_for_issuer(&self, issuer: &str) -> bool {
         same_url(self.issuer.as_ref().unwrap_or(&self.server), issuer)
     }
@@ -170,7 +170,7 @@ impl EmergencySession {
     /// Whether the session is for an API server with this CA bundle (PEM). One common certificate is enough, because the old and the new CA
     /// overlap during a rotation.
     pub fn is_for_server_ca(&self, ca: &str) -> bool {
-        !digests(&self.server_ca).is_disjoint(&digests(ca))
+        !certificate_digests(&self.server_ca).is_disjoint(&certificate_digests(ca))
     }
 
     /// The notice that is shown each time kubectl requests the session's credential.
@@ -198,7 +198,7 @@ impl EmergencySession {
 }
 
 /// Hashes each certificate in a PEM bundle, so that comparisons ignore formatting.
-fn digests(pem: &str) -> BTreeSet<String> {
+fn certificate_digests(pem: &str) -> BTreeSet<String> {
     let blocks = pem::parse_many(pem).unwrap_or_default();
     let certificates = blocks.iter().filter(|block| block.tag() == "CERTIFICATE");
     certificates

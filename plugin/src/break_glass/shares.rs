@@ -15,23 +15,23 @@ use super::{
 };
 
 /// The number of decryption attempts per holder. Retries are allowed so that one typo does not abort the ceremony for everyone.
-const ATTEMPTS: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Decrypts a share file, and also returns the paths that worked. Prompts the holder for a missing key or passphrase.
 pub fn decrypt(
     files: &ShareFiles,
     terminal: &Arc<CeremonyTerminal>,
 ) -> Result<(Share, ShareFiles), BreakGlassError> {
-    let file = read_text(&files.share)?;
+    let ciphertext = read_text(&files.share)?;
     let mut files = files.clone();
     let mut attempts = 0;
     loop {
-        let error = match decrypt_with_any_key(&files, &file, terminal) {
+        let error = match decrypt_with_any_key(&files, &ciphertext, terminal) {
             Ok(share) => return Ok((share, files)),
             Err(error) => error,
         };
         attempts += 1;
-        let wants_key = match &error {
+        let needs_key = match &error {
             BreakGlassError::Share {
                 source: ShareError::WrongPassphrase,
                 ..
@@ -44,19 +44,19 @@ pub fn decrypt(
             | BreakGlassError::File { .. } => true,
             _ => return Err(error),
         };
-        if attempts == ATTEMPTS {
+        if attempts == MAX_ATTEMPTS {
             return Err(error);
         }
         // If no key has been given yet, skip the error and only prompt for a key.
-        if !wants_key || !files.identities.is_empty() {
+        if !needs_key || !files.identities.is_empty() {
             terminal.say(&format!("  {error}"));
         }
-        if wants_key {
+        if needs_key {
             let question = format!(
                 "Path to the age or OpenSSH private key that decrypts {}:",
                 files.share.display()
             );
-            let Some(path) = terminal.ask_path(&question)? else {
+            let Some(path) = terminal.prompt_path(&question)? else {
                 return Err(error);
             };
             files.identities = vec![path];
@@ -67,12 +67,12 @@ pub fn decrypt(
 /// Tries each key in turn, so that one user's failing key does not block another user's share.
 fn decrypt_with_any_key(
     files: &ShareFiles,
-    file: &str,
+    ciphertext: &str,
     terminal: &Arc<CeremonyTerminal>,
 ) -> Result<Share, BreakGlassError> {
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
-    let open = |keys: &[_]| {
-        Share::decrypt(file, keys, prompter.as_ref()).map_err(|source| BreakGlassError::Share {
+    let decrypt_with = |keys: &[_]| {
+        Share::decrypt(ciphertext, keys, prompter.as_ref()).map_err(|source| BreakGlassError::Share {
             path: files.share.clone(),
             source,
         })
@@ -90,14 +90,14 @@ fn decrypt_with_any_key(
     keys.sort_by_key(|(_, key)| String::from_utf8_lossy(key).contains("AGE-PLUGIN-"));
     for (path, key) in keys {
         let keys = encryption::read_identities(&path.display().to_string(), &key, &prompter);
-        match keys.map_err(BreakGlassError::from).and_then(|keys| open(&keys)) {
+        match keys.map_err(BreakGlassError::from).and_then(|keys| decrypt_with(&keys)) {
             Ok(share) => return Ok(share),
             Err(error) => last_error = Some(error),
         }
     }
     match last_error {
         Some(error) => Err(error),
-        None => open(&[]),
+        None => decrypt_with(&[]),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::text::duration;
 #[derive(Clone, Debug, Subcommand)]
 pub enum BreakGlassCommand {
     /// Create an emergency CA: its key is split into one share file per holder, and a public kit file describes it
-    #[command(after_long_help = INIT)]
+    #[command(after_long_help = INIT_HELP)]
     Init(Box<InitArgs>),
     /// Start an emergency session with a certificate that a quorum of holders signs, valid for up to an hour
     ///
@@ -55,7 +55,7 @@ impl BreakGlassCommand {
     }
 }
 
-const INIT: &str = "\
+const INIT_HELP: &str = "\
 Each holder sends you a public key, which is used to encrypt their share file:
   age1…                      the public key that age-keygen prints
   'ssh-ed25519 AAAA…'        an SSH public key (Ed25519 or RSA), or the path of its .pub file

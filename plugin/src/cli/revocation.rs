@@ -7,7 +7,7 @@ use time::Duration;
 
 use crate::text::{duration, selector::Selector};
 
-const TARGETS: [&str; 7] = [
+const TARGET_ARGS: [&str; 7] = [
     "user",
     "subject",
     "uid",
@@ -20,8 +20,8 @@ const TARGETS: [&str; 7] = [
 /// Arguments of `revoke`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    group = ArgGroup::new("target").args(TARGETS).required(true).multiple(false),
-    after_long_help = REVOKE
+    group = ArgGroup::new("target").args(TARGET_ARGS).required(true).multiple(false),
+    after_long_help = REVOKE_HELP
 )]
 pub struct RevokeArgs {
     /// The target to revoke.
@@ -52,7 +52,7 @@ pub struct RevokeArgs {
     pub connection: ConnectionArgs,
 }
 
-const REVOKE: &str = "\
+const REVOKE_HELP: &str = "\
 Choosing a target:
   --user NAME         a compromised account; add --block to also block new logins
   --session ID        one login on one machine; the ID is in the issuer's audit log
@@ -74,7 +74,7 @@ To undo a revocation: kubectl gatepass unrevoke NAME";
 
 /// Arguments of `unrevoke`.
 #[derive(Clone, Debug, Args)]
-#[command(group = ArgGroup::new("target").args(TARGETS).arg("names").required(true).multiple(false))]
+#[command(group = ArgGroup::new("target").args(TARGET_ARGS).arg("names").required(true).multiple(false))]
 pub struct UnrevokeArgs {
     /// Names of the revocations to delete, as listed by `kubectl gatepass revocations`
     #[arg(value_name = "NAME")]

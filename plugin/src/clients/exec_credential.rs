@@ -173,13 +173,13 @@ impl ExecInfo {
         // The URL differs, but it may be a tunnel to the gateway, so compare the TLS server name and the CA. The name alone is not enough:
         // an API server may have the same host name as the issuer, but has its own CA.
         let without_proxy_ca = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
-        let is_issuers_ca = self.server_ca().as_deref().and_then(without_proxy_ca)
+        let matches_issuer_ca = self.server_ca().as_deref().and_then(without_proxy_ca)
             == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
-        let has_issuers_name = self.tls_server_name.as_deref().is_some_and(|name| {
+        let matches_issuer_host = self.tls_server_name.as_deref().is_some_and(|name| {
             let issuer = server_url(issuer.as_str());
             issuer.is_some_and(|url| url.host_str().is_some_and(|host| host.eq_ignore_ascii_case(name)))
         });
-        match (is_issuers_ca, has_issuers_name) {
+        match (matches_issuer_ca, matches_issuer_host) {
             (true, true) => ServerKind::Gateway,
             (true, false) => ServerKind::Unknown,
             (false, _) => ServerKind::Api,
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
     use crate::config::settings::IssuerUrl;
 
-    fn info(text: &str) -> ExecInfo {
+    fn parse_info(text: &str) -> ExecInfo {
         ExecInfo::parse(Some(text), false).unwrap()
     }
 
@@ -250,7 +250,7 @@ mod tests {
     fn parses_kubectl_request() {
         let text = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1beta1","spec":{"cluster":
             {"server":"https://h:6443","insecure-skip-tls-verify":true,"config":{"issuer":"https://i"}},"interactive":true}}"#;
-        let info = info(text);
+        let info = parse_info(text);
         assert_eq!(info.api_version, "client.authentication.k8s.io/v1beta1");
         assert!(info.interactive);
         assert_eq!(info.extension, Some(json!({"issuer": "https://i"})));
@@ -261,13 +261,13 @@ mod tests {
         let kube_rs = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":true}}"#;
         let python =
             r#"{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "spec": {}}"#;
-        assert!(info(&format!("{kube_rs}\n")).is_client_go);
-        assert!(!info(kube_rs).is_client_go);
-        assert!(!info(&format!("{python}\n")).is_client_go);
+        assert!(parse_info(&format!("{kube_rs}\n")).is_client_go);
+        assert!(!parse_info(kube_rs).is_client_go);
+        assert!(!parse_info(&format!("{python}\n")).is_client_go);
         assert!(!ExecInfo::parse(None, true).unwrap().is_client_go);
     }
 
-    fn status(credential: &ExecCredential) -> Value {
+    fn printed_status(credential: &ExecCredential) -> Value {
         let mut out = Vec::new();
         ExecInfo::parse(None, false)
             .unwrap()
@@ -277,32 +277,32 @@ mod tests {
     }
 
     #[test]
-    fn prints_a_bearer_token_alone() {
+    fn prints_bearer_token_without_certificate() {
         let credential = ExecCredential::bearer(&Token::new("T".into()), datetime!(2026-11-22 01:02:03 UTC));
         let expected = json!({"token": "T", "expirationTimestamp": "2026-11-22T01:02:03Z"});
-        assert_eq!(status(&credential), expected);
+        assert_eq!(printed_status(&credential), expected);
     }
 
     #[test]
     fn prints_the_key_as_sec1() {
         let key = rcgen::KeyPair::generate().unwrap();
-        let status = status(&ExecCredential {
+        let status = printed_status(&ExecCredential {
             certificate: "CERT".into(),
             key: Zeroizing::new(key.serialize_pem()),
             token: None,
             expires: OffsetDateTime::UNIX_EPOCH,
         });
-        let printed = status["clientKeyData"].as_str().unwrap();
-        assert!(printed.starts_with("-----BEGIN EC PRIVATE KEY-----\n"));
-        let parsed = rcgen::KeyPair::from_pem(printed).unwrap();
+        let key_pem = status["clientKeyData"].as_str().unwrap();
+        assert!(key_pem.starts_with("-----BEGIN EC PRIVATE KEY-----\n"));
+        let parsed = rcgen::KeyPair::from_pem(key_pem).unwrap();
         assert_eq!(parsed.public_key_raw(), key.public_key_raw());
     }
 
     #[test]
     fn treats_null_extension_as_absent() {
         let text = r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{"cluster":{"server":"s","config":null}}}"#;
-        assert_eq!(info(text).extension, None);
-        assert!(!info(text).interactive);
+        assert_eq!(parse_info(text).extension, None);
+        assert!(!parse_info(text).interactive);
     }
 
     #[test]
@@ -314,65 +314,65 @@ mod tests {
 
     #[test]
     fn detects_gateway_by_url_or_tls_identity() {
-        let pem = |key: &rcgen::KeyPair| {
+        let self_signed_pem = |key: &rcgen::KeyPair| {
             let params = rcgen::CertificateParams::default();
             params.self_signed(key).unwrap().pem()
         };
-        let [own, other, proxy] = [(); 3].map(|()| pem(&rcgen::KeyPair::generate().unwrap()));
+        let [issuer_pem, other_pem, proxy_pem] = [(); 3].map(|()| self_signed_pem(&rcgen::KeyPair::generate().unwrap()));
         let settings = Settings {
             issuer: Some(IssuerUrl::parse("https://gate.example.com").unwrap()),
-            issuer_ca: certificates_without(&own, None),
-            proxy_ca: Some(proxy.clone()),
+            issuer_ca: certificates_without(&issuer_pem, None),
+            proxy_ca: Some(proxy_pem.clone()),
             ..Settings::default()
         };
-        let with_proxy = BASE64.encode(format!("{own}{proxy}").as_bytes());
+        let bundle_with_proxy = BASE64.encode(format!("{issuer_pem}{proxy_pem}").as_bytes());
         // A PEM file may contain comments in any encoding.
-        let own = [
+        let issuer_pem = [
             b"\xef\xbb\xbf# Beh\xf6rde\r\n",
-            own.replace('\n', "\r\n").as_bytes(),
+            issuer_pem.replace('\n', "\r\n").as_bytes(),
         ]
         .concat();
-        let (own, other) = (BASE64.encode(&own), BASE64.encode(other.as_bytes()));
-        for (server, name, ca, expected) in [
+        let (issuer_pem, other_pem) = (BASE64.encode(&issuer_pem), BASE64.encode(other_pem.as_bytes()));
+        for (server, tls_server_name, ca, expected) in [
             ("https://gate.example.com:443/", None, None, ServerKind::Gateway),
             (
                 "https://127.0.0.1:8443",
                 Some("gate.example.com"),
-                Some(&own),
+                Some(&issuer_pem),
                 ServerKind::Gateway,
             ),
             (
                 "https://127.0.0.1:8443",
                 Some("gate.example.com"),
-                Some(&with_proxy),
+                Some(&bundle_with_proxy),
                 ServerKind::Gateway,
             ),
-            ("https://127.0.0.1:8443", None, Some(&own), ServerKind::Unknown),
+            ("https://127.0.0.1:8443", None, Some(&issuer_pem), ServerKind::Unknown),
             (
                 "https://127.0.0.1:6443",
                 Some("gate.example.com"),
-                Some(&other),
+                Some(&other_pem),
                 ServerKind::Api,
             ),
             (
                 "https://gate.example.com:6443",
                 None,
-                Some(&other),
+                Some(&other_pem),
                 ServerKind::Api,
             ),
         ] {
             let cluster =
-                json!({"server": server, "tls-server-name": name, "certificate-authority-data": ca});
+                json!({"server": server, "tls-server-name": tls_server_name, "certificate-authority-data": ca});
             let text = json!({"apiVersion": VERSIONS[0], "spec": {"cluster": cluster}}).to_string();
-            assert_eq!(info(&text).server_kind(&settings), expected, "{cluster}");
+            assert_eq!(parse_info(&text).server_kind(&settings), expected, "{cluster}");
         }
-        let without_cluster = info(r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{}}"#);
+        let without_cluster = parse_info(r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{}}"#);
         assert_eq!(without_cluster.server_kind(&settings), ServerKind::Unknown);
     }
 
     #[test]
     fn response_repeats_request_version() {
-        let info = info(r#"{"apiVersion":"client.authentication.k8s.io/v1beta1","spec":{}}"#);
+        let info = parse_info(r#"{"apiVersion":"client.authentication.k8s.io/v1beta1","spec":{}}"#);
         let mut out = Vec::new();
         let credential = ExecCredential {
             certificate: "CERT".into(),

@@ -19,7 +19,7 @@ use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::Instant;
 
 use crate::{
-    clients::ssh_agent::{AgentError, SshAgent, Turn},
+    clients::ssh_agent::{AgentError, SshAgent, SigningTurn},
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     http::{self, HttpError, Route, Trust},
     keys::{KeyError, PrivateKey, random, sha256_base64url},
@@ -111,23 +111,23 @@ impl IssuerError {
                 let Problem {
                     code, server_time, ..
                 } = &refusal.problem;
-                let next = hints::for_code(code).1;
+                let next_step = hints::for_code(code).1;
                 let now = OffsetDateTime::parse(server_time, &Rfc3339)
                     .map_or(i64::MAX, OffsetDateTime::unix_timestamp);
                 match self.login_after() {
-                    Some(after) if after >= now => {
+                    Some(login_after) if login_after >= now => {
                         format!(
                             "wait {} s, then log in again: kubectl gatepass login",
-                            after - now + 1
+                            login_after - now + 1
                         )
                     }
-                    Some(_) => format!("log in again: kubectl gatepass login. If that does not help, {next}"),
+                    Some(_) => format!("log in again: kubectl gatepass login. If that does not help, {next_step}"),
                     None if *code == Code::Revoked => {
                         format!(
-                            "{next}; logging in again will not help until the revocation is lifted or expires"
+                            "{next_step}; logging in again will not help until the revocation is lifted or expires"
                         )
                     }
-                    None => next.into(),
+                    None => next_step.into(),
                 }
             }
             Self::Agent(error) => error.hint().into(),
@@ -174,8 +174,8 @@ impl IssuerError {
 
     /// Whether refreshed tokens or a new login may succeed.
     pub fn needs_new_tokens(&self) -> bool {
-        let session = [Code::BindingMismatch, Code::LoginTokenInvalid, Code::SessionEnded];
-        self.needs_fresh_token() || self.code().is_some_and(|code| session.contains(code))
+        let session_codes = [Code::BindingMismatch, Code::LoginTokenInvalid, Code::SessionEnded];
+        self.needs_fresh_token() || self.code().is_some_and(|code| session_codes.contains(code))
     }
 
     /// The issuer's clock minus the local clock, according to its error response.
@@ -216,18 +216,18 @@ pub struct IssuerRequest<'a, Body = CertificateRequest> {
 }
 
 impl<Body> IssuerRequest<'_, Body> {
-    async fn proof(&self, claims: &IssuanceClaims) -> Result<String, IssuerError> {
+    async fn sign_proof(&self, claims: &IssuanceClaims) -> Result<String, IssuerError> {
         let key = self.session.key()?;
-        let unsigned = key.signing_input(claims);
+        let signing_input = key.signing_input(claims);
         let signature = match &key.private {
             PrivateKey::Local(key) => {
-                crypto::sign(unsigned.as_bytes(), key, Algorithm::ES256).map_err(KeyError::from)?
+                crypto::sign(signing_input.as_bytes(), key, Algorithm::ES256).map_err(KeyError::from)?
             }
             PrivateKey::InAgent(point) => {
-                BASE64URL_NOPAD.encode(&self.agent.sign(point, unsigned.as_bytes()).await?)
+                BASE64URL_NOPAD.encode(&self.agent.sign(point, signing_input.as_bytes()).await?)
             }
         };
-        Ok(format!("{unsigned}.{signature}"))
+        Ok(format!("{signing_input}.{signature}"))
     }
 }
 
@@ -257,13 +257,13 @@ impl<'a> IssuerClient<'a> {
         Ok((discovery.cluster, offset))
     }
 
-    /// Like [`Self::cluster`], with the authentication methods of the gateway.
+    /// Like [`Self::cluster`], but also returns the gateway's authentication methods.
     pub async fn discovery(&self) -> Result<(Discovery, Duration), IssuerError> {
         let url = format!("{}{}", self.base_url, path::CLUSTER);
         let body = self
             .with_retries(async || self.send(self.http.get(&url), 200).await)
             .await?;
-        let discovery: Discovery = self.read(&body)?;
+        let discovery: Discovery = self.parse_body(&body)?;
         let info = &discovery.cluster;
         if info.url != self.url.as_str() {
             return Err(self.invalid_response(format!("it reports its URL as {}", Escaped(&info.url))));
@@ -275,10 +275,10 @@ impl<'a> IssuerClient<'a> {
 
     /// Requests a certificate. Also returns the issuer's clock minus the local clock.
     pub async fn certificate(&self, call: &IssuerRequest<'_>) -> Result<(Issued, Duration), IssuerError> {
-        let response: Issued = self.read(&self.post(path::CERTIFICATES, call, 201).await?)?;
-        let offset = clock_offset(self.clock, &response.response.server_time)
+        let issued: Issued = self.parse_body(&self.post_with_proof(path::CERTIFICATES, call, 201).await?)?;
+        let offset = clock_offset(self.clock, &issued.response.server_time)
             .map_err(|problem| self.invalid_response(problem))?;
-        Ok((response, offset))
+        Ok((issued, offset))
     }
 
     /// Calls the `sudo` endpoint.
@@ -286,18 +286,18 @@ impl<'a> IssuerClient<'a> {
         &self,
         call: &IssuerRequest<'_, SudoCall>,
     ) -> Result<T, IssuerError> {
-        self.read(&self.post(path::SUDO, call, 200).await?)
+        self.parse_body(&self.post_with_proof(path::SUDO, call, 200).await?)
     }
 
     /// Waits a few seconds for a decision on the user's `sudo` request.
     pub async fn wait(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
-        self.read(&self.send(self.json(path::SUDO_WAIT, body.into()), 200).await?)
+        self.parse_body(&self.send(self.json_post_request(path::SUDO_WAIT, body.into()), 200).await?)
     }
 
     /// Ends the session at the issuer. Also succeeds if it has already expired or been revoked.
     pub async fn logout(&self, call: &IssuerRequest<'_, LogoutRequest>) -> Result<(), IssuerError> {
-        match self.post(path::LOGOUT, call, 204).await {
+        match self.post_with_proof(path::LOGOUT, call, 204).await {
             Ok(_) => Ok(()),
             Err(error) => match error.code() {
                 Some(Code::SessionEnded | Code::Revoked) => Ok(()),
@@ -311,17 +311,17 @@ impl<'a> IssuerClient<'a> {
 
     /// Posts a body with a proof signed by the session key. If the issuer rejects the proof's timestamp, retries once with the
     /// corrected time.
-    async fn post<Body: Serialize>(
+    async fn post_with_proof<Body: Serialize>(
         &self,
         path: &str,
         call: &IssuerRequest<'_, Body>,
-        expected: u16,
+        expected_status: u16,
     ) -> Result<Vec<u8>, IssuerError> {
         let body = serde_json::to_vec(call.request).expect("a request is plain JSON");
         let htu = format!("{}{path}", self.url);
-        let post = async |offset: Duration| {
+        let sign_and_send = async |offset: Duration| {
             // Wait for this request's turn at the SSH agent before setting `iat`, so that the proof does not become stale in the queue.
-            let turn = Turn::wait(call.session.key()?.agent_fingerprint()).await?;
+            let turn = SigningTurn::wait(call.session.key()?.agent_fingerprint()).await?;
             let claims = ProofClaims {
                 htm: "POST".into(),
                 htu: htu.clone(),
@@ -334,26 +334,26 @@ impl<'a> IssuerClient<'a> {
             // Request a bearer token with every certificate. All clients share the cached credential, and some of them may need the token.
             let claims = IssuanceClaims::new(claims, path == path::CERTIFICATES);
             // Sign once for all retries, because each signature may require touching a hardware token.
-            let proof = call.proof(&claims).await?;
+            let proof = call.sign_proof(&claims).await?;
             turn.succeed();
             self.with_retries(async || {
                 self.send(
-                    self.json(path, body.clone()).header(PROOF_HEADER, &proof),
-                    expected,
+                    self.json_post_request(path, body.clone()).header(PROOF_HEADER, &proof),
+                    expected_status,
                 )
                 .await
             })
             .await
         };
-        match post(call.issuer.clock_offset()).await {
+        match sign_and_send(call.issuer.clock_offset()).await {
             Err(error) if error.code() == Some(&Code::ProofNotFresh) => {
-                post(error.offset().ok_or(error)?).await
+                sign_and_send(error.offset().ok_or(error)?).await
             }
             result => result,
         }
     }
 
-    fn json(&self, path: &str, body: Vec<u8>) -> RequestBuilder {
+    fn json_post_request(&self, path: &str, body: Vec<u8>) -> RequestBuilder {
         self.http
             .post(format!("{}{path}", self.base_url))
             .header(header::CONTENT_TYPE, "application/json")
@@ -365,14 +365,14 @@ impl<'a> IssuerClient<'a> {
         &self,
         attempt: impl AsyncFn() -> Result<T, IssuerError>,
     ) -> Result<T, IssuerError> {
-        let begin = Instant::now();
-        for pause in RETRY_DELAYS {
+        let start = Instant::now();
+        for delay in RETRY_DELAYS {
             match attempt().await {
-                Err(error) if error.is_transient() && begin.elapsed() < RETRY_TIMEOUT => {
+                Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => {
                     tracing::info!(%error, "retrying the request to the issuer");
                     // Add jitter so that concurrent processes do not all retry at once.
                     let jitter = u32::from(random::<1>(&SystemRandom::new())?[0]);
-                    tokio::time::sleep(pause + pause * jitter / 510).await;
+                    tokio::time::sleep(delay + delay * jitter / 510).await;
                 }
                 response => return response,
             }
@@ -380,14 +380,14 @@ impl<'a> IssuerClient<'a> {
         attempt().await
     }
 
-    /// Sends a request and returns the response body if the status is `expected`.
-    async fn send(&self, request: RequestBuilder, expected: u16) -> Result<Vec<u8>, IssuerError> {
+    /// Sends a request and returns the response body if the status is `expected_status`.
+    async fn send(&self, request: RequestBuilder, expected_status: u16) -> Result<Vec<u8>, IssuerError> {
         let unreachable = |source| IssuerError::Unreachable(self.url.clone(), source);
         let response = request.send().await.map_err(|error| unreachable(error.into()))?;
         let status = response.status();
         tracing::debug!(issuer = %self.url, path = response.url().path(), %status, "received a response from the issuer");
         let body = http::read(response).await.map_err(unreachable)?;
-        if status == expected {
+        if status == expected_status {
             return Ok(body);
         }
         Err(match serde_json::from_slice::<Problem>(&body) {
@@ -402,7 +402,7 @@ impl<'a> IssuerClient<'a> {
         })
     }
 
-    fn read<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, IssuerError> {
+    fn parse_body<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, IssuerError> {
         serde_json::from_slice(body).map_err(|error| self.invalid_response(error.to_string()))
     }
 
@@ -414,10 +414,10 @@ impl<'a> IssuerClient<'a> {
 
 /// Computes the issuer's clock minus the local clock. Network latency is ignored, because every time check tolerates at least 30 s of skew.
 pub fn clock_offset(clock: &dyn Clock, server_time: &str) -> Result<Duration, String> {
-    let server = OffsetDateTime::parse(server_time, &Rfc3339).ok();
-    let offset = server.map(|server| Duration::seconds((server - clock.now()).whole_seconds()));
-    let plausible = offset.filter(|offset| offset.abs() <= MAX_OFFSET);
-    plausible.ok_or_else(|| "the time in its response (`serverTime`) is missing or invalid".into())
+    let issuer_now = OffsetDateTime::parse(server_time, &Rfc3339).ok();
+    let offset = issuer_now.map(|issuer_now| Duration::seconds((issuer_now - clock.now()).whole_seconds()));
+    let plausible_offset = offset.filter(|offset| offset.abs() <= MAX_OFFSET);
+    plausible_offset.ok_or_else(|| "the time in its response (`serverTime`) is missing or invalid".into())
 }
 
 #[cfg(test)]
@@ -429,23 +429,23 @@ mod tests {
 
     /// Counts the connections that one request makes to a listener that never responds. The listener holds each connection open
     /// if `holds_open` is set, and otherwise closes it.
-    async fn connections(holds_open: bool) -> usize {
+    async fn count_connections(holds_open: bool) -> usize {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = IssuerUrl::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
-        let watched = listener.try_clone().unwrap();
-        let counting = thread::spawn(move || {
-            let mut stored = Vec::new();
+        let acceptor = listener.try_clone().unwrap();
+        let counter_thread = thread::spawn(move || {
+            let mut open_streams = Vec::new();
             let mut connections = 0;
             // The test ends the loop by sending `!`, which no TLS client sends first.
-            for mut stream in watched.incoming().flatten() {
-                let mut first = [0];
-                let _ = std::io::Read::read(&mut stream, &mut first);
-                if first == *b"!" {
+            for mut stream in acceptor.incoming().flatten() {
+                let mut first_byte = [0];
+                let _ = std::io::Read::read(&mut stream, &mut first_byte);
+                if first_byte == *b"!" {
                     return connections;
                 }
                 connections += 1;
                 if holds_open {
-                    stored.push(stream);
+                    open_streams.push(stream);
                 }
             }
             connections
@@ -453,24 +453,24 @@ mod tests {
         let client = IssuerClient::new(&url, Trust::only(None), None, &SystemClock).unwrap();
         let result = client.cluster().await;
         assert!(matches!(result, Err(IssuerError::Unreachable(..))));
-        let mut end = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        std::io::Write::write_all(&mut end, b"!").unwrap();
-        counting.join().unwrap()
+        let mut stop_stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        std::io::Write::write_all(&mut stop_stream, b"!").unwrap();
+        counter_thread.join().unwrap()
     }
 
     #[tokio::test]
     async fn retries_closed_connection() {
-        assert_eq!(connections(false).await, 1 + RETRY_DELAYS.len());
+        assert_eq!(count_connections(false).await, 1 + RETRY_DELAYS.len());
     }
 
     #[tokio::test(start_paused = true)]
     async fn does_not_retry_timeout() {
-        assert_eq!(connections(true).await, 1);
+        assert_eq!(count_connections(true).await, 1);
     }
 
     #[test]
     fn outages_are_not_permanent_errors() {
-        let refused = |code: &str| {
+        let refusal = |code: &str| {
             let problem = serde_json::json!({
                 "type": "t", "title": "t", "status": 403, "code": code, "detail": "d", "requestId": "r", "serverTime": "s",
             });
@@ -481,10 +481,10 @@ mod tests {
             }))
         };
         for code in ["no_rule", "revoked", "session_ended", "binding_missing"] {
-            assert!(refused(code).is_permanent(), "{code}");
+            assert!(refusal(code).is_permanent(), "{code}");
         }
         for code in ["audit_unavailable", "idp_unavailable", "internal", "rate_limited"] {
-            assert!(!refused(code).is_permanent(), "{code}");
+            assert!(!refusal(code).is_permanent(), "{code}");
         }
     }
 }

@@ -20,11 +20,11 @@ use crate::{
 /// The parts of a kubeconfig that this program reads.
 #[derive(Deserialize)]
 pub struct Config {
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "nullable_list")]
     pub(crate) clusters: Vec<NamedCluster>,
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "nullable_list")]
     pub(crate) contexts: Vec<NamedContext>,
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "nullable_list")]
     pub(crate) users: Vec<NamedUser>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Cluster {
     pub(crate) certificate_authority_data: Option<String>,
     pub(crate) proxy_url: Option<String>,
     pub(crate) tls_server_name: Option<String>,
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "nullable_list")]
     extensions: Vec<Extension>,
 }
 
@@ -89,9 +89,9 @@ pub(crate) struct User {
 #[serde(rename_all = "camelCase")]
 struct Exec {
     command: String,
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "nullable_list")]
     args: Vec<String>,
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "nullable_list")]
     env: Vec<Variable>,
     #[serde(default)]
     provide_cluster_info: bool,
@@ -105,7 +105,7 @@ struct Variable {
 }
 
 /// Deserializes a list, which kubectl prints as `null` if it is empty.
-fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+fn nullable_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
@@ -120,8 +120,8 @@ pub(crate) enum KubeconfigError {
 impl Config {
     /// Reads the whole kubeconfig. kubectl omits secrets and CA certificates.
     pub(crate) async fn read() -> Result<Self, KubeconfigError> {
-        let response = kubectl::run(&["config", "view", "-o", "json"]).await?;
-        Ok(serde_json::from_slice(&response)?)
+        let stdout = kubectl::run(&["config", "view", "-o", "json"]).await?;
+        Ok(serde_json::from_slice(&stdout)?)
     }
 
     /// The entries of the current context, with secrets and CA certificates.
@@ -135,37 +135,37 @@ impl Config {
         let mut contexts = self
             .contexts
             .iter()
-            .filter_map(|named| self.user_and_cluster(&named.context));
+            .filter_map(|entry| self.user_and_cluster(&entry.context));
         contexts.any(|(user, cluster)| {
-            let named = user.issuer(cluster).zip(issuer);
+            let issuers = user.issuer(cluster).zip(issuer);
             let gets_cluster_info = user.exec.as_ref().is_some_and(|exec| exec.provide_cluster_info);
             user.uses_plugin()
                 && !issuer.is_some_and(|issuer| cluster.is_behind(issuer))
                 && (gets_cluster_info && same_url(&cluster.server, server)
-                    || named.is_some_and(|(named, issuer)| same_url(named, issuer)))
+                    || issuers.is_some_and(|(context_issuer, issuer)| same_url(context_issuer, issuer)))
         })
     }
 
     /// The names of the contexts that use this plugin with the given issuer and profile. `settings` supplies the defaults for
     /// contexts that omit them.
     pub(crate) fn contexts_of(&self, issuer: &str, profile: &str, settings: &Settings) -> Vec<String> {
-        let uses = |named: &&NamedContext| {
-            let default = settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
-            self.user_and_cluster(&named.context)
+        let is_match = |entry: &&NamedContext| {
+            let default_issuer = settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
+            self.user_and_cluster(&entry.context)
                 .is_some_and(|(user, cluster)| {
                     user.uses_plugin()
-                        && same_url(user.issuer(cluster).unwrap_or(default), issuer)
+                        && same_url(user.issuer(cluster).unwrap_or(default_issuer), issuer)
                         && user.profile(cluster).unwrap_or(&settings.profile) == profile
                 })
         };
         self.contexts
             .iter()
-            .filter(uses)
-            .map(|named| named.name.clone())
+            .filter(is_match)
+            .map(|entry| entry.name.clone())
             .collect()
     }
 
-    /// The issuer of the kubeconfig's only context, if that context uses this plugin.
+    /// The issuer of the first context, if that context uses this plugin. Meant for a kubeconfig that has only one context.
     pub fn only_issuer(&self) -> Option<String> {
         let (user, cluster) = self.user_and_cluster(&self.contexts.first()?.context)?;
         user.uses_plugin()
@@ -174,27 +174,27 @@ impl Config {
     }
 
     pub(crate) fn user_and_cluster(&self, context: &Context) -> Option<(&User, &Cluster)> {
-        let user = self.users.iter().find(|named| named.name == context.user)?;
+        let user = self.users.iter().find(|entry| entry.name == context.user)?;
         Some((&user.user, self.cluster(context)?))
     }
 
     pub(crate) fn cluster(&self, context: &Context) -> Option<&Cluster> {
-        let named = self.clusters.iter().find(|named| named.name == context.cluster);
-        named.map(|named| &named.cluster)
+        let entry = self.clusters.iter().find(|entry| entry.name == context.cluster);
+        entry.map(|entry| &entry.cluster)
     }
 }
 
 /// Returns a context's complete entries, including secrets and CA certificates. Defaults to the current context.
 pub(crate) async fn context_entries(context: Option<&str>) -> Result<Value, KubeconfigError> {
     let context = context.map(|name| format!("--context={name}"));
-    let mut view = vec!["config", "view", "--minify", "--raw", "--flatten", "-o", "json"];
-    view.extend(context.as_deref());
-    Ok(serde_json::from_slice(&kubectl::run(&view).await?)?)
+    let mut args = vec!["config", "view", "--minify", "--raw", "--flatten", "-o", "json"];
+    args.extend(context.as_deref());
+    Ok(serde_json::from_slice(&kubectl::run(&args).await?)?)
 }
 
 /// Returns the named extension of a kubeconfig cluster, user or context, or null if there is none.
-pub fn extension<'a>(settings: &'a Value, name: &str) -> &'a Value {
-    let mut extensions = settings["extensions"].as_array().into_iter().flatten();
+pub fn extension<'a>(entry: &'a Value, name: &str) -> &'a Value {
+    let mut extensions = entry["extensions"].as_array().into_iter().flatten();
     let found = extensions.find(|extension| extension["name"] == name);
     found.map_or(&Value::Null, |found| &found["extension"])
 }
@@ -229,15 +229,15 @@ impl Cluster {
 
     fn setting(&self, key: &str) -> Option<&str> {
         let mut extensions = self.extensions.iter();
-        let ours = extensions.find(|extension| extension.name == EXTENSION)?;
-        ours.extension.get(key)?.as_str()
+        let exec_extension = extensions.find(|extension| extension.name == EXTENSION)?;
+        exec_extension.extension.get(key)?.as_str()
     }
 }
 
 /// Whether the path resolves to the running executable.
 pub(crate) fn is_this_program(path: &Path) -> bool {
-    let running = current_exe().and_then(fs::canonicalize);
-    running.is_ok_and(|running| fs::canonicalize(path).is_ok_and(|path| path == running))
+    let executable = current_exe().and_then(fs::canonicalize);
+    executable.is_ok_and(|executable| fs::canonicalize(path).is_ok_and(|path| path == executable))
 }
 
 impl User {
@@ -300,17 +300,17 @@ impl Exec {
     fn setting(&self, key: &str) -> Option<&str> {
         let flag = format!("--{key}");
         let mut pairs = self.args.windows(2);
-        let separate = pairs.find(|pair| pair[0] == flag).map(|pair| &*pair[1]);
-        let joined = || {
+        let from_flag_pair = pairs.find(|pair| pair[0] == flag).map(|pair| &*pair[1]);
+        let from_joined_flag = || {
             let mut args = self.args.iter();
             args.find_map(|arg| arg.strip_prefix(&flag)?.strip_prefix('='))
         };
-        let variable = || {
+        let from_env = || {
             let name = format!("GATEPASS_{}", key.to_uppercase());
-            let named = self.env.iter().find(|variable| variable.name == name);
-            named.map(|variable| &*variable.value)
+            let found = self.env.iter().find(|variable| variable.name == name);
+            found.map(|variable| &*variable.value)
         };
-        separate.or_else(joined).or_else(variable)
+        from_flag_pair.or_else(from_joined_flag).or_else(from_env)
     }
 }
 
@@ -334,12 +334,12 @@ mod tests {
     fn finds_plugin_context_by_server_or_issuer() {
         const ISSUER: &str = "https://issuer.example.com/";
         let exec = |args: Value, env: Value| json!({"command": "/usr/bin/kubectl-gatepass", "args": args, "env": env, "provideClusterInfo": true});
-        let plain = || exec(json!(["get-credential"]), Value::Null);
+        let default_exec = || exec(json!(["get-credential"]), Value::Null);
         let extension = json!([{"name": EXTENSION, "extension": {"issuer": "https://issuer.example.com"}}]);
-        let elsewhere = "https://elsewhere.example.com";
-        assert!(config(plain(), Value::Null).uses_plugin_for("https://api.example.com:6443/", None));
-        assert!(!config(plain(), Value::Null).uses_plugin_for(elsewhere, Some(ISSUER)));
-        assert!(config(plain(), extension).uses_plugin_for(elsewhere, Some(ISSUER)));
+        let other_server = "https://elsewhere.example.com";
+        assert!(config(default_exec(), Value::Null).uses_plugin_for("https://api.example.com:6443/", None));
+        assert!(!config(default_exec(), Value::Null).uses_plugin_for(other_server, Some(ISSUER)));
+        assert!(config(default_exec(), extension).uses_plugin_for(other_server, Some(ISSUER)));
         for (args, env) in [
             (json!(["get-credential", "--issuer", ISSUER]), json!(null)),
             (
@@ -352,29 +352,29 @@ mod tests {
             ),
         ] {
             let config = config(exec(args.clone(), env), Value::Null);
-            assert!(config.uses_plugin_for(elsewhere, Some(ISSUER)), "{args}");
+            assert!(config.uses_plugin_for(other_server, Some(ISSUER)), "{args}");
             assert!(
-                !config.uses_plugin_for(elsewhere, Some("https://another.example.com")),
+                !config.uses_plugin_for(other_server, Some("https://another.example.com")),
                 "{args}"
             );
         }
         // An emergency session is never served through the gateway.
-        let at_gateway = config(
-            plain(),
+        let gateway_config = config(
+            default_exec(),
             json!([{"name": EXTENSION, "extension": {"issuer": "https://api.example.com:6443"}}]),
         );
-        assert!(!at_gateway.uses_plugin_for(elsewhere, Some("https://api.example.com:6443")));
-        let mut without_cluster_info = plain();
+        assert!(!gateway_config.uses_plugin_for(other_server, Some("https://api.example.com:6443")));
+        let mut without_cluster_info = default_exec();
         without_cluster_info["provideClusterInfo"] = json!(false);
         assert!(
             !config(without_cluster_info, Value::Null).uses_plugin_for("https://api.example.com:6443", None)
         );
-        let mut login = plain();
-        login["args"] = json!(["login"]);
-        assert!(!config(login, Value::Null).uses_plugin_for("https://api.example.com:6443", None));
-        let mut another = plain();
-        another["command"] = json!("kubelogin");
-        assert!(!config(another, Value::Null).uses_plugin_for("https://api.example.com:6443", None));
+        let mut login_exec = default_exec();
+        login_exec["args"] = json!(["login"]);
+        assert!(!config(login_exec, Value::Null).uses_plugin_for("https://api.example.com:6443", None));
+        let mut kubelogin_exec = default_exec();
+        kubelogin_exec["command"] = json!("kubelogin");
+        assert!(!config(kubelogin_exec, Value::Null).uses_plugin_for("https://api.example.com:6443", None));
     }
 
     #[test]
@@ -409,39 +409,39 @@ mod tests {
             let exec = json!({"command": "kubectl-gatepass", "args": args, "provideClusterInfo": true});
             config(exec, extension)
         };
-        let of = |config: &Config, issuer, profile| config.contexts_of(issuer, profile, &settings).len();
-        let plain = config(json!(["get-credential"]));
-        assert_eq!(of(&plain, "https://issuer", "default"), 1);
+        let count_contexts = |config: &Config, issuer, profile| config.contexts_of(issuer, profile, &settings).len();
+        let default_config = config(json!(["get-credential"]));
+        assert_eq!(count_contexts(&default_config, "https://issuer", "default"), 1);
         assert_eq!(
-            of(&plain, "https://issuer", "work") + of(&plain, "https://other", "default"),
+            count_contexts(&default_config, "https://issuer", "work") + count_contexts(&default_config, "https://other", "default"),
             0
         );
         for args in [
             json!(["get-credential", "--profile", "work"]),
             json!(["get-credential", "--profile=work"]),
         ] {
-            let work = config(args);
-            assert_eq!(of(&work, "https://issuer", "work"), 1);
-            assert_eq!(of(&work, "https://issuer", "default"), 0);
+            let work_config = config(args);
+            assert_eq!(count_contexts(&work_config, "https://issuer", "work"), 1);
+            assert_eq!(count_contexts(&work_config, "https://issuer", "default"), 0);
         }
     }
 
     #[test]
     fn recognizes_plugin_by_name_path_or_shim() {
-        let is_this = |command: &str| {
+        let is_plugin = |command: &str| {
             let config = config(json!({"command": command}), Value::Null);
             config.users[0].user.runs_this_program("/shims")
         };
-        assert!(is_this("kubectl-gatepass"));
+        assert!(is_plugin("kubectl-gatepass"));
         let path = current_exe().unwrap().to_str().unwrap().to_owned();
-        assert!(is_this(&path));
-        assert_eq!(is_this("/shims/kubectl-gatepass"), cfg!(unix));
+        assert!(is_plugin(&path));
+        assert_eq!(is_plugin("/shims/kubectl-gatepass"), cfg!(unix));
         if cfg!(windows) {
             // This path is local, but its prefix looks remote, so it must not even be resolved.
-            assert!(!is_this(&format!(r"\\.\{path}")));
+            assert!(!is_plugin(&format!(r"\\.\{path}")));
         }
         for other in ["./kubectl-gatepass", "/nowhere/kubectl-gatepass", "kubectl"] {
-            assert!(!is_this(other), "{other}");
+            assert!(!is_plugin(other), "{other}");
         }
     }
 

@@ -32,7 +32,7 @@ use crate::{
 use metadata::Metadata;
 pub use refresh::refresh;
 pub use revoke::revoke;
-use transport::{Transport, unreachable};
+use transport::{Transport, unreachable_error};
 
 /// A failed interaction with an identity provider.
 #[derive(Debug, thiserror::Error)]
@@ -146,7 +146,7 @@ pub struct Authorization {
     /// The `state` that the redirect must carry.
     pub state: String,
     verifier: PkceCodeVerifier,
-    redirect: RedirectUrl,
+    redirect_uri: RedirectUrl,
     nonce: String,
     scopes: Vec<String>,
 }
@@ -164,8 +164,8 @@ impl Redirect {
     /// Parses a redirect's query string. Returns `None` if `state` does not match or a parameter is repeated (RFC 6749 section
     /// 3.1).
     pub fn read(query: &str, state: &str) -> Option<Self> {
-        let parameter = |wanted: &str| {
-            let mut values = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == wanted);
+        let parameter = |parameter_name: &str| {
+            let mut values = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == parameter_name);
             match (values.next(), values.next()) {
                 (first, None) => Some(first.map(|(_, value)| value.into_owned())),
                 _ => None,
@@ -192,41 +192,41 @@ fn describe_error(error: &str, description: Option<&str>) -> String {
 impl Provider {
     /// Fetches the provider's metadata, which is the only source of its endpoints.
     pub async fn discover(idp: &PinnedIdp, trust: Trust<'_>) -> Result<Self, OidcError> {
-        let unusable = |problem: &str| OidcError::new(idp, ErrorKind::Metadata, problem);
+        let metadata_error = |problem: &str| OidcError::new(idp, ErrorKind::Metadata, problem);
         // OpenID Connect Discovery section 4: a trailing slash is removed first.
         let base = idp.issuer.strip_suffix('/').unwrap_or(&idp.issuer);
         let request = Request::get(format!("{base}/.well-known/openid-configuration"))
             .header(ACCEPT, "application/json")
             .body(Vec::new())
-            .map_err(|error| unusable(&error.to_string()))?;
-        let http = http::client(trust).map_err(|error| unreachable(idp, &error))?;
+            .map_err(|error| metadata_error(&error.to_string()))?;
+        let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
         let response = http::send(&http, request).await;
-        let response = response.map_err(|error| unreachable(idp, &error))?;
-        let failure = |status| format!("returned {status} for its discovery document");
+        let response = response.map_err(|error| unreachable_error(idp, &error))?;
+        let status_problem = |status| format!("returned {status} for its discovery document");
         let metadata = match response.status().as_u16() {
             200..300 => serde_json::from_slice(response.body())
-                .map_err(|_| unusable("its discovery document is invalid"))?,
-            status @ 500.. => return Err(OidcError::new(idp, ErrorKind::Outage, failure(status))),
-            status => return Err(unusable(&format!("it {}", failure(status)))),
+                .map_err(|_| metadata_error("its discovery document is invalid"))?,
+            status @ 500.. => return Err(OidcError::new(idp, ErrorKind::Outage, status_problem(status))),
+            status => return Err(metadata_error(&format!("it {}", status_problem(status)))),
         };
         Self::new(idp, http, metadata)
     }
 
     /// Validates the metadata and builds a provider from it.
     pub fn new(idp: &PinnedIdp, http: reqwest::Client, metadata: Metadata) -> Result<Self, OidcError> {
-        let unusable = |problem: &str| OidcError::new(idp, ErrorKind::Metadata, problem);
+        let metadata_error = |problem: &str| OidcError::new(idp, ErrorKind::Metadata, problem);
         // The metadata must name exactly the OIDC issuer URL that it was fetched for (OpenID Connect Discovery section 4.3).
         if metadata.issuer != idp.issuer {
             let found = Escaped(&metadata.issuer);
-            return Err(unusable(&format!(
+            return Err(metadata_error(&format!(
                 "its discovery document has an unexpected issuer URL: {found}"
             )));
         }
         let token_endpoint = metadata.token_endpoint.clone();
-        let token_endpoint = token_endpoint.ok_or_else(|| unusable("it has no token endpoint"))?;
+        let token_endpoint = token_endpoint.ok_or_else(|| metadata_error("it has no token endpoint"))?;
         for endpoint in [&metadata.authorization_endpoint, &token_endpoint] {
             if endpoint.scheme() != "https" {
-                return Err(unusable(
+                return Err(metadata_error(
                     "its discovery document has an endpoint that is not https",
                 ));
             }
@@ -234,20 +234,20 @@ impl Provider {
         Ok(Self {
             idp: idp.clone(),
             http,
-            client: client(idp).set_token_uri(TokenUrl::from_url(token_endpoint)),
+            client: oauth_client(idp).set_token_uri(TokenUrl::from_url(token_endpoint)),
             metadata,
         })
     }
 
     /// Starts an authorization code flow with PKCE S256 (RFC 7636). `requested` supplies the scopes and parameters.
-    pub fn authorize(&self, redirect: &Url, nonce: &str, requested: &IdentityProvider) -> Authorization {
+    pub fn authorize(&self, redirect_uri: &Url, nonce: &str, requested: &IdentityProvider) -> Authorization {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        let redirect = RedirectUrl::from_url(redirect.clone());
+        let redirect_uri = RedirectUrl::from_url(redirect_uri.clone());
         let endpoint = AuthUrl::from_url(self.metadata.authorization_endpoint.clone());
         let client = self.client.clone().set_auth_uri(endpoint);
         let mut request = client
             .authorize_url(CsrfToken::new_random)
-            .set_redirect_uri(Cow::Borrowed(&redirect))
+            .set_redirect_uri(Cow::Borrowed(&redirect_uri))
             .set_pkce_challenge(challenge)
             .add_scopes(oauth::scopes(&requested.scopes))
             .add_extra_param("nonce", nonce);
@@ -262,7 +262,7 @@ impl Provider {
             url,
             state: state.secret().clone(),
             verifier,
-            redirect,
+            redirect_uri,
             nonce: nonce.to_owned(),
             scopes: requested.scopes.clone(),
         }
@@ -289,21 +289,21 @@ impl Provider {
             }
             _ => {}
         }
-        let refused = |reason: String| self.refused(&reason, &authorization.scopes, ErrorKind::Refused);
-        let code = redirect.outcome.map_err(refused)?;
+        let to_login_error = |reason: String| self.login_error(&reason, &authorization.scopes, ErrorKind::Refused);
+        let code = redirect.outcome.map_err(to_login_error)?;
         let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
         let response = self
             .client
             .exchange_code(AuthorizationCode::new(code))
-            .set_redirect_uri(Cow::Borrowed(&authorization.redirect))
+            .set_redirect_uri(Cow::Borrowed(&authorization.redirect_uri))
             .set_pkce_verifier(authorization.verifier)
             .request_async(&|request| transport.send(request))
             .await
-            .map_err(|error| match transport.error(error) {
-                error if error.kind == ErrorKind::Refused => refused(error.problem),
+            .map_err(|error| match transport.classify_error(error) {
+                error if error.kind == ErrorKind::Refused => to_login_error(error.problem),
                 error => error,
             })?;
-        self.tokens(
+        self.validate_tokens(
             &response,
             &authorization.nonce,
             authorization.scopes,
@@ -312,7 +312,7 @@ impl Provider {
     }
 
     /// The error for a login that the provider rejected: [`ErrorKind::Scopes`] if it rejected the scopes, and `kind` otherwise.
-    fn refused(&self, reason: &str, scopes: &[String], kind: ErrorKind) -> OidcError {
+    fn login_error(&self, reason: &str, scopes: &[String], kind: ErrorKind) -> OidcError {
         match reason.split(':').next() {
             Some("invalid_scope" | "not_allowed") => {
                 let scopes = Escaped(scopes.join(" "));
@@ -322,13 +322,13 @@ impl Provider {
         }
     }
 
-    /// Validates the tokens from a login. `unbound` is the error kind to use if the ID token lacks the nonce.
-    fn tokens(
+    /// Validates the tokens from a login. `missing_nonce_kind` is the error kind to use if the ID token lacks the nonce.
+    fn validate_tokens(
         &self,
         response: &TokenResponse,
         nonce: &str,
         scopes: Vec<String>,
-        unbound: ErrorKind,
+        missing_nonce_kind: ErrorKind,
     ) -> Result<Tokens, OidcError> {
         let error = |kind, problem| OidcError::new(&self.idp, kind, problem);
         let checked = check_token_response(&self.idp, response, nonce);
@@ -337,7 +337,7 @@ impl Provider {
             .ok_or_else(|| error(ErrorKind::Token, "the ID token is missing"))??;
         if !id_token.has_nonce {
             let problem = "the ID token lacks the nonce that the plugin sent, so the token is not bound to this machine's session key";
-            return Err(error(unbound, problem));
+            return Err(error(missing_nonce_kind, problem));
         }
         Ok(Tokens {
             id_token,
@@ -350,7 +350,7 @@ impl Provider {
 }
 
 /// An OAuth client with no endpoints set.
-fn client(idp: &PinnedIdp) -> Client {
+fn oauth_client(idp: &PinnedIdp) -> Client {
     oauth::client(&idp.client_id, idp.client_secret.as_deref())
 }
 

@@ -79,26 +79,26 @@ pub fn with_signing_queue<F: Future>(work: F) -> impl Future<Output = F::Output>
 }
 
 /// A guard that holds the signing queue for one request. Dropping it without calling [`Self::succeed`] records a failure.
-pub struct Turn {
+pub struct SigningTurn {
     failed_keys: OwnedMutexGuard<HashSet<String>>,
-    key: String,
+    fingerprint: String,
 }
 
-impl Turn {
-    /// Waits for earlier requests in the signing queue. `key` is the fingerprint of the key in the agent, or `None` for a key in the
-    /// keyring. Returns immediately for such a key, and outside [`with_signing_queue`].
-    pub async fn wait(key: Option<String>) -> Result<Self, AgentError> {
-        let queue = FAILED_KEYS.try_with(Arc::clone).ok().filter(|_| key.is_some());
+impl SigningTurn {
+    /// Waits for earlier requests in the signing queue. `fingerprint` identifies the key in the agent, and is `None` for a key in the
+    /// keyring. Returns immediately if it is `None`, or if called outside [`with_signing_queue`].
+    pub async fn wait(fingerprint: Option<String>) -> Result<Self, AgentError> {
+        let queue = FAILED_KEYS.try_with(Arc::clone).ok().filter(|_| fingerprint.is_some());
         let mut failed_keys = queue.unwrap_or_default().lock_owned().await;
-        let key = key.unwrap_or_default();
-        match failed_keys.insert(key.clone()) {
-            true => Ok(Self { failed_keys, key }),
+        let fingerprint = fingerprint.unwrap_or_default();
+        match failed_keys.insert(fingerprint.clone()) {
+            true => Ok(Self { failed_keys, fingerprint }),
             false => Err(AgentError::Skipped),
         }
     }
 
     pub fn succeed(mut self) {
-        self.failed_keys.remove(&self.key);
+        self.failed_keys.remove(&self.fingerprint);
     }
 }
 
@@ -111,7 +111,7 @@ pub struct SshAgent<'a> {
 impl SshAgent<'_> {
     /// Returns the public point of the key with this fingerprint.
     pub async fn find(&self, fingerprint: &str) -> Result<Vec<u8>, AgentError> {
-        let keys = self.with_timeout(keys(self.settings)).await?;
+        let keys = self.with_timeout(list_keys(self.settings)).await?;
         let found = keys.into_iter().find(|key| key.fingerprint == fingerprint);
         found
             .and_then(|key| key.point)
@@ -142,8 +142,8 @@ impl SshAgent<'_> {
         work: impl Future<Output = Result<T, AgentError>>,
     ) -> Result<T, AgentError> {
         let mut work = pin!(work);
-        if let Ok(done) = timeout(NOTICE_DELAY, &mut work).await {
-            return done;
+        if let Ok(result) = timeout(NOTICE_DELAY, &mut work).await {
+            return result;
         }
         self.ui
             .say("kubectl-gatepass: waiting for your SSH agent: you may need to enter a PIN or touch your hardware token");
@@ -154,7 +154,7 @@ impl SshAgent<'_> {
 }
 
 /// Lists the agent's keys, without a timeout.
-pub async fn keys(settings: &Settings) -> Result<Vec<Key>, AgentError> {
+pub async fn list_keys(settings: &Settings) -> Result<Vec<Key>, AgentError> {
     let socket = socket(settings)?;
     gatepass_agent::keys(socket)
         .await
@@ -181,12 +181,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn queue_signs_in_turn_and_stops_after_failure() {
-        let turn = |key: &str| Turn::wait(Some(key.into()));
+    async fn queue_serializes_requests_and_skips_failed_key() {
+        let turn = |key: &str| SigningTurn::wait(Some(key.into()));
         with_signing_queue(async {
             let first = turn("a").await.unwrap();
             assert!(turn("b").now_or_never().is_none());
-            assert!(Turn::wait(None).now_or_never().is_some());
+            assert!(SigningTurn::wait(None).now_or_never().is_some());
             first.succeed();
             drop(turn("a").await.unwrap());
             assert!(matches!(turn("a").await, Err(AgentError::Skipped)));

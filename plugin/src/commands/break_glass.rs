@@ -43,8 +43,8 @@ pub struct BreakGlassContext<'a> {
 
 impl BreakGlassContext<'_> {
     /// The user's name in a ceremony: `--as` if given, or the local account name.
-    fn participant_name(&self, explicit: Option<&str>) -> Result<Name, BreakGlassError> {
-        if let Some(name) = explicit {
+    fn participant_name(&self, explicit_name: Option<&str>) -> Result<Name, BreakGlassError> {
+        if let Some(name) = explicit_name {
             return Ok(Name::try_from(name.to_owned())?);
         }
         let name = self.user.clone().and_then(|name| Name::try_from(name).ok());
@@ -104,14 +104,14 @@ pub fn run(
         user: env.var("USER").or(env.var("USERNAME")).map(str::to_owned),
     };
     match command {
-        BreakGlassCommand::Init(command) => init::init(&command, &ctx)?,
-        BreakGlassCommand::Open(command) => open::open(&command, &ctx, out)?,
-        BreakGlassCommand::Approve(command) => approve::approve(&command, &ctx, out)?,
+        BreakGlassCommand::Init(args) => init::init(&args, &ctx)?,
+        BreakGlassCommand::Open(args) => open::open(&args, &ctx, out)?,
+        BreakGlassCommand::Approve(args) => approve::approve(&args, &ctx, out)?,
         BreakGlassCommand::Close => close::close(&ctx)?,
-        BreakGlassCommand::Drill(command) => open::drill(&command, &ctx, out)?,
-        BreakGlassCommand::Status(command) => status::status(&command, &ctx, out)?,
-        BreakGlassCommand::Report(command) => report::report(&command, &ctx, out)?,
-        BreakGlassCommand::Verify(command) => verify::verify(&command, &ctx, out)?,
+        BreakGlassCommand::Drill(args) => open::drill(&args, &ctx, out)?,
+        BreakGlassCommand::Status(args) => status::status(&args, &ctx, out)?,
+        BreakGlassCommand::Report(args) => report::report(&args, &ctx, out)?,
+        BreakGlassCommand::Verify(args) => verify::verify(&args, &ctx, out)?,
     }
     Ok(())
 }

@@ -21,14 +21,14 @@ pub fn is_completer(program: &OsStr) -> bool {
 
 /// Prints the candidates for the last of `args`.
 pub fn print_choices(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()> {
-    let last = args.len() - 1;
-    let is_option = args[last].to_string_lossy().starts_with('-');
-    for choice in complete(&mut with_choices(Cli::command()), args, last, None)? {
-        let value = choice.get_value().to_string_lossy();
+    let last_index = args.len() - 1;
+    let is_option = args[last_index].to_string_lossy().starts_with('-');
+    for candidate in complete(&mut with_candidates(Cli::command()), args, last_index, None)? {
+        let value = candidate.get_value().to_string_lossy();
         if is_option || !value.starts_with('-') {
             // After `--option=`, kubectl's shell scripts expect the value alone.
             let value = value.rsplit('=').next().unwrap_or_default();
-            let help = choice.get_help().map(|help| format!("\t{help}"));
+            let help = candidate.get_help().map(|help| format!("\t{help}"));
             writeln!(out, "{value}{}", help.unwrap_or_default())?;
         }
     }
@@ -36,23 +36,23 @@ pub fn print_choices(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()
 }
 
 /// Adds completion of context names to the options that take a context. The shell completes paths itself.
-fn with_choices(command: Command) -> Command {
+fn with_candidates(command: Command) -> Command {
     // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
     let command = command.mut_args(|arg| arg.allow_hyphen_values(false));
     let command = command.mut_args(|arg| match arg.get_long() {
-        Some("context" | "from-kubelogin") => arg.add(ArgValueCandidates::new(contexts)),
+        Some("context" | "from-kubelogin") => arg.add(ArgValueCandidates::new(context_candidates)),
         _ if arg.get_value_hint() == ValueHint::AnyPath => arg.value_hint(ValueHint::Other),
         _ => arg,
     });
-    command.mut_subcommands(with_choices)
+    command.mut_subcommands(with_candidates)
 }
 
 /// The kubeconfig's context names. A kubeconfig may be untrusted, so names that a shell or terminal would interpret are omitted.
-fn contexts() -> Vec<CompletionCandidate> {
+fn context_candidates() -> Vec<CompletionCandidate> {
     let Ok(Ok(config)) = block_on(Config::read()) else {
         return Vec::new();
     };
     let is_safe = |name: &String| name.chars().all(|c| c.is_alphanumeric() || "/._-+:@".contains(c));
-    let names = config.contexts.into_iter().map(|named| named.name);
+    let names = config.contexts.into_iter().map(|entry| entry.name);
     names.filter(is_safe).map(CompletionCandidate::new).collect()
 }

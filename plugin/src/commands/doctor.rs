@@ -62,28 +62,28 @@ impl CheckResult {
         Self::new(check, CheckStatus::Ok, text.into(), None)
     }
 
-    fn warning(check: &'static str, text: impl Into<String>, next: impl Into<String>) -> Self {
-        Self::new(check, CheckStatus::Warning, text.into(), Some(next.into()))
+    fn warning(check: &'static str, text: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::new(check, CheckStatus::Warning, text.into(), Some(hint.into()))
     }
 
-    fn failed(check: &'static str, text: impl Into<String>, next: impl Into<String>) -> Self {
-        Self::new(check, CheckStatus::Failed, text.into(), Some(next.into()))
+    fn failed(check: &'static str, text: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::new(check, CheckStatus::Failed, text.into(), Some(hint.into()))
     }
 
     fn error(check: &'static str, error: &Error) -> Self {
         Self::new(check, CheckStatus::Failed, error.to_string(), error.hint())
     }
 
-    fn unknown(check: &'static str, text: impl Into<String>, next: Option<&str>) -> Self {
-        Self::new(check, CheckStatus::Unknown, text.into(), next.map(str::to_owned))
+    fn unknown(check: &'static str, text: impl Into<String>, hint: Option<&str>) -> Self {
+        Self::new(check, CheckStatus::Unknown, text.into(), hint.map(str::to_owned))
     }
 
-    fn new(check: &'static str, state: CheckStatus, text: String, next: Option<String>) -> Self {
+    fn new(check: &'static str, state: CheckStatus, text: String, hint: Option<String>) -> Self {
         Self {
             check,
             state,
             message: message(&text).replace('\n', " "),
-            hint: next.map(|next| message(&next).replace('\n', " ")),
+            hint: hint.map(|hint| message(&hint).replace('\n', " ")),
         }
     }
 }
@@ -101,18 +101,18 @@ pub async fn doctor(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let now = clock.now();
-    let mut lines = vec![check_keyring(settings.store(paths))];
-    lines.extend(agent::check(settings).await);
+    let mut results = vec![check_keyring(settings.store(paths))];
+    results.extend(agent::check(settings).await);
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all();
     let store = settings.store(paths).ok();
     let mut gateways = Vec::new();
     match &trusted {
         Ok(trusted) => {
             let report = issuers::check(trusted, settings, store.as_ref(), clock).await;
-            lines.extend(report.lines);
+            results.extend(report.lines);
             gateways = report.gateways;
         }
-        Err(error) => lines.push(CheckResult::new(
+        Err(error) => results.push(CheckResult::new(
             "issuer",
             CheckStatus::Failed,
             error.to_string(),
@@ -132,26 +132,26 @@ pub async fn doctor(
         .filter(|kit| kit.payload().issuer.is_none())
         .map(|kit| kit.payload().server.as_str())
         .collect();
-    let accept_certificates = gateways.iter().filter(|(_, gateway)| gateway.certificate_alone);
-    let accept_certificates: Vec<_> = accept_certificates
+    let certificate_gateways = gateways.iter().filter(|(_, gateway)| gateway.certificate_alone);
+    let certificate_gateways: Vec<_> = certificate_gateways
         .map(|(issuer, _)| issuer.url.clone())
         .collect();
     let local_state = kubeconfig::LocalState {
         default_issuer: settings.file.issuer.as_deref(),
         without_issuer: &without_issuer,
         logged_in: &logged_in,
-        gateways: &accept_certificates,
+        gateways: &certificate_gateways,
         search_path: env.var("PATH").unwrap_or_default(),
     };
     // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway check needs the token's size.
-    let contexts = kubeconfig::check(&config, &local_state).await;
-    let gateways = gateways.iter().map(|(issuer, gateway)| {
+    let kubeconfig_results = kubeconfig::check(&config, &local_state).await;
+    let gateway_checks = gateways.iter().map(|(issuer, gateway)| {
         gateway::check(issuer, gateway, config.as_ref().ok(), settings, store.as_ref())
     });
-    lines.extend(join_all(gateways).await.into_iter().flatten());
-    lines.extend(contexts);
+    results.extend(join_all(gateway_checks).await.into_iter().flatten());
+    results.extend(kubeconfig_results);
     let emergency_sessions = EmergencySessionStore::new(paths).find(now);
-    lines.extend(match &kit_statuses {
+    results.extend(match &kit_statuses {
         Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, config.as_ref().ok(), now),
         Err(error) => vec![CheckResult::failed(
             "break-glass",
@@ -159,10 +159,10 @@ pub async fn doctor(
             "make sure that this path exists and that you can read it",
         )],
     });
-    print(&lines, output, out)?;
-    match lines
+    print(&results, output, out)?;
+    match results
         .iter()
-        .filter(|line| line.state == CheckStatus::Failed)
+        .filter(|result| result.state == CheckStatus::Failed)
         .count()
     {
         0 => Ok(()),
@@ -208,18 +208,18 @@ fn sessions<'a>(
     trusted.profiles().filter_map(session).collect()
 }
 
-fn print(lines: &[CheckResult], output: OutputFormat, out: &mut impl Write) -> Result<(), Error> {
-    output::print(output, &lines, out, |out| {
-        for line in lines {
-            let state = match line.state {
+fn print(results: &[CheckResult], output: OutputFormat, out: &mut impl Write) -> Result<(), Error> {
+    output::print(output, &results, out, |out| {
+        for result in results {
+            let state = match result.state {
                 CheckStatus::Ok => "ok",
                 CheckStatus::Warning => "WARNING",
                 CheckStatus::Failed => "FAILED",
                 CheckStatus::Unknown => "unknown",
             };
-            let next = line.hint.as_ref().map(|next| format!("; next: {next}"));
-            let next = next.unwrap_or_default();
-            writeln!(out, "{state:<9}{:<13}{}{next}", line.check, line.message)?;
+            let hint = result.hint.as_ref().map(|hint| format!("; next: {hint}"));
+            let hint = hint.unwrap_or_default();
+            writeln!(out, "{state:<9}{:<13}{}{hint}", result.check, result.message)?;
         }
         Ok(())
     })

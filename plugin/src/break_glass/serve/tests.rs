@@ -38,18 +38,18 @@ impl TestHome {
     /// Opens an emergency session after applying `change` to it.
     fn open(&self, change: impl FnOnce(&mut EmergencySession)) -> EmergencySession {
         let (certificate, key) = certificate_and_key(NOW);
-        let mut signed = session_for(&certificate);
-        change(&mut signed);
-        open_session(&self.sessions, &self.store, &signed, &key)
+        let mut session = session_for(&certificate);
+        change(&mut session);
+        open_session(&self.sessions, &self.store, &session, &key)
     }
 
-    /// Returns the certificate that is served at time `at`, either from an emergency session or from `normal`.
+    /// Returns the certificate that is served at `now`, either from an emergency session or from `get_normal_credential`.
     fn serve(
         &self,
         settings: &Settings,
         server_ca: Option<&str>,
-        at: OffsetDateTime,
-        normal: impl FnOnce() -> Result<ExecCredential, Error>,
+        now: OffsetDateTime,
+        get_normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
     ) -> Result<String, Error> {
         let request = CredentialRequest {
             settings,
@@ -57,15 +57,15 @@ impl TestHome {
             server_ca,
             paths: &self.paths,
             store: Ok(&self.store),
-            clock: &FixedClock(at),
+            clock: &FixedClock(now),
             ui: &self.ui,
         };
-        let credential = request.respond(self.sessions.find(at), normal)?;
-        assert!(credential.expires > at);
+        let credential = request.respond(self.sessions.find(now), get_normal_credential)?;
+        assert!(credential.expires > now);
         Ok(credential.certificate)
     }
 
-    fn messages(&self) -> String {
+    fn take_messages(&self) -> String {
         let messages = self.ui.output();
         self.ui.output.lock().unwrap().clear();
         messages
@@ -83,7 +83,7 @@ fn settings_for(issuer: Option<&str>) -> Settings {
     Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap()
 }
 
-fn normal() -> Result<ExecCredential, Error> {
+fn normal_credential() -> Result<ExecCredential, Error> {
     Ok(ExecCredential {
         token: None,
         certificate: "normal".into(),
@@ -92,7 +92,7 @@ fn normal() -> Result<ExecCredential, Error> {
     })
 }
 
-fn never() -> Result<ExecCredential, Error> {
+fn must_not_be_called() -> Result<ExecCredential, Error> {
     panic!("the normal credential was requested")
 }
 
@@ -108,25 +108,25 @@ fn serves_session_matching_issuer_or_ca() {
         (settings_for(None), Some(ca)),
         (settings_for(Some("https://moved.example.com")), Some(ca)),
     ] {
-        let served = home.serve(&settings, ca, NOW, never).unwrap();
-        assert_eq!(served, session.certificate);
-        assert_eq!(home.messages(), session.announcement());
+        let certificate = home.serve(&settings, ca, NOW, must_not_be_called).unwrap();
+        assert_eq!(certificate, session.certificate);
+        assert_eq!(home.take_messages(), session.announcement());
     }
     for (settings, ca) in [
         (settings_for(Some("https://other.example.com")), None),
         (settings_for(Some("https://other.example.com")), Some(OTHER_CA)),
         (settings_for(None), None),
     ] {
-        assert_eq!(home.serve(&settings, ca, NOW, normal).unwrap(), "normal");
-        assert_eq!(home.messages(), "");
+        assert_eq!(home.serve(&settings, ca, NOW, normal_credential).unwrap(), "normal");
+        assert_eq!(home.take_messages(), "");
     }
 }
 
 #[test]
 fn matches_server_url_without_kubeconfig_ca() {
     let home = TestHome::new();
-    let session = home.open(|signed| signed.issuer = None);
-    for (server, served) in [(SERVER, &*session.certificate), ("https://other", "normal")] {
+    let session = home.open(|session| session.issuer = None);
+    for (server, expected) in [(SERVER, &*session.certificate), ("https://other", "normal")] {
         let request = CredentialRequest {
             settings: &settings_for(None),
             server: Some(server),
@@ -136,36 +136,36 @@ fn matches_server_url_without_kubeconfig_ca() {
             clock: &FixedClock(NOW),
             ui: &home.ui,
         };
-        let credential = request.respond(home.sessions.find(NOW), normal).unwrap();
-        assert_eq!(credential.certificate, served);
+        let credential = request.respond(home.sessions.find(NOW), normal_credential).unwrap();
+        assert_eq!(credential.certificate, expected);
     }
 }
 
 #[test]
 fn prefers_issuer_match_when_clusters_share_ca() {
     let home = TestHome::new();
-    let first = home.open(|signed| signed.issuer = Some("https://one.example.com".into()));
-    let second = home.open(|signed| {
-        signed.issuer = Some("https://two.example.com".into());
-        signed.kit_hash = test_kit_hash('b');
+    let first = home.open(|session| session.issuer = Some("https://one.example.com".into()));
+    let second = home.open(|session| {
+        session.issuer = Some("https://two.example.com".into());
+        session.kit_hash = test_kit_hash('b');
     });
     let ca = first.server_ca.as_str();
     for session in [&first, &second] {
         let settings = settings_for(session.issuer.as_deref());
-        let served = home.serve(&settings, Some(ca), NOW, never).unwrap();
-        assert_eq!(served, session.certificate);
+        let certificate = home.serve(&settings, Some(ca), NOW, must_not_be_called).unwrap();
+        assert_eq!(certificate, session.certificate);
     }
 }
 
 #[test]
 fn skips_other_cluster_with_same_ca() {
     let home = TestHome::new();
-    let session = home.open(|signed| signed.server = "https://other".into());
+    let session = home.open(|session| session.server = "https://other".into());
     let ca = Some(session.server_ca.as_str());
     let settings = settings_for(Some("https://other.example.com"));
-    assert_eq!(home.serve(&settings, ca, NOW, normal).unwrap(), "normal");
+    assert_eq!(home.serve(&settings, ca, NOW, normal_credential).unwrap(), "normal");
     assert_eq!(
-        home.serve(&settings_for(None), ca, NOW, never).unwrap(),
+        home.serve(&settings_for(None), ca, NOW, must_not_be_called).unwrap(),
         session.certificate
     );
 }
@@ -177,7 +177,7 @@ fn removes_expired_session_with_its_key() {
     let settings = settings_for(session.issuer.as_deref());
     let after_expiry = NOW + Duration::hours(1);
     assert_eq!(
-        home.serve(&settings, None, after_expiry, normal).unwrap(),
+        home.serve(&settings, None, after_expiry, normal_credential).unwrap(),
         "normal"
     );
     assert!(home.sessions.find(NOW).is_empty());
@@ -196,25 +196,25 @@ fn gateway_gets_only_sessions_whose_kit_names_it() {
         let home = TestHome::new();
         let session =
             home.open(|session| (session.issuer, session.server) = (issuer.map(Into::into), server.into()));
-        let serve = |at| {
+        let certificate_at = |now| {
             let request = CredentialRequest {
                 settings: &settings_for(Some(GATEWAY)),
                 server: None,
                 server_ca: None,
                 paths: &home.paths,
                 store: Ok(&home.store),
-                clock: &FixedClock(at),
+                clock: &FixedClock(now),
                 ui: &home.ui,
             };
-            let credential = request.respond_at_gateway(&home.sessions.find(at), normal);
+            let credential = request.respond_at_gateway(&home.sessions.find(now), normal_credential);
             credential.unwrap().certificate
         };
         assert_eq!(
-            serve(NOW) == session.certificate,
+            certificate_at(NOW) == session.certificate,
             is_served,
             "{issuer:?} {server}"
         );
-        assert_eq!(serve(NOW + Duration::hours(1)), "normal");
+        assert_eq!(certificate_at(NOW + Duration::hours(1)), "normal");
         assert!(home.sessions.find(NOW).is_empty());
     }
 }
@@ -228,8 +228,8 @@ fn falls_back_when_session_key_is_missing() {
     };
     home.store.delete(&entry).unwrap();
     let settings = settings_for(session.issuer.as_deref());
-    assert_eq!(home.serve(&settings, None, NOW, normal).unwrap(), "normal");
-    let messages = home.messages();
+    assert_eq!(home.serve(&settings, None, NOW, normal_credential).unwrap(), "normal");
+    let messages = home.take_messages();
     assert!(
         messages.contains("prod is open but cannot be used") && messages.contains("next: "),
         "{messages}"
@@ -247,10 +247,10 @@ fn damaged_session_file_only_warns() {
     .unwrap();
     let settings = settings_for(session.issuer.as_deref());
     assert_eq!(
-        home.serve(&settings, None, NOW, never).unwrap(),
+        home.serve(&settings, None, NOW, must_not_be_called).unwrap(),
         session.certificate
     );
-    assert!(home.messages().contains("is corrupted"));
+    assert!(home.take_messages().contains("is corrupted"));
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn suggests_break_glass_after_expiry_or_outage() {
     let kit = crate::break_glass::health::tests::kit();
     KitStore::new(&home.paths).save(&kit).unwrap();
     let url = "https://issuer.example.com";
-    let advise = |issuer: Option<&str>, server: &str, error: Error| {
+    let add_hint = |issuer: Option<&str>, server: &str, error: Error| {
         let request = CredentialRequest {
             settings: &settings_for(issuer),
             server: Some(server),
@@ -269,21 +269,21 @@ fn suggests_break_glass_after_expiry_or_outage() {
             clock: &FixedClock(NOW),
             ui: &home.ui,
         };
-        (request.add_break_glass_hint(error).to_string(), home.messages())
+        (request.add_break_glass_hint(error).to_string(), home.take_messages())
     };
-    let (expired, _) = advise(None, "https://server/", SettingsError::NoIssuer.into());
+    let (error, _) = add_hint(None, "https://server/", SettingsError::NoIssuer.into());
     assert!(
-        expired.contains("no emergency session is open for prod"),
-        "{expired}"
+        error.contains("no emergency session is open for prod"),
+        "{error}"
     );
-    let (elsewhere, _) = advise(None, "https://other", SettingsError::NoIssuer.into());
-    assert!(elsewhere.contains("no issuer is configured"), "{elsewhere}");
+    let (error, _) = add_hint(None, "https://other", SettingsError::NoIssuer.into());
+    assert!(error.contains("no issuer is configured"), "{error}");
     let outage = IssuerError::Outage(IssuerUrl::parse(url).unwrap(), 503);
-    let (error, messages) = advise(Some(url), SERVER, outage.into());
+    let (error, messages) = add_hint(Some(url), SERVER, outage.into());
     assert!(
         error.contains("503") && messages.contains("break-glass open --reason"),
         "{messages}"
     );
-    let (_, messages) = advise(Some(url), SERVER, Error::LoginTimeout(1));
-    assert_eq!(messages, "", "no outage");
+    let (_, messages) = add_hint(Some(url), SERVER, Error::LoginTimeout(1));
+    assert_eq!(messages, "", "only an outage should suggest break-glass");
 }

@@ -21,7 +21,7 @@ use crate::{
 pub struct EmergencySessionStore {
     pub(super) dir: PathBuf,
     /// Holds the keys that the user chose to store in a file.
-    files: Store,
+    file_store: Store,
 }
 
 /// The stored sessions, grouped by state.
@@ -54,7 +54,7 @@ impl EmergencySessionStore {
     pub fn new(paths: &Paths) -> Self {
         Self {
             dir: paths.break_glass_dir(),
-            files: Store::files(paths.state_dir()),
+            file_store: Store::files(paths.state_dir()),
         }
     }
 
@@ -77,7 +77,7 @@ impl EmergencySessionStore {
         let lifetime = Duration::from_secs(MAX_LIFETIME_SECONDS.unsigned_abs());
         let saved = store
             .map_err(Clone::clone)
-            .and_then(|store| store.save(&entry(session), key.as_bytes(), Some(lifetime)));
+            .and_then(|store| store.save(&key_entry(session), key.as_bytes(), Some(lifetime)));
         saved.map_err(|error| {
             // If the file cannot be deleted, the session remains without a key, and kubectl does not use it.
             let _ = fs::remove_file(&path);
@@ -87,43 +87,43 @@ impl EmergencySessionStore {
 
     /// Lists all sessions. If no session was ever opened, this costs a single failed directory lookup.
     pub fn find(&self, now: OffsetDateTime) -> EmergencySessions {
-        let mut found = EmergencySessions::default();
+        let mut sessions = EmergencySessions::default();
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return found,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return sessions,
             Err(error) => {
-                found.warnings.push(format!(
+                sessions.warnings.push(format!(
                     "failed to list the emergency sessions in {}: {error}",
                     escape::path(&self.dir)
                 ));
-                return found;
+                return sessions;
             }
         };
         let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
         for path in paths.iter().filter(|path| is_session_file(path)) {
-            let shown = escape::path(path);
+            let escaped_path = escape::path(path);
             let session = match self.read(path) {
                 Ok(session) => session,
                 Err(error) => {
-                    let note = format!("failed to read the emergency session {shown}: {error}");
-                    found.warnings.push(note);
+                    let warning = format!("failed to read the emergency session {escaped_path}: {error}");
+                    sessions.warnings.push(warning);
                     continue;
                 }
             };
             match session.state(now) {
-                State::Open(_) => found.open.push(session),
-                State::Expired => found.expired.push(session),
+                State::Open(_) => sessions.open.push(session),
+                State::Expired => sessions.expired.push(session),
                 State::ClockSetBack => {
-                    found.warnings.push(format!(
-                        "ignoring the emergency session {shown}, because this machine's clock was set back to before it was opened; \
+                    sessions.warnings.push(format!(
+                        "ignoring the emergency session {escaped_path}, because this machine's clock was set back to before it was opened; \
                          correct the clock, or close the session: kubectl gatepass break-glass close"
                     ));
-                    found.clock_set_back.push(session);
+                    sessions.clock_set_back.push(session);
                 }
             }
         }
-        found
+        sessions
     }
 
     fn read(&self, path: &Path) -> io::Result<EmergencySession> {
@@ -142,17 +142,17 @@ impl EmergencySessionStore {
         session: &EmergencySession,
         store: Result<&Store, &StoreError>,
     ) -> Result<Zeroizing<String>, EmergencySessionError> {
-        let load = |store: &Store| store.load(&entry(session));
-        let bytes = match load(&self.files) {
+        let load = |store: &Store| store.load(&key_entry(session));
+        let bytes = match load(&self.file_store) {
             Ok(Some(key)) => Some(key),
             _ => store
                 .map_err(Clone::clone)
                 .and_then(load)
                 .map_err(EmergencySessionError::KeyNotRead)?,
         };
-        let text = bytes.and_then(|bytes| Some(Zeroizing::new(str::from_utf8(&bytes).ok()?.to_owned())));
+        let pem = bytes.and_then(|bytes| Some(Zeroizing::new(str::from_utf8(&bytes).ok()?.to_owned())));
         // A key that does not match the certificate would only make kubectl fail.
-        text.filter(|text| session.matches_key(text))
+        pem.filter(|pem| session.matches_key(pem))
             .ok_or(EmergencySessionError::KeyMissing)
     }
 
@@ -162,14 +162,14 @@ impl EmergencySessionStore {
         session: &EmergencySession,
         store: Result<&Store, &StoreError>,
     ) -> Result<(), EmergencySessionError> {
-        let delete = |store: &Store| store.delete(&entry(session));
+        let delete = |store: &Store| store.delete(&key_entry(session));
         // Delete the key file first, because an unresponsive keyring blocks for seconds and the user may press Ctrl-C during that time.
-        let in_file = delete(&self.files);
+        let file_deletion = delete(&self.file_store);
         // The keyring may also have the key, if an earlier write to it timed out but completed later.
-        let in_keyring = store.map_err(Clone::clone).and_then(delete);
-        let key = match in_file {
+        let keyring_deletion = store.map_err(Clone::clone).and_then(delete);
+        let key_deletion = match file_deletion {
             Ok(true) => Ok(true),
-            other => in_keyring.and(other),
+            other => keyring_deletion.and(other),
         };
         let path = self.path(session);
         if let Err(source) = fs::remove_file(&path)
@@ -177,7 +177,7 @@ impl EmergencySessionStore {
         {
             return Err(EmergencySessionError::File { path, source });
         }
-        key.map(drop)
+        key_deletion.map(drop)
             .map_err(|source| EmergencySessionError::KeyNotDeleted {
                 credential_id: session.credential_id.clone(),
                 source,
@@ -185,25 +185,25 @@ impl EmergencySessionStore {
     }
 
     fn path(&self, session: &EmergencySession) -> PathBuf {
-        let digits = session.credential_id.rsplit('=').next().unwrap_or_default();
-        let name: String = digits
+        let hash = session.credential_id.rsplit('=').next().unwrap_or_default();
+        let name: String = hash
             .chars()
             .filter(char::is_ascii_alphanumeric)
             .take(26)
             .collect();
-        self.dir.join(format!("{PREFIX}{name}{SUFFIX}"))
+        self.dir.join(format!("{FILE_PREFIX}{name}{FILE_SUFFIX}"))
     }
 }
 
-const PREFIX: &str = "window-";
-const SUFFIX: &str = ".json";
+const FILE_PREFIX: &str = "window-";
+const FILE_SUFFIX: &str = ".json";
 
 fn is_session_file(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
-    name.is_some_and(|name| name.starts_with(PREFIX) && name.ends_with(SUFFIX))
+    name.is_some_and(|name| name.starts_with(FILE_PREFIX) && name.ends_with(FILE_SUFFIX))
 }
 
-fn entry(session: &EmergencySession) -> Entry<'_> {
+fn key_entry(session: &EmergencySession) -> Entry<'_> {
     Entry::BreakGlass {
         credential: &session.credential_id,
     }

@@ -15,12 +15,12 @@ pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 12:00:00 UTC);
 const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
 const OTHER_CA: &str = "-----BEGIN CERTIFICATE-----\nBBBB\n-----END CERTIFICATE-----\n";
 
-/// Returns a certificate that is valid for one hour from `begin`, and its key, both as PEM.
-pub(crate) fn certificate_and_key(begin: OffsetDateTime) -> (String, String) {
+/// Returns a certificate that is valid for one hour from `not_before`, and its key, both as PEM.
+pub(crate) fn certificate_and_key(not_before: OffsetDateTime) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
-    params.not_before = begin;
-    params.not_after = begin + Duration::hours(1);
+    params.not_before = not_before;
+    params.not_after = not_before + Duration::hours(1);
     (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }
 
@@ -49,9 +49,9 @@ fn session_with_offset(offset: Duration) -> EmergencySession {
     session_at(&certificate, NOW - offset, offset)
 }
 
-fn state(session: &EmergencySession, minutes: i64) -> State {
-    let local = NOW - Duration::seconds(session.offset);
-    session.state(local + Duration::minutes(minutes))
+fn state_after_minutes(session: &EmergencySession, minutes: i64) -> State {
+    let local_now = NOW - Duration::seconds(session.offset);
+    session.state(local_now + Duration::minutes(minutes))
 }
 
 pub(crate) fn home(dir: &Path) -> (Paths, EmergencySessionStore, Store) {
@@ -65,13 +65,13 @@ pub(crate) fn home(dir: &Path) -> (Paths, EmergencySessionStore, Store) {
 fn clock_offset_does_not_change_lifetime() {
     for offset in [0, 20, -20, 26 * 60, -26 * 60, 366 * 24 * 60] {
         let session = session_with_offset(Duration::minutes(offset));
-        assert_eq!(state(&session, 0), State::Open(Duration::minutes(55)), "{offset}");
-        assert_eq!(state(&session, 54), State::Open(Duration::minutes(1)), "{offset}");
-        assert_eq!(state(&session, 55), State::Expired, "{offset}");
-        let local = NOW - Duration::minutes(offset);
-        assert_eq!(session.expires(local), local + Duration::minutes(5), "{offset}");
-        let late = local + Duration::minutes(54);
-        assert_eq!(session.expires(late), late + Duration::seconds(55), "{offset}");
+        assert_eq!(state_after_minutes(&session, 0), State::Open(Duration::minutes(55)), "{offset}");
+        assert_eq!(state_after_minutes(&session, 54), State::Open(Duration::minutes(1)), "{offset}");
+        assert_eq!(state_after_minutes(&session, 55), State::Expired, "{offset}");
+        let local_now = NOW - Duration::minutes(offset);
+        assert_eq!(session.expires(local_now), local_now + Duration::minutes(5), "{offset}");
+        let near_expiry = local_now + Duration::minutes(54);
+        assert_eq!(session.expires(near_expiry), near_expiry + Duration::seconds(55), "{offset}");
     }
 }
 
@@ -79,14 +79,14 @@ fn clock_offset_does_not_change_lifetime() {
 fn stays_open_after_clock_is_corrected() {
     for offset in [26, -26, 48, -48] {
         let session = session_with_offset(Duration::hours(offset));
-        let corrected = NOW + Duration::minutes(10);
+        let corrected_now = NOW + Duration::minutes(10);
         assert_eq!(
-            session.state(corrected),
+            session.state(corrected_now),
             State::Open(Duration::minutes(45)),
             "{offset}"
         );
-        let after = NOW + Duration::minutes(56);
-        assert!(!matches!(session.state(after), State::Open(_)), "{offset}");
+        let after_expiry = NOW + Duration::minutes(56);
+        assert!(!matches!(session.state(after_expiry), State::Open(_)), "{offset}");
     }
 }
 
@@ -134,8 +134,8 @@ fn finds_session_until_closed() {
     assert!(sessions.find(NOW).is_empty());
     let (certificate, key) = certificate_and_key(NOW);
     let session = open_session(&sessions, &store, &session_for(&certificate), &key);
-    let found = sessions.find(NOW);
-    assert_eq!(found.open, std::slice::from_ref(&session));
+    let listed = sessions.find(NOW);
+    assert_eq!(listed.open, std::slice::from_ref(&session));
     assert_eq!(*sessions.key(&session, Ok(&store)).unwrap(), key);
     for file in fs::read_dir(&sessions.dir).unwrap().flatten() {
         let text = fs::read_to_string(file.path()).unwrap();
@@ -148,8 +148,8 @@ fn finds_session_until_closed() {
     );
     sessions.close(&session, Ok(&store)).unwrap();
     assert!(sessions.find(NOW).is_empty());
-    let gone = sessions.key(&session, Ok(&store)).unwrap_err();
-    assert!(matches!(gone, EmergencySessionError::KeyMissing), "{gone}");
+    let error = sessions.key(&session, Ok(&store)).unwrap_err();
+    assert!(matches!(error, EmergencySessionError::KeyMissing), "{error}");
 }
 
 #[test]
@@ -172,11 +172,11 @@ fn closing_one_session_keeps_others() {
 #[test]
 fn locked_keyring_allows_retry_with_file_store() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, files) = home(dir.path());
+    let (_, sessions, file_store) = home(dir.path());
     let (certificate, key) = certificate_and_key(NOW);
     let session = session_for(&certificate);
-    let locked = Err(&StoreError::Locked);
-    let error = sessions.open(&session, &key, locked).unwrap_err();
+    let locked_keyring = Err(&StoreError::Locked);
+    let error = sessions.open(&session, &key, locked_keyring).unwrap_err();
     assert!(matches!(
         error,
         EmergencySessionError::KeyNotSaved(StoreError::Locked)
@@ -184,20 +184,20 @@ fn locked_keyring_allows_retry_with_file_store() {
     assert!(error.hint().unwrap().contains("unlock it"), "{error}");
     assert!(sessions.find(NOW).is_empty());
 
-    sessions.open(&session, &key, Ok(&files)).unwrap();
-    assert_eq!(*sessions.key(&session, locked).unwrap(), key);
-    sessions.close(&session, locked).unwrap();
-    assert!(sessions.find(NOW).is_empty() && sessions.key(&session, Ok(&files)).is_err());
+    sessions.open(&session, &key, Ok(&file_store)).unwrap();
+    assert_eq!(*sessions.key(&session, locked_keyring).unwrap(), key);
+    sessions.close(&session, locked_keyring).unwrap();
+    assert!(sessions.find(NOW).is_empty() && sessions.key(&session, Ok(&file_store)).is_err());
 }
 
 #[test]
 fn close_deletes_key_from_both_stores() {
-    let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (_, sessions, files) = home(dir.path());
-    let keyring = Store::files(elsewhere.path());
+    let (dir, keyring_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (_, sessions, file_store) = home(dir.path());
+    let keyring = Store::files(keyring_dir.path());
     let (certificate, key) = certificate_and_key(NOW);
     let session = open_session(&sessions, &keyring, &session_for(&certificate), &key);
-    sessions.open(&session, &key, Ok(&files)).unwrap();
+    sessions.open(&session, &key, Ok(&file_store)).unwrap();
     sessions.close(&session, Ok(&keyring)).unwrap();
     assert!(sessions.key(&session, Ok(&keyring)).is_err());
 }
@@ -214,20 +214,20 @@ fn failed_session_write_leaves_no_key() {
     fs::create_dir(&file).unwrap();
     let error = sessions.open(&session, &key, Ok(&store)).unwrap_err();
     assert!(matches!(error, EmergencySessionError::File { .. }), "{error}");
-    let gone = sessions.key(&session, Ok(&store)).unwrap_err();
-    assert!(matches!(gone, EmergencySessionError::KeyMissing), "{gone}");
+    let error = sessions.key(&session, Ok(&store)).unwrap_err();
+    assert!(matches!(error, EmergencySessionError::KeyMissing), "{error}");
 }
 
 #[test]
 fn rejects_key_of_another_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let (_, sessions, store) = home(dir.path());
-    let ((certificate, key), (_, other)) = (certificate_and_key(NOW), certificate_and_key(NOW));
+    let ((certificate, key), (_, other_key)) = (certificate_and_key(NOW), certificate_and_key(NOW));
     let session = open_session(&sessions, &store, &session_for(&certificate), &key);
     let entry = crate::store::Entry::BreakGlass {
         credential: &session.credential_id,
     };
-    store.save(&entry, other.as_bytes(), None).unwrap();
+    store.save(&entry, other_key.as_bytes(), None).unwrap();
     assert!(sessions.key(&session, Ok(&store)).is_err());
 }
 
@@ -243,21 +243,21 @@ fn warns_about_unreadable_session_files() {
         .unwrap()
         .unwrap()
         .path();
-    let good = fs::read_to_string(&path).unwrap();
+    let valid_json = fs::read_to_string(&path).unwrap();
     for damaged in [
         "",
         "null",
         "{\"version\":1}",
-        &good[..good.len() / 2],
-        &good.replace("\"version\": 1", "\"version\": 2"),
-        &good.replace("X509SHA256=", "X509SHA256=0"),
+        &valid_json[..valid_json.len() / 2],
+        &valid_json.replace("\"version\": 1", "\"version\": 2"),
+        &valid_json.replace("X509SHA256=", "X509SHA256=0"),
         &"x".repeat(1 << 20),
     ] {
         fs::write(&path, damaged).unwrap();
-        let found = sessions.find(NOW);
-        assert!(found.open.is_empty() && found.expired.is_empty(), "{damaged}");
+        let listed = sessions.find(NOW);
+        assert!(listed.open.is_empty() && listed.expired.is_empty(), "{damaged}");
         assert!(
-            found
+            listed
                 .warnings
                 .join("\n")
                 .contains("json: it is corrupted or comes from")
@@ -278,17 +278,17 @@ fn warns_about_pipe_without_blocking() {
     fs::create_dir_all(&sessions.dir).unwrap();
     make_fifo(&sessions.dir.join("window-x.json"));
     fs::write(sessions.dir.join("window-x\nbob: .json"), "{").unwrap();
-    let notes = without_blocking(move || sessions.find(NOW)).warnings;
+    let warnings = without_blocking(move || sessions.find(NOW)).warnings;
     // A file name must not be able to start a new line.
     assert!(
-        notes.iter().all(|note| crate::text::escape::is_plain(note)),
-        "{notes:?}"
+        warnings.iter().all(|warning| crate::text::escape::is_plain(warning)),
+        "{warnings:?}"
     );
     assert!(
-        notes[0].contains("window-x\\u{a}bob: .json: it is corrupted"),
-        "{notes:?}"
+        warnings[0].contains("window-x\\u{a}bob: .json: it is corrupted"),
+        "{warnings:?}"
     );
-    assert!(notes[1].contains("window-x.json: it is a pipe"), "{notes:?}");
+    assert!(warnings[1].contains("window-x.json: it is a pipe"), "{warnings:?}");
 }
 
 #[test]

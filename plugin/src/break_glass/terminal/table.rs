@@ -8,26 +8,26 @@ use crate::text::escape::message;
 /// The column at which values start.
 const INDENT: usize = 15;
 /// The width of the value column. A SHA-256 hash fits on one line, and a row fits an 80-column terminal.
-const WIDTH: usize = 64;
+const VALUE_WIDTH: usize = 64;
 
 pub(super) fn row(name: &str, value: &str) -> String {
-    let gap = " ".repeat(INDENT);
+    let indent = " ".repeat(INDENT);
     // Escape before wrapping, because escape sequences take more columns.
-    let lines = message(value).lines().flat_map(wrapped).collect::<Vec<_>>();
-    let value = lines.join(&format!("\n{gap}"));
+    let lines = message(value).lines().flat_map(wrap_line).collect::<Vec<_>>();
+    let value = lines.join(&format!("\n{indent}"));
     match name.len() + 3 {
         0..=INDENT => format!("  {name:<12} {value}"),
-        _ => format!("  {name}\n{gap}{value}"),
+        _ => format!("  {name}\n{indent}{value}"),
     }
 }
 
 /// Wraps a line between words, and splits a word only if it is too long.
-fn wrapped(value: &str) -> Vec<String> {
+fn wrap_line(value: &str) -> Vec<String> {
     let (mut lines, mut line, mut column) = (Vec::new(), String::new(), 0);
     for word in value.split(' ') {
         if column > 0 {
-            match column + 1 + columns(word) {
-                ..=WIDTH => {
+            match column + 1 + display_width(word) {
+                ..=VALUE_WIDTH => {
                     line.push(' ');
                     column += 1;
                 }
@@ -38,12 +38,12 @@ fn wrapped(value: &str) -> Vec<String> {
             }
         }
         for letter in letters(word) {
-            if column > 0 && column + columns(letter) > WIDTH {
+            if column > 0 && column + display_width(letter) > VALUE_WIDTH {
                 lines.push(std::mem::take(&mut line));
                 column = 0;
             }
             line.push_str(letter);
-            column += columns(letter);
+            column += display_width(letter);
         }
     }
     lines.push(line);
@@ -54,17 +54,17 @@ fn wrapped(value: &str) -> Vec<String> {
 fn letters(word: &str) -> impl Iterator<Item = &str> {
     let mut rest = word;
     std::iter::from_fn(move || {
-        let mut after = rest.char_indices().skip(1);
-        let end = after.find(|(_, c)| c.width() != Some(0));
-        let (letter, left) = rest.split_at(end.map_or(rest.len(), |(at, _)| at));
-        rest = left;
+        let mut following = rest.char_indices().skip(1);
+        let end = following.find(|(_, c)| c.width() != Some(0));
+        let (letter, remainder) = rest.split_at(end.map_or(rest.len(), |(index, _)| index));
+        rest = remainder;
         (!letter.is_empty()).then_some(letter)
     })
 }
 
 /// An upper bound on the display width. Some terminals give a combining mark its own column, and some draw ambiguous-width letters in two
 /// columns.
-fn columns(text: &str) -> usize {
+fn display_width(text: &str) -> usize {
     text.chars().map(|c| c.width_cjk().unwrap_or(1).max(1)).sum()
 }
 
@@ -75,13 +75,13 @@ mod tests {
     use super::*;
 
     /// Asserts that every line fits in 80 columns, and that only the row's name appears left of the value column.
-    fn fits(row: &str, name: &str) {
+    fn assert_fits(row: &str, name: &str) {
         for (number, line) in row.lines().enumerate() {
-            let begin = match number {
+            let prefix = match number {
                 0 => format!("  {name}"),
                 _ => " ".repeat(INDENT),
             };
-            assert!(line.starts_with(&begin), "{line:?} in {row}");
+            assert!(line.starts_with(&prefix), "{line:?} in {row}");
             assert!(line.width_cjk() < 80, "{line:?} in {row}");
         }
     }
@@ -104,11 +104,11 @@ mod tests {
     #[test]
     fn value_cannot_imitate_a_row() {
         // Vary the prefix length, so that the fake row starts at the wrap point of every likely terminal width.
-        for before in 0..200 {
+        for repeats in 0..200 {
             for fill in ["x", "x ", "宕", "e\u{301}\u{301}", "🔥", "\u{34f} ", "\n"] {
-                let value = format!("\"{}  words        abandon ability\"", fill.repeat(before));
+                let value = format!("\"{}  words        abandon ability\"", fill.repeat(repeats));
                 let row = row("why", &value);
-                fits(&row, "why");
+                assert_fits(&row, "why");
                 assert!(!row.contains("\n  words"), "{row}");
             }
         }
@@ -121,9 +121,9 @@ mod tests {
             "x".repeat(500),
             "宕机🔥e\u{301}".repeat(50),
         ] {
-            let shown = row("why", &value).replacen("why", "", 1);
-            let squeezed = |text: &str| text.split_whitespace().collect::<String>();
-            assert_eq!(squeezed(&shown), squeezed(&value));
+            let rendered = row("why", &value).replacen("why", "", 1);
+            let strip_whitespace = |text: &str| text.split_whitespace().collect::<String>();
+            assert_eq!(strip_whitespace(&rendered), strip_whitespace(&value));
         }
     }
 
@@ -131,6 +131,6 @@ mod tests {
     fn wrapping_keeps_marks_with_their_letter() {
         let row = row("why", &"e\u{323}\u{302}".repeat(64));
         assert!(!row.contains("\n               \u{323}") && !row.contains("\n               \u{302}"));
-        fits(&row, "why");
+        assert_fits(&row, "why");
     }
 }

@@ -25,17 +25,17 @@ pub struct Interception {
 }
 
 impl Interception {
-    /// Checks whether a proxy explains a failed certificate verification. `expected` is the issuer's private CA, or `None` for the system's
-    /// CAs. Returns `None` if the issuer publishes a different CA, because the cause is then a CA change rather than a proxy.
+    /// Checks whether a proxy explains a failed certificate verification. `expected_ca` is the issuer's private CA, or `None` for the
+    /// system's CAs. Returns `None` if the issuer publishes a different CA, because the cause is then a CA change, not a proxy.
     ///
     /// The published CA is fetched without TLS verification. It only selects an error message, and must never influence what is trusted.
-    pub async fn detect(url: &str, expected: Option<&str>) -> Option<Self> {
+    pub async fn detect(url: &str, expected_ca: Option<&str>) -> Option<Self> {
         let response = http::get_unverified(&format!("{url}{}", path::AUTHORITY)).await;
-        let announced = normalize_certificates(&String::from_utf8_lossy(&response.ok()?));
-        let is_unchanged = match (expected, announced) {
+        let published_ca = normalize_certificates(&String::from_utf8_lossy(&response.ok()?));
+        let is_unchanged = match (expected_ca, published_ca) {
             // Either value may be a bundle of several certificates.
-            (Some(expected), Some(announced)) => {
-                announced.contains(expected) || expected.contains(&announced)
+            (Some(expected_ca), Some(published_ca)) => {
+                published_ca.contains(expected_ca) || expected_ca.contains(&published_ca)
             }
             (None, None) => true,
             _ => false,
@@ -43,7 +43,7 @@ impl Interception {
         if !is_unchanged {
             return None;
         }
-        let probe = http::probe(url, None, Trust::only(expected)).ok()?;
+        let probe = http::probe(url, None, Trust::only(expected_ca)).ok()?;
         Some(Self {
             url: url.to_owned(),
             signer: probe.signer().await,
@@ -114,7 +114,7 @@ impl Target<'_> {
             }
             _ => problem.to_string(),
         };
-        let then = match problem {
+        let follow_up = match problem {
             // A new login is needed, because the cached credential has no bearer token.
             Problem::NoBearerTokens { .. } => {
                 ". After they have changed that setting, run: kubectl gatepass login"
@@ -123,7 +123,7 @@ impl Target<'_> {
         };
         (
             format!("{}: {message}", self.issuer.url),
-            format!("ask your platform team to {}{then}", problem.remedy()),
+            format!("ask your platform team to {}{follow_up}", problem.remedy()),
         )
     }
 
@@ -134,8 +134,8 @@ impl Target<'_> {
             return Vec::new();
         };
         let warning = |problem| {
-            let (message, next) = self.explain(problem);
-            format!("WARNING: {message}\n  next: {next}")
+            let (message, next_step) = self.explain(problem);
+            format!("WARNING: {message}\n  next: {next_step}")
         };
         problems.iter().map(warning).collect()
     }

@@ -45,10 +45,10 @@ impl Provider {
             .request_async(&send)
             .await
             .map_err(|error| {
-                let error = transport.error(error);
+                let error = transport.classify_error(error);
                 match error.kind {
                     // The user has not logged in yet, so the rejection concerns the scopes or the flow.
-                    ErrorKind::Refused => self.refused(&error.problem, &requested.scopes, ErrorKind::Device),
+                    ErrorKind::Refused => self.login_error(&error.problem, &requested.scopes, ErrorKind::Device),
                     _ => error,
                 }
             })?;
@@ -56,13 +56,13 @@ impl Provider {
         // code, and be logged in there as the user once the user approves it.
         let provider_url = Url::parse(&self.idp.issuer).ok();
         let is_on_provider_host =
-            |page: &Url| page.scheme() == "https" && page.host() == provider_url.as_ref().and_then(Url::host);
+            |url: &Url| url.scheme() == "https" && url.host() == provider_url.as_ref().and_then(Url::host);
         // Reject a `verification_uri_complete` that does not parse as a URL. It is shown as a QR code, and a phone could still open an
         // address embedded in the text.
-        let complete = code.verification_uri_complete();
-        let complete = complete
-            .is_none_or(|page| Url::parse(page.secret()).is_ok_and(|page| is_on_provider_host(&page)));
-        match complete && is_on_provider_host(code.verification_uri().url()) {
+        let complete_uri = code.verification_uri_complete();
+        let is_complete_uri_valid = complete_uri
+            .is_none_or(|url| Url::parse(url.secret()).is_ok_and(|url| is_on_provider_host(&url)));
+        match is_complete_uri_valid && is_on_provider_host(code.verification_uri().url()) {
             true => Ok(code),
             false => Err(OidcError::new(
                 &self.idp,
@@ -81,8 +81,8 @@ impl Provider {
     ) -> Result<Tokens, OidcError> {
         let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
         let response = poll(&self.client, code, &|request| transport.send(request)).await;
-        let response = response.map_err(|error| transport.error(error))?;
-        self.tokens(&response, nonce, requested.scopes.clone(), ErrorKind::Device)
+        let response = response.map_err(|error| transport.classify_error(error))?;
+        self.validate_tokens(&response, nonce, requested.scopes.clone(), ErrorKind::Device)
     }
 }
 
@@ -115,7 +115,7 @@ async fn poll<'c, C: AsyncHttpClient<'c>>(
     http: &'c C,
 ) -> Result<TokenResponse, RequestTokenError<C::Error, DeviceCodeErrorResponse>> {
     // An interval of 0 would cause a busy loop.
-    let wait = |interval: Duration| tokio::time::sleep(interval.max(Duration::from_secs(1)));
+    let sleep = |interval: Duration| tokio::time::sleep(interval.max(Duration::from_secs(1)));
     let http = |request| {
         let response = http.call(request);
         async { Ok::<_, C::Error>(or_keep_polling(response.await)) }
@@ -124,7 +124,7 @@ async fn poll<'c, C: AsyncHttpClient<'c>>(
         .exchange_device_access_token(code)
         // Freeze oauth2's clock: the caller applies the timeout, and a change of the system time must not end the wait.
         .set_time_fn(|| DateTime::UNIX_EPOCH)
-        .request_async(&http, wait, None)
+        .request_async(&http, sleep, None)
         .await
 }
 
@@ -167,17 +167,17 @@ mod tests {
     use super::*;
     use crate::clients::oidc::tests::{idp, provider};
 
-    const BROKEN: (u16, &str) = (0, "");
+    const CONNECTION_ERROR: (u16, &str) = (0, "");
 
     /// Polls a provider that sends these responses followed by tokens. Returns the time of each request in seconds, and the
     /// result.
     async fn run_poll(code: serde_json::Value, responses: &[(u16, &str)]) -> (Vec<u64>, Result<(), String>) {
-        let (began, times) = (Instant::now(), RefCell::new(Vec::new()));
+        let (start, request_times) = (Instant::now(), RefCell::new(Vec::new()));
         let http = |_: HttpRequest| {
-            let mut times = times.borrow_mut();
+            let mut request_times = request_times.borrow_mut();
             let tokens = (200, r#"{"access_token": "a", "token_type": "Bearer"}"#);
-            let (status, body) = *responses.get(times.len()).unwrap_or(&tokens);
-            times.push(began.elapsed().as_secs());
+            let (status, body) = *responses.get(request_times.len()).unwrap_or(&tokens);
+            request_times.push(start.elapsed().as_secs());
             let response = Response::builder().status(status).body(body.into());
             async move { response.map_err(io::Error::other) }
         };
@@ -185,10 +185,10 @@ mod tests {
         let provider = provider(idp(), false);
         let outcome = poll(&provider.client, &code, &http).await;
         let outcome = outcome.map(drop).map_err(|error| format!("{error:?}"));
-        (times.take(), outcome)
+        (request_times.take(), outcome)
     }
 
-    fn code() -> serde_json::Value {
+    fn device_code_json() -> serde_json::Value {
         json!({"device_code": "d", "user_code": "u", "verification_uri": "https://idp/device", "expires_in": 600})
     }
 
@@ -201,7 +201,7 @@ mod tests {
             ("interval", json!(""), 5),
             ("verification_url", json!("https://idp/device"), 5),
         ] {
-            let mut body = code();
+            let mut body = device_code_json();
             body[name] = value;
             let response = normalize(HttpResponse::new(body.to_string().into_bytes()));
             let code: DeviceCode = serde_json::from_slice(response.body()).unwrap();
@@ -215,9 +215,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn honors_polling_interval() {
         let slow_down = (400, r#"{"error": "slow_down"}"#);
-        let (times, outcome) = run_poll(code(), &[PENDING, slow_down, PENDING]).await;
+        let (times, outcome) = run_poll(device_code_json(), &[PENDING, slow_down, PENDING]).await;
         assert_eq!((times, outcome), (vec![0, 5, 15, 25], Ok(())));
-        let mut code = code();
+        let mut code = device_code_json();
         code["interval"] = json!(0);
         let denied = (400, r#"{"error": "access_denied"}"#);
         let (times, outcome) = run_poll(code, &[PENDING, PENDING, denied]).await;
@@ -227,25 +227,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn keeps_polling_through_outage() {
-        let page = "<html>Please wait</html>";
-        for (response, next) in [
-            ((502, page), 5),
-            ((403, page), 5),
-            ((200, page), 5),
+        let html = "<html>Please wait</html>";
+        for (response, interval) in [
+            ((502, html), 5),
+            ((403, html), 5),
+            ((200, html), 5),
             ((403, r#"{"message": "blocked"}"#), 5),
             ((503, r#"{"error": "temporarily_unavailable"}"#), 5),
             ((400, r#"{"error": "server_error"}"#), 5),
             ((429, r#"{"error": "too_many_requests"}"#), 10),
-            (BROKEN, 10),
+            (CONNECTION_ERROR, 10),
         ] {
-            let (times, outcome) = run_poll(code(), &[response, PENDING]).await;
+            let (times, outcome) = run_poll(device_code_json(), &[response, PENDING]).await;
             assert_eq!(
                 (times, outcome),
-                (vec![0, next, 2 * next], Ok(())),
+                (vec![0, interval, 2 * interval], Ok(())),
                 "{response:?}"
             );
         }
-        let (_, expired) = run_poll(code(), &[(502, page), (400, r#"{"error": "expired_token"}"#)]).await;
-        assert!(expired.unwrap_err().contains("expired_token"));
+        let (_, outcome) = run_poll(device_code_json(), &[(502, html), (400, r#"{"error": "expired_token"}"#)]).await;
+        assert!(outcome.unwrap_err().contains("expired_token"));
     }
 }

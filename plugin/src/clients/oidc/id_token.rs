@@ -36,11 +36,11 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
         .insecure_disable_signature_check()
         .set_time_fn(|| chrono::DateTime::UNIX_EPOCH)
         .set_other_audience_verifier_fn(|_| true);
-    let matches_or_is_missing = |found: Option<&Nonce>| match found {
-        Some(found) if found.secret() != nonce => Err("the nonce belongs to another login".to_owned()),
+    let verify_nonce = |token_nonce: Option<&Nonce>| match token_nonce {
+        Some(token_nonce) if token_nonce.secret() != nonce => Err("the nonce belongs to another login".to_owned()),
         _ => Ok(()),
     };
-    let claims = without_unused_claims(token)?.into_claims(&verifier, matches_or_is_missing)?;
+    let claims = without_unused_claims(token)?.into_claims(&verifier, verify_nonce)?;
     let display_name = claims.preferred_username().map(|name| name.as_str());
     let display_name = display_name.or_else(|| claims.email().map(|email| email.as_str()));
     Ok(IdToken {

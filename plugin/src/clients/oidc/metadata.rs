@@ -13,7 +13,7 @@ pub struct Metadata {
     pub(super) authorization_endpoint: Url,
     pub(super) token_endpoint: Option<Url>,
     /// Whether the provider includes `iss` in its authorization responses (RFC 9207 section 3).
-    #[serde(default, deserialize_with = "flag")]
+    #[serde(default, deserialize_with = "lenient_bool")]
     pub(super) authorization_response_iss_parameter_supported: bool,
     /// RFC 8414 section 2. Validated when it is used, because logins work without it.
     #[serde(default, deserialize_with = "optional_string")]
@@ -24,7 +24,7 @@ pub struct Metadata {
 }
 
 /// Reads a boolean, which some providers put in quotes.
-fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+fn lenient_bool<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     let value = Value::deserialize(deserializer)?;
     Ok(value == true || value == "true")
 }

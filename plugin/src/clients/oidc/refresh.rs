@@ -4,8 +4,8 @@ use gatepass_api::Token;
 use oauth2::{RefreshToken, Scope, TokenUrl};
 
 use super::{
-    ErrorKind, OidcError, RefreshResponse, TOKEN_RESPONSE, check_token_response, client,
-    transport::{Transport, unreachable},
+    ErrorKind, OidcError, RefreshResponse, TOKEN_RESPONSE, check_token_response, oauth_client,
+    transport::{Transport, unreachable_error},
 };
 use crate::{
     config::trusted_issuers::PinnedIdp,
@@ -24,15 +24,15 @@ pub async fn refresh(
 ) -> Result<RefreshResponse, OidcError> {
     let endpoint = TokenUrl::new(token_endpoint.to_owned());
     let endpoint = endpoint.map_err(|error| OidcError::new(idp, ErrorKind::Metadata, error))?;
-    let client = client(idp).set_token_uri(endpoint);
-    let http = http::client(trust).map_err(|error| unreachable(idp, &error))?;
+    let client = oauth_client(idp).set_token_uri(endpoint);
+    let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
     let transport = Transport::new(idp, &http, TOKEN_RESPONSE);
     let refresh_token = RefreshToken::new(refresh_token.expose().to_owned());
     let exchange = async |scopes: &[String]| {
         let request = client.exchange_refresh_token(&refresh_token);
         let request = request.add_scopes(scopes.iter().cloned().map(Scope::new));
         let response = request.request_async(&|request| transport.send(request)).await;
-        response.map_err(|error| transport.error(error))
+        response.map_err(|error| transport.classify_error(error))
     };
     let response = match exchange(scopes).await {
         // Some providers ignore unknown scopes at login but reject them here. The rejection does not consume the refresh token.

@@ -6,8 +6,8 @@ use gatepass_api::Token;
 use oauth2::{ConfigurationError, RefreshToken, RevocationUrl};
 
 use super::{
-    ErrorKind, OidcError, client,
-    transport::{Transport, unreachable},
+    ErrorKind, OidcError, oauth_client,
+    transport::{Transport, unreachable_error},
 };
 use crate::{
     config::trusted_issuers::PinnedIdp,
@@ -33,20 +33,20 @@ pub async fn revoke(
     endpoint: &str,
     refresh_token: &Token,
 ) -> Result<(), OidcError> {
-    let unusable = |problem: &dyn ToString| OidcError::new(idp, ErrorKind::Metadata, problem.to_string());
-    let endpoint = RevocationUrl::new(endpoint.to_owned()).map_err(|error| unusable(&error))?;
-    let http = http::client(trust).map_err(|error| unreachable(idp, &error))?;
+    let metadata_error = |problem: &dyn ToString| OidcError::new(idp, ErrorKind::Metadata, problem.to_string());
+    let endpoint = RevocationUrl::new(endpoint.to_owned()).map_err(|error| metadata_error(&error))?;
+    let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
     let transport = Transport::new(idp, &http, "revocation response");
-    let client = client(idp).set_revocation_url(endpoint);
+    let client = oauth_client(idp).set_revocation_url(endpoint);
     let request = client
         .revoke_token(RefreshToken::new(refresh_token.expose().to_owned()).into())
-        .map_err(|error: ConfigurationError| unusable(&error))?;
+        .map_err(|error: ConfigurationError| metadata_error(&error))?;
     let send = |request| transport.send(request);
     match tokio::time::timeout(TIMEOUT, request.request_async(&send)).await {
         Ok(Ok(())) => Ok(()),
         // Only the status matters (RFC 7009 section 2.2), and some providers respond with 204.
         Ok(Err(_)) if (200..300).contains(&transport.status()) => Ok(()),
-        Ok(Err(error)) => Err(transport.error(error)),
+        Ok(Err(error)) => Err(transport.classify_error(error)),
         Err(_) => Err(transport.outage(format!(
             "did not respond to the revocation request within {} s",
             TIMEOUT.as_secs()

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    config::trusted_issuers::tests::idp as requested,
+    config::trusted_issuers::tests::idp as requested_idp,
     tests::fake_issuer::{OWN_URL, fake_server},
 };
 
@@ -19,18 +19,18 @@ pub(super) fn idp() -> PinnedIdp {
     }
 }
 
-/// The result of a refresh whose ID token has the claims in `change` overridden.
-fn refreshed(change: Value) -> RefreshResponse {
+/// The result of a refresh whose ID token has the default claims, with `overrides` applied.
+fn refresh_with_claims(overrides: Value) -> RefreshResponse {
     let mut claims =
         json!({"iss": "https://idp", "aud": "k", "sub": "s", "iat": 1000, "exp": 1060, "nonce": "n"});
-    for (name, value) in change.as_object().unwrap() {
+    for (name, value) in overrides.as_object().unwrap() {
         claims[name] = value.clone();
     }
-    let part = |value: &Value| BASE64URL_NOPAD.encode(value.to_string().as_bytes());
+    let encode = |value: &Value| BASE64URL_NOPAD.encode(value.to_string().as_bytes());
     let id_token = format!(
         "{}.{}.{}",
-        part(&json!({"alg": "RS256"})),
-        part(&claims),
+        encode(&json!({"alg": "RS256"})),
+        encode(&claims),
         BASE64URL_NOPAD.encode(b"sig")
     );
     let response = json!({"access_token": "a", "token_type": "Bearer", "refresh_token": "ROTATED", "id_token": id_token});
@@ -39,7 +39,7 @@ fn refreshed(change: Value) -> RefreshResponse {
 
 #[test]
 fn keeps_rotated_token_despite_invalid_id_token() {
-    for wrong in [
+    for invalid_claim in [
         json!({"iss": "https://other"}),
         json!({"aud": "other"}),
         json!({"aud": ["other", "kk"]}),
@@ -47,20 +47,20 @@ fn keeps_rotated_token_despite_invalid_id_token() {
         json!({"nonce": 7}),
         json!({"nonce": "of another login"}),
     ] {
-        let tokens = refreshed(wrong.clone());
+        let tokens = refresh_with_claims(invalid_claim.clone());
         let kind = tokens.id_token.unwrap().err().map(|error| error.kind);
-        assert_eq!(kind, Some(ErrorKind::Token), "{wrong}");
+        assert_eq!(kind, Some(ErrorKind::Token), "{invalid_claim}");
         assert_eq!(tokens.refresh_token.unwrap().expose(), "ROTATED");
     }
 }
 
 #[test]
 fn leaves_expiry_check_to_issuer() {
-    assert!(refreshed(json!({"exp": 1001})).id_token.unwrap().is_ok());
+    assert!(refresh_with_claims(json!({"exp": 1001})).id_token.unwrap().is_ok());
 }
 
 #[test]
-fn ignores_malformed_claims_that_it_does_not_need() {
+fn ignores_malformed_unused_claims() {
     for claim in [
         json!({"auth_time": 0}),
         json!({"auth_time": "999"}),
@@ -72,7 +72,7 @@ fn ignores_malformed_claims_that_it_does_not_need() {
         json!({"locale": ["en"]}),
         json!({"email": ["a@example.com"], "preferred_username": 7}),
     ] {
-        let token = refreshed(claim.clone()).id_token.unwrap().ok();
+        let token = refresh_with_claims(claim.clone()).id_token.unwrap().ok();
         assert_eq!(token.map(|token| token.display_name), Some("s".into()), "{claim}");
     }
 }
@@ -93,7 +93,7 @@ async fn discover(members: Value) -> Result<Provider, OidcError> {
 }
 
 #[tokio::test]
-async fn ignores_malformed_metadata_that_it_does_not_need() {
+async fn ignores_malformed_unused_metadata() {
     let members = json!({
         "jwks_uri": "https://127.0.0.1:1", "userinfo_endpoint": "/userinfo", "op_policy_uri": "", "scopes_supported": "openid",
         "claims_parameter_supported": "false", "revocation_endpoint": false, "authorization_response_iss_parameter_supported": "true",
@@ -118,13 +118,13 @@ async fn rejects_metadata_with_another_issuer_or_without_tls() {
 
 #[test]
 fn tolerates_missing_nonce_or_extra_audience() {
-    let checked = refreshed(json!({"aud": ["k", "other"], "nonce": null}))
+    let id_token = refresh_with_claims(json!({"aud": ["k", "other"], "nonce": null}))
         .id_token
         .unwrap()
         .ok()
         .unwrap();
-    assert!(!checked.has_nonce);
-    assert_eq!((checked.subject.as_str(), checked.iat), ("s", 1000));
+    assert!(!id_token.has_nonce);
+    assert_eq!((id_token.subject.as_str(), id_token.iat), ("s", 1000));
 }
 
 /// A provider with minimal metadata. `sends_iss` advertises the `iss` response parameter (RFC 9207).
@@ -137,7 +137,7 @@ pub(super) fn provider(idp: PinnedIdp, sends_iss: bool) -> Provider {
     Provider::new(&idp, http::client(Trust::only(None)).unwrap(), metadata).unwrap()
 }
 
-fn loopback() -> Url {
+fn loopback_url() -> Url {
     Url::parse("http://127.0.0.1:1/callback").unwrap()
 }
 
@@ -150,17 +150,17 @@ async fn rejects_redirect_from_another_provider() {
         (&with_iss, Some("https://idp/")),
         (&without_iss, Some("https://evil")),
     ] {
-        let authorization = provider.authorize(&loopback(), "n", &requested("https://idp"));
+        let authorization = provider.authorize(&loopback_url(), "n", &requested_idp("https://idp"));
         let redirect = Redirect {
             outcome: Ok("code".into()),
             iss: iss.map(str::to_owned),
         };
-        let refused = provider.redeem(authorization, redirect).await.err().unwrap();
-        assert_eq!(refused.kind, ErrorKind::MixUp, "{iss:?}");
-        let mentions_setting = refused
+        let error = provider.redeem(authorization, redirect).await.err().unwrap();
+        assert_eq!(error.kind, ErrorKind::MixUp, "{iss:?}");
+        let mentions_setting = error
             .problem
             .contains("Exclude Issuer From Authentication Response");
-        assert_eq!(mentions_setting, iss.is_none(), "{refused}");
+        assert_eq!(mentions_setting, iss.is_none(), "{error}");
     }
 }
 
@@ -184,10 +184,10 @@ async fn issuer_cannot_override_protected_parameters() {
         "Nonce",
         "prompt&nonce",
     ];
-    let mut requested = requested("https://idp");
-    let named = LOGIN_PARAMETERS.into_iter().chain(PROTECTED);
-    requested.parameters = named.map(|name| (name.into(), "the issuer's".into())).collect();
-    let authorization = provider(idp(), true).authorize(&loopback(), "n0nce", &requested);
+    let mut requested = requested_idp("https://idp");
+    let names = LOGIN_PARAMETERS.into_iter().chain(PROTECTED);
+    requested.parameters = names.map(|name| (name.into(), "the issuer's".into())).collect();
+    let authorization = provider(idp(), true).authorize(&loopback_url(), "n0nce", &requested);
     let query = authorization.url.query_pairs().into_owned();
     let (from_issuer, from_plugin): (Vec<_>, Vec<_>) = query.partition(|(_, value)| value == "the issuer's");
     assert_eq!(
@@ -201,7 +201,7 @@ async fn issuer_cannot_override_protected_parameters() {
         ("code_challenge", &challenge),
         ("code_challenge_method", "S256"),
         ("nonce", "n0nce"),
-        ("redirect_uri", loopback().as_str()),
+        ("redirect_uri", loopback_url().as_str()),
         ("response_type", "code"),
         ("scope", "openid groups"),
         ("state", &authorization.state),
@@ -212,7 +212,7 @@ async fn issuer_cannot_override_protected_parameters() {
 
     requested.parameters = [("prompt".into(), "none".into())].into();
     let url = provider(idp(), true)
-        .authorize(&loopback(), "n0nce", &requested)
+        .authorize(&loopback_url(), "n0nce", &requested)
         .url;
     assert!(
         !url.as_str().contains("prompt"),
@@ -222,15 +222,15 @@ async fn issuer_cannot_override_protected_parameters() {
 
 #[test]
 fn ignores_unusable_revocation_endpoint() {
-    let usable = |endpoint| revoke::valid_endpoint(Some(endpoint));
+    let validate = |endpoint| revoke::valid_endpoint(Some(endpoint));
     assert_eq!(
-        usable("https://idp/revoke").as_deref(),
+        validate("https://idp/revoke").as_deref(),
         Some("https://idp/revoke")
     );
     assert_eq!(
         (
-            usable("http://idp/revoke"),
-            usable("not a URL"),
+            validate("http://idp/revoke"),
+            validate("not a URL"),
             revoke::valid_endpoint(None)
         ),
         (None, None, None)
@@ -239,12 +239,12 @@ fn ignores_unusable_revocation_endpoint() {
 
 #[tokio::test]
 async fn does_not_revoke_over_plain_http() {
-    let refused = revoke(
+    let result = revoke(
         &idp(),
         Trust::only(None),
         "http://127.0.0.1:1/revoke",
         &Token::new("t".into()),
     )
     .await;
-    assert_eq!(refused.err().map(|error| error.kind), Some(ErrorKind::Metadata));
+    assert_eq!(result.err().map(|error| error.kind), Some(ErrorKind::Metadata));
 }

@@ -42,13 +42,13 @@ impl<'a> Transport<'a> {
     }
 
     /// Classifies a failed request.
-    pub(super) fn error<T: ErrorResponseType + AsRef<str> + Display>(
+    pub(super) fn classify_error<T: ErrorResponseType + AsRef<str> + Display>(
         &self,
         error: RequestTokenError<HttpError, StandardErrorResponse<T>>,
     ) -> OidcError {
         let status = self.status();
         match error {
-            RequestTokenError::Request(error) => unreachable(self.idp, &error),
+            RequestTokenError::Request(error) => unreachable_error(self.idp, &error),
             RequestTokenError::ServerResponse(response)
                 if is_refusal(status, Some(response.error().as_ref())) =>
             {
@@ -76,7 +76,7 @@ pub(super) fn is_refusal(status: u16, error: Option<&str>) -> bool {
     !is_busy && !matches!(error, None | Some("server_error" | "temporarily_unavailable"))
 }
 
-pub(super) fn unreachable(idp: &PinnedIdp, error: &HttpError) -> OidcError {
+pub(super) fn unreachable_error(idp: &PinnedIdp, error: &HttpError) -> OidcError {
     let mut problem = format!("cannot be reached: {}", Escaped(&error.to_string()));
     if error.is_unknown_ca() {
         problem.push_str(

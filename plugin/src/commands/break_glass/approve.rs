@@ -28,44 +28,44 @@ const MAX_CLOCK_SKEW_SECONDS: i64 = 60;
 
 /// Signs a pasted request if the holder agrees.
 pub(super) fn approve(
-    command: &ApproveArgs,
+    args: &ApproveArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), BreakGlassError> {
     let terminal = &ctx.terminal;
-    let shares = shares(command, ctx)?;
+    let shares = available_shares(args, ctx)?;
     terminal.say("Paste the request, from its BEGIN line to its END line.");
-    let (request, kit, own_share) = request(&shares, ctx)?;
+    let (request, kit, share_files) = read_request(&shares, ctx)?;
     terminal.say("\nYou are asked to approve:");
     terminal.table(&request.describe(kit));
-    let by = &request.terms().by;
+    let requester = &request.terms().by;
     if !confirm_words(&request, ctx)? || !confirm_validity(&request, ctx)? {
         ctx.log_event(Event::Declined(request.clone()));
         return Err(BreakGlassError::Declined);
     }
-    let (share, own_share) = shares::decrypt(own_share, terminal)?;
-    if let Err(error) = KitStore::new(ctx.paths).save_share_files(kit, &own_share) {
+    let (share, share_files) = shares::decrypt(share_files, terminal)?;
+    if let Err(error) = KitStore::new(ctx.paths).save_share_files(kit, &share_files) {
         terminal.say(&format!(
             "Failed to save the location of your share file, so you must specify it again next time: {error}"
         ));
     }
-    let drill = drill_banner(&request);
+    let banner = drill_banner(&request);
     let (response, signers) = match approve_request(share, request.clone(), &mut OsRng)? {
         Approval::Signed(response) => {
-            let own_share = kit
+            let own_commitments = kit
                 .identifier(&response.holder)
                 .map(|id| (id, response.commitments));
-            let signers = request.terms().signers.clone().into_iter().chain(own_share);
+            let signers = request.terms().signers.clone().into_iter().chain(own_commitments);
             (response, signers.collect())
         }
-        Approval::Committed(pending, first) => {
-            terminal.say(&format!("\n{drill}Send this message to {by}:\n"));
-            print_message(&first, out)?;
+        Approval::Committed(pending, first_response) => {
+            terminal.say(&format!("\n{banner}Send this message to {requester}:\n"));
+            print_message(&first_response, out)?;
             terminal.say(&format!(
-                "\n{drill}More than one remote holder is needed, so there is a second round. Keep this command running, and paste the \
-                 next message from {by}."
+                "\n{banner}More than one remote holder is needed, so there is a second round. Keep this command running, and paste the \
+                 next message from {requester}."
             ));
-            round_two(*pending, &request, ctx)?
+            sign_round_two(*pending, &request, ctx)?
         }
     };
     if let Some(share) = response.share {
@@ -76,29 +76,29 @@ pub(super) fn approve(
             share,
         });
     }
-    terminal.say(&format!("\n{drill}Send this message to {by} to finish:\n"));
+    terminal.say(&format!("\n{banner}Send this message to {requester} to finish:\n"));
     print_message(&response, out)
 }
 
 /// Returns the share given on the command line, or else all shares used on this machine before, each with its kit.
-fn shares(
-    command: &ApproveArgs,
+fn available_shares(
+    args: &ApproveArgs,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<Vec<(Kit, ShareFiles)>, BreakGlassError> {
-    if let Some(path) = &command.share {
-        let own_share = shares::share_files(path.clone(), &command.identities);
-        return Ok(vec![(kits::read(path)?, own_share)]);
+    if let Some(path) = &args.share {
+        let share_files = shares::share_files(path.clone(), &args.identities);
+        return Ok(vec![(kits::read(path)?, share_files)]);
     }
     let kits = KitStore::new(ctx.paths);
-    let stored = kits.usable()?.into_iter();
-    let mut shares: Vec<_> = stored
-        .filter_map(|kit| kits.share_files(&kit).map(|own_share| (kit, own_share)))
+    let stored_kits = kits.usable()?.into_iter();
+    let mut shares: Vec<_> = stored_kits
+        .filter_map(|kit| kits.share_files(&kit).map(|share_files| (kit, share_files)))
         // Report a missing file now, before the holder has typed the six words.
-        .filter(|(_, own_share)| own_share.share.exists())
+        .filter(|(_, share_files)| share_files.share.exists())
         .collect();
-    for (_, own_share) in &mut shares {
-        if !command.identities.is_empty() {
-            own_share.identities.clone_from(&command.identities);
+    for (_, share_files) in &mut shares {
+        if !args.identities.is_empty() {
+            share_files.identities.clone_from(&args.identities);
         }
     }
     match shares.is_empty() {
@@ -108,19 +108,19 @@ fn shares(
 }
 
 /// Reads pasted requests until one is valid for one of the kits.
-fn request<'k>(
+fn read_request<'k>(
     shares: &'k [(Kit, ShareFiles)],
     ctx: &BreakGlassContext<'_>,
 ) -> Result<(Request, &'k Kit, &'k ShareFiles), BreakGlassError> {
     loop {
         let request: Request = ctx.terminal.read_message()?;
         let kit_hash = request.terms().kit;
-        let (kit, own_share) = shares
+        let (kit, share_files) = shares
             .iter()
             .find(|(kit, _)| kit.hash() == kit_hash)
             .unwrap_or(&shares[0]);
         match request.message(kit) {
-            Ok(_) => return Ok((request, kit, own_share)),
+            Ok(_) => return Ok((request, kit, share_files)),
             Err(error) => {
                 ctx.log_event(Event::Refused(error.to_string()));
                 ctx.terminal
@@ -132,14 +132,14 @@ fn request<'k>(
 
 /// Prompts for the six verification words that the requester reads out, so that a holder cannot approve by mistake or without a call.
 fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool, BreakGlassError> {
-    let (terminal, by) = (&ctx.terminal, &request.terms().by);
+    let (terminal, requester) = (&ctx.terminal, &request.terms().by);
     terminal.say(&format!(
-        "\nTo approve, call {by}, make sure that you recognize their voice, and have them read you the six words shown on their screen. \
-         Anyone could have sent this request in their name."
+        "\nTo approve, call {requester}, make sure that you recognize their voice, and have them read you the six words shown on their \
+         screen. Anyone could have sent this request in their name."
     ));
     loop {
         let input = terminal
-            .ask("Type the six words (four letters of each are enough), or press Enter to decline:")?;
+            .prompt_line("Type the six words (four letters of each are enough), or press Enter to decline:")?;
         if input.is_empty() {
             return Ok(false);
         }
@@ -157,37 +157,37 @@ fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool,
 /// Asks for confirmation if the validity period disagrees with the local clock, which means that one of the two clocks is wrong.
 fn confirm_validity(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool, BreakGlassError> {
     let now = ctx.clock.now().unix_timestamp();
-    let Some((begins, ends)) = request.validity() else {
+    let Some((not_before, not_after)) = request.validity() else {
         return Ok(true);
     };
-    let problem = if ends <= now {
+    let problem = if not_after <= now {
         "has already expired"
-    } else if begins > now.saturating_add(MAX_CLOCK_SKEW_SECONDS) {
+    } else if not_before > now.saturating_add(MAX_CLOCK_SKEW_SECONDS) {
         "starts too far in the future"
     } else {
         return Ok(true);
     };
-    let begins = format_time(begins);
+    let not_before = format_time(not_before);
     ctx.terminal.say(&format!(
-        "\nAccording to this machine's clock, the requested certificate {problem}:\n  valid from   {begins} UTC\n  valid until  {} UTC\n  \
-         your clock   {} \
-         UTC\nEither this machine's clock or the requester's is wrong. Check the current time on another device.",
-        format_time(ends),
+        "\nAccording to this machine's clock, the requested certificate {problem}:\n  valid from   {not_before} UTC\n  \
+         valid until  {} UTC\n  your clock   {} UTC\n\
+         Either this machine's clock or the requester's is wrong. Check the current time on another device.",
+        format_time(not_after),
         format_time(now)
     ));
     loop {
-        let input = ctx
-            .terminal
-            .ask("If the certificate's validity period is correct, type its start time (YYYY-MM-DD HH:MM), or press Enter to decline:")?;
-        if input.is_empty() || input == begins {
-            return Ok(input == begins);
+        let input = ctx.terminal.prompt_line(
+            "If the certificate's validity period is correct, type its start time (YYYY-MM-DD HH:MM), or press Enter to decline:",
+        )?;
+        if input.is_empty() || input == not_before {
+            return Ok(input == not_before);
         }
         ctx.terminal.say("That is not the certificate's start time.");
     }
 }
 
 /// Signs in the second round. If a message is rejected, prints the reason and waits for another.
-fn round_two(
+fn sign_round_two(
     mut pending: PendingApproval,
     request: &Request,
     ctx: &BreakGlassContext<'_>,

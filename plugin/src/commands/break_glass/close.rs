@@ -16,19 +16,19 @@ use crate::{
 /// Closes every emergency session. Deleting the keys has priority, so this continues even if closing one session or writing the log fails.
 pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let sessions = EmergencySessionStore::new(ctx.paths);
-    let found = sessions.find(ctx.clock.now());
-    for note in &found.warnings {
-        ctx.terminal.say(&format!("kubectl-gatepass: {note}"));
+    let stored = sessions.find(ctx.clock.now());
+    for warning in &stored.warnings {
+        ctx.terminal.say(&format!("kubectl-gatepass: {warning}"));
     }
     let store = ctx.settings.store(ctx.paths);
-    let (mut closed, mut failed) = (false, false);
-    for session in found.open.iter().chain(&found.clock_set_back) {
+    let (mut any_closed, mut any_failed) = (false, false);
+    for session in stored.open.iter().chain(&stored.clock_set_back) {
         let key = sessions.key(session, store.as_ref());
         let outcome = sessions.close(session, store.as_ref());
         ctx.terminal.say(&describe_outcome(session, &outcome));
-        failed |= outcome.is_err();
+        any_failed |= outcome.is_err();
         if matches!(outcome, Ok(()) | Err(EmergencySessionError::KeyNotDeleted { .. })) {
-            closed = true;
+            any_closed = true;
             ctx.log_event(Event::Closed {
                 credential: session.credential_id.clone(),
             });
@@ -38,10 +38,10 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
             }
         }
     }
-    for expired in &found.expired {
+    for expired in &stored.expired {
         let _ = sessions.close(expired, store.as_ref());
     }
-    match (failed, closed) {
+    match (any_failed, any_closed) {
         (true, _) => Err(BreakGlassError::NotClosed),
         (false, true) => Ok(()),
         (false, false) => Err(BreakGlassError::NoSession),

@@ -13,7 +13,7 @@ use crate::{
 /// A cluster entry of a kubeconfig.
 pub struct ClusterEntry {
     /// The entry's name.
-    pub cluster: String,
+    pub name: String,
     /// URL of the API server or of the gateway.
     pub server: String,
     /// The CA of the server's certificate (PEM), or [`SYSTEM_CAS`].
@@ -28,13 +28,13 @@ impl ClusterEntry {
     pub fn current(proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
         let config = block_on(Config::current());
         let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
-        Self::of(
+        Self::from_config(
             config.map_err(|error| BreakGlassError::Context(error.to_string()))?,
             proxy_ca,
         )
     }
 
-    fn of(config: Config, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
+    fn from_config(config: Config, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
         let invalid = |reason: &str| BreakGlassError::Context(reason.to_owned());
         let issuer = config.only_issuer();
         let [NamedCluster { name, cluster }] = <[NamedCluster; 1]>::try_from(config.clusters)
@@ -56,7 +56,7 @@ impl ClusterEntry {
             _ => server_ca,
         };
         Ok(Self {
-            cluster: name,
+            name,
             server: cluster.server,
             server_ca,
             issuer,
@@ -72,24 +72,24 @@ mod tests {
     fn reads_cluster_from_context() {
         let json = r#"{"clusters":[{"name":"prod","cluster":{"server":"https://h:6443","certificate-authority-data":"UEVN",
             "extensions":[{"name":"client.authentication.k8s.io/exec","extension":{"issuer":"https://i"}}]}}]}"#;
-        let context = ClusterEntry::of(serde_json::from_str(json).unwrap(), None).unwrap();
-        assert_eq!(context.cluster, "prod");
-        assert_eq!(context.server, "https://h:6443");
-        assert_eq!(context.server_ca, "PEM");
-        assert_eq!(context.issuer.as_deref(), Some("https://i"));
+        let entry = ClusterEntry::from_config(serde_json::from_str(json).unwrap(), None).unwrap();
+        assert_eq!(entry.name, "prod");
+        assert_eq!(entry.server, "https://h:6443");
+        assert_eq!(entry.server_ca, "PEM");
+        assert_eq!(entry.issuer.as_deref(), Some("https://i"));
     }
 
     #[test]
     fn gateway_without_ca_uses_system_cas() {
         let json = r#"{"clusters":[{"name":"prod","cluster":{"server":"https://i",
             "extensions":[{"name":"client.authentication.k8s.io/exec","extension":{"issuer":"https://i"}}]}}]}"#;
-        let context = ClusterEntry::of(serde_json::from_str(json).unwrap(), None).unwrap();
-        assert_eq!(context.server_ca, SYSTEM_CAS);
+        let entry = ClusterEntry::from_config(serde_json::from_str(json).unwrap(), None).unwrap();
+        assert_eq!(entry.server_ca, SYSTEM_CAS);
     }
 
     #[test]
     fn leaves_out_proxy_ca() {
-        let [own, proxy] = ["AAAA", "BBBB"]
+        let [gateway_ca, proxy_ca] = ["AAAA", "BBBB"]
             .map(|der| format!("-----BEGIN CERTIFICATE-----\n{der}\n-----END CERTIFICATE-----\n"));
         let server_ca = |bundle: &str| {
             let config = serde_json::json!({"clusters": [{"name": "prod", "cluster": {
@@ -97,10 +97,10 @@ mod tests {
                 "extensions": [{"name": "client.authentication.k8s.io/exec", "extension": {"issuer": "https://i"}}],
             }}]});
             let config = serde_json::from_value(config).unwrap();
-            ClusterEntry::of(config, Some(&proxy)).unwrap().server_ca
+            ClusterEntry::from_config(config, Some(&proxy_ca)).unwrap().server_ca
         };
-        assert_eq!(server_ca(&format!("{own}{proxy}")), own);
-        assert_eq!(server_ca(&proxy), SYSTEM_CAS);
+        assert_eq!(server_ca(&format!("{gateway_ca}{proxy_ca}")), gateway_ca);
+        assert_eq!(server_ca(&proxy_ca), SYSTEM_CAS);
     }
 
     #[test]
@@ -114,7 +114,7 @@ mod tests {
             ),
         ] {
             let config = serde_json::from_str(json).unwrap();
-            let error = ClusterEntry::of(config, None).err().unwrap().to_string();
+            let error = ClusterEntry::from_config(config, None).err().unwrap().to_string();
             assert!(error.contains(missing), "{error}");
         }
     }

@@ -28,21 +28,21 @@ use crate::{
     text::escape::{self, Escaped, argument},
 };
 
-pub(super) fn init(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
+pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));
-    check_writable(&command.out)?;
-    let mut spec = kit_spec(command, ctx)?;
+    check_writable(&args.out)?;
+    let mut spec = kit_spec(args, ctx)?;
     // A kit for a gateway stores the URL only once, as its server.
-    let gateway = spec.issuer.take_if(|issuer| same_url(issuer, &spec.server));
+    let gateway_url = spec.issuer.take_if(|issuer| same_url(issuer, &spec.server));
     spec.check()?;
-    let stored = kits
+    let stored_kits = kits
         .all()?
         .into_iter()
         .filter_map(|(path, kit)| Some((path, kit.ok()?)));
-    let previous: Vec<_> = stored
+    let previous_kits: Vec<_> = stored_kits
         .filter(|(_, kit)| kit.payload().cluster == spec.cluster)
         .collect();
-    if !previous.is_empty() && !command.rotate {
+    if !previous_kits.is_empty() && !args.rotate {
         return Err(BreakGlassError::Usage(format!(
             "this machine already has a kit for {}; to change holders or replace lost shares, create a new CA with --rotate",
             Escaped(&spec.cluster)
@@ -54,16 +54,16 @@ pub(super) fn init(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<()
     );
     for holder in spec.holders.iter().filter(|holder| !holder.lock.is_passphrase()) {
         terminal.table(&[(holder.name.as_str(), holder.lock.fingerprints().join("\n"))]);
-        if !terminal.ask_yes_no(&format!("Does this match the key that {} has?", holder.name))? {
+        if !terminal.prompt_yes_no(&format!("Does this match the key that {} has?", holder.name))? {
             return Err(BreakGlassError::Declined);
         }
     }
     let (kit, shares) = generate(spec, &mut OsRng)?;
     // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing behind.
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
-    let mut files = vec![(command.out.join(file_name(&kit, "kit")), kit.write())];
+    let mut files = vec![(args.out.join(file_name(&kit, "kit")), kit.write())];
     for share in shares {
-        files.push((share_path(command, &share), encrypt_share(&share, &prompter)?));
+        files.push((share_path(args, &share), encrypt_share(&share, &prompter)?));
     }
     write_all(&files)?;
     let path = kits.save(&kit)?;
@@ -71,21 +71,21 @@ pub(super) fn init(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<()
         kit: kit.hash(),
         cluster: kit.payload().cluster.clone(),
     });
-    terminal.say(&next_steps(&kit, gateway.is_some(), &path, &files));
-    for (path, old) in previous {
+    terminal.say(&next_steps(&kit, gateway_url.is_some(), &path, &files));
+    for (path, previous_kit) in previous_kits {
         terminal.say(&format!(
             "\nThe previous kit still grants access while it is listed in the issuer's `breakGlass` setting, or while its CA (ID {}) is in \
              the API server's client CA bundle. After a successful drill with the new kit, remove the previous kit from both places, have \
              the holders delete its share files, and delete {}.",
-            old.ca_id(),
+            previous_kit.ca_id(),
             escape::path(&path)
         ));
     }
     Ok(())
 }
 
-fn share_path(command: &InitArgs, share: &Share) -> PathBuf {
-    command
+fn share_path(args: &InitArgs, share: &Share) -> PathBuf {
+    args
         .out
         .join(file_name(share.kit(), &format!("{}.share", share.holder())))
 }
@@ -101,9 +101,9 @@ fn encrypt_share(share: &Share, prompter: &Arc<dyn Prompter>) -> Result<String, 
 
 /// Writes all files. If one fails, removes those already written.
 fn write_all(files: &[(PathBuf, String)]) -> Result<(), BreakGlassError> {
-    for (at, (path, text)) in files.iter().enumerate() {
+    for (index, (path, text)) in files.iter().enumerate() {
         if let Err(error) = write_new(path, text) {
-            for (path, _) in &files[..at] {
+            for (path, _) in &files[..index] {
                 let _ = fs::remove_file(path);
             }
             return Err(error);
@@ -112,23 +112,23 @@ fn write_all(files: &[(PathBuf, String)]) -> Result<(), BreakGlassError> {
     Ok(())
 }
 
-fn next_steps(kit: &Kit, is_for_gateway: bool, stored: &Path, files: &[(PathBuf, String)]) -> String {
-    let shares = files[1..]
+fn next_steps(kit: &Kit, is_for_gateway: bool, stored_kit_path: &Path, files: &[(PathBuf, String)]) -> String {
+    let share_paths = files[1..]
         .iter()
         .map(|(path, _)| format!("  {}", escape::path(path)));
-    let shares: Vec<_> = shares.collect();
-    let drill = "run drills until every holder has taken part in one: kubectl gatepass break-glass drill";
-    let gateway = format!(
+    let share_paths: Vec<_> = share_paths.collect();
+    let drill_step = "run drills until every holder has taken part in one: kubectl gatepass break-glass drill";
+    let gateway_step = format!(
         "configure the gateway with the kit: add it to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     --set-file \
          'breakGlass[0].kit'={}",
         argument(&files[0].0.to_string_lossy(), "KIT")
     );
-    let api_server = "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and \
+    let api_server_step = "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and \
                       append the output of this command to the API server's --client-ca-file:\n     \
                       kubectl gatepass break-glass verify --ca";
     let (second, third) = match is_for_gateway {
-        true => (gateway.as_str(), drill),
-        false => (drill, api_server),
+        true => (gateway_step.as_str(), drill_step),
+        false => (drill_step, api_server_step),
     };
     format!(
         "\nCreated the kit for {}. These verification words identify it:\n\n    {}\n\nNext steps:\n  1. give each holder only their \
@@ -138,19 +138,19 @@ fn next_steps(kit: &Kit, is_for_gateway: bool, stored: &Path, files: &[(PathBuf,
          kubectl gatepass break-glass verify {} --keep",
         Escaped(&kit.payload().cluster),
         kit.words(),
-        shares.join("\n"),
-        argument(&stored.to_string_lossy(), "KIT"),
+        share_paths.join("\n"),
+        argument(&stored_kit_path.to_string_lossy(), "KIT"),
     )
 }
 
 /// Builds the specification of the new kit.
-fn kit_spec(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
-    let current = (command.server.is_none())
+fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
+    let current_entry = (args.server.is_none())
         .then(|| ClusterEntry::current(ctx.settings.proxy_ca.as_deref()))
         .transpose()?;
     let mut holders: Vec<(Name, Vec<String>)> = Vec::new();
-    for text in &command.holders {
-        let (name, key) = holder(text)?;
+    for text in &args.holders {
+        let (name, key) = parse_holder(text)?;
         match holders.iter_mut().find(|(other, _)| *other == name) {
             Some((_, keys)) => keys.push(key),
             None => holders.push((name, vec![key])),
@@ -162,32 +162,32 @@ fn kit_spec(command: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, 
             Ok(lock) => Ok(Holder { name, lock }),
             Err(source) => Err(BreakGlassError::Holder { name, source }),
         });
-    let context = current.map_or_else(|| cluster_from_args(command), Ok)?;
+    let entry = current_entry.map_or_else(|| cluster_from_args(args), Ok)?;
     Ok(KitSpec {
-        cluster: command.cluster.clone().unwrap_or(context.cluster),
-        issuer: command.issuer.clone().or(context.issuer),
-        server: context.server,
-        server_ca: context.server_ca,
+        cluster: args.cluster.clone().unwrap_or(entry.name),
+        issuer: args.issuer.clone().or(entry.issuer),
+        server: entry.server,
+        server_ca: entry.server_ca,
         created: ctx.clock.now().unix_timestamp(),
-        threshold: command.threshold,
+        threshold: args.threshold,
         holders: holders.collect::<Result<_, _>>()?,
     })
 }
 
 /// With `--server`, the cluster comes from the command line instead of kubectl's context.
-fn cluster_from_args(command: &InitArgs) -> Result<ClusterEntry, BreakGlassError> {
+fn cluster_from_args(args: &InitArgs) -> Result<ClusterEntry, BreakGlassError> {
     let missing = |flag: &str| BreakGlassError::Usage(format!("{flag} is required"));
-    let server_ca = command.server_ca.as_deref().map(read_text).transpose()?;
+    let server_ca = args.server_ca.as_deref().map(read_text).transpose()?;
     Ok(ClusterEntry {
-        cluster: command.cluster.clone().ok_or_else(|| missing("--cluster NAME"))?,
-        server: command.server.clone().ok_or_else(|| missing("--server URL"))?,
+        name: args.cluster.clone().ok_or_else(|| missing("--cluster NAME"))?,
+        server: args.server.clone().ok_or_else(|| missing("--server URL"))?,
         server_ca: server_ca.ok_or_else(|| missing("--server-ca FILE"))?,
         issuer: None,
     })
 }
 
 /// Parses `NAME=KEY`. A key that ends in `.pub` is the path of a file that contains the key.
-fn holder(text: &str) -> Result<(Name, String), BreakGlassError> {
+fn parse_holder(text: &str) -> Result<(Name, String), BreakGlassError> {
     let Some((name, key)) = text.split_once('=') else {
         return Err(BreakGlassError::Usage(format!(
             "invalid holder {}: expected NAME=KEY",

@@ -37,22 +37,22 @@ use crate::{
 
 /// Requests a certificate from a quorum and opens an emergency session with it.
 pub(super) fn open(
-    command: &OpenArgs,
+    args: &OpenArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let terminal = &ctx.terminal;
-    let kit = KitStore::new(ctx.paths).select(command.ceremony.kit.as_deref(), terminal)?;
-    let by = ctx.participant_name(command.ceremony.by.as_deref())?;
-    let reason = reason(&command.reason)?;
-    let seconds = u32::try_from(command.duration.whole_seconds()).unwrap_or_default();
+    let kit = KitStore::new(ctx.paths).select(args.ceremony.kit.as_deref(), terminal)?;
+    let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
+    let reason = parse_reason(&args.reason)?;
+    let seconds = u32::try_from(args.duration.whole_seconds()).unwrap_or_default();
     if !(MIN_LIFETIME_SECONDS..=MAX_LIFETIME_SECONDS).contains(&seconds) {
         return Err(BreakGlassError::Usage("--for must be between 10m and 1h".into()).into());
     }
-    let routes = probe(&kit, &command.ceremony, ctx)?;
+    let routes = probe_routes(&kit, &args.ceremony, ctx)?;
     let offset = clock_offset(routes.primary(), ctx);
     if let Some(blocker) = routes.blocker()
-        && !terminal.ask_yes_no(&format!(
+        && !terminal.prompt_yes_no(&format!(
             "The certificate would not grant access: {}. Ask the quorum anyway?",
             blocker.reason
         ))?
@@ -60,18 +60,18 @@ pub(super) fn open(
         return Err(BreakGlassError::Declined.into());
     }
     let sessions = EmergencySessionStore::new(ctx.paths);
-    let previous = sessions.find(ctx.clock.now()).open;
-    let previous: Vec<_> = previous
+    let previous_sessions = sessions.find(ctx.clock.now()).open;
+    let previous_sessions: Vec<_> = previous_sessions
         .into_iter()
         .filter(|session| session.is_signed_by(&kit))
         .collect();
-    for session in &previous {
+    for session in &previous_sessions {
         let question = format!(
             "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum for a new one to replace it?",
             Escaped(&session.cluster),
             format_time(session.not_after)
         );
-        if !terminal.ask_yes_no(&question)? {
+        if !terminal.prompt_yes_no(&question)? {
             return Err(BreakGlassError::Declined.into());
         }
     }
@@ -81,26 +81,26 @@ pub(super) fn open(
         seconds,
         key: BASE64.encode(key.public_point()),
     };
-    let granted = run_ceremony(&kit, &by, kind, offset, &command.ceremony, ctx, out)?;
-    let certificate = granted.certificate.expect("a certificate was requested");
-    let session = EmergencySession::new(&kit, by.as_str(), &certificate.pem, ctx.clock.now(), offset)?;
+    let grant = run_ceremony(&kit, &requester, kind, offset, &args.ceremony, ctx, out)?;
+    let certificate = grant.certificate.expect("a certificate was requested");
+    let session = EmergencySession::new(&kit, requester.as_str(), &certificate.pem, ctx.clock.now(), offset)?;
     // Do not discard the signed certificate just because the keyring is locked or the disk is full.
     let mut store = ctx.settings.store(ctx.paths);
     while let Err(error) = sessions.open(&session, &key.pem(), store.as_ref()) {
-        let key_was_refused = matches!(error, EmergencySessionError::KeyNotSaved(_));
+        let is_key_save_error = matches!(error, EmergencySessionError::KeyNotSaved(_));
         let error = Error::from(error);
         terminal.say(&with_hint(&error, error.hint()));
         let question = "Store the key in an unencrypted file that only you can read, until the emergency session expires or is closed?";
-        store = if key_was_refused && terminal.ask_yes_no(question)? {
+        store = if is_key_save_error && terminal.prompt_yes_no(question)? {
             Ok(Store::files(ctx.paths.state_dir()))
-        } else if terminal.ask_yes_no("Try again? (If you answer no, the signed certificate is lost.)")? {
+        } else if terminal.prompt_yes_no("Try again? (If you answer no, the signed certificate is lost.)")? {
             ctx.settings.store(ctx.paths)
         } else {
             return Err(error);
         };
     }
     terminal.say(&format!(
-        "\nEmergency session started: you are {USER_PREFIX}{by} until {} UTC. kubectl uses the session automatically and prints a \
+        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC. kubectl uses the session automatically and prints a \
          notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close\nIf the cluster has a Gatepass \
          issuer, it reports the use of this certificate.",
         format_time(session.not_after),
@@ -108,7 +108,7 @@ pub(super) fn open(
     ));
     // The new session's key may have gone to a file, but the keys of earlier sessions are in the configured store.
     let store = ctx.settings.store(ctx.paths);
-    for session in previous {
+    for session in previous_sessions {
         if let Err(error) = sessions.close(&session, store.as_ref()) {
             tracing::info!(%error, "failed to completely remove the previous emergency session");
         }
@@ -119,41 +119,41 @@ pub(super) fn open(
             session.credential_id
         ));
     }
-    warn_if_unused(&kit, &routes, &command.ceremony, ctx);
+    warn_about_kubeconfig(&kit, &routes, &args.ceremony, ctx);
     Ok(())
 }
 
 /// Rehearses a ceremony and checks that emergency access would work.
 pub(super) fn drill(
-    command: &CeremonyArgs,
+    args: &CeremonyArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let kit = KitStore::new(ctx.paths).select(command.kit.as_deref(), &ctx.terminal)?;
-    let by = ctx.participant_name(command.by.as_deref())?;
-    let routes = probe(&kit, command, ctx)?;
+    let kit = KitStore::new(ctx.paths).select(args.kit.as_deref(), &ctx.terminal)?;
+    let requester = ctx.participant_name(args.by.as_deref())?;
+    let routes = probe_routes(&kit, args, ctx)?;
     let offset = clock_offset(routes.primary(), ctx);
-    let granted = run_ceremony(&kit, &by, RequestKind::Drill {}, offset, command, ctx, out)?;
+    let grant = run_ceremony(&kit, &requester, RequestKind::Drill {}, offset, args, ctx, out)?;
     ctx.terminal.say(&format!(
         "\nDRILL: signing succeeded, and no access was granted. {} have proven that they can use their shares.",
-        Name::list(&granted.holders)
+        Name::list(&grant.holders)
     ));
     let blocker = routes.blocker();
     if blocker.is_none() {
         routes
             .all()
             .iter()
-            .for_each(|route| ctx.terminal.say(&describe(route)));
+            .for_each(|route| ctx.terminal.say(&describe_route(route)));
     }
     ctx.terminal.say(&rbac::describe_bindings());
-    warn_if_unused(&kit, &routes, command, ctx);
+    warn_about_kubeconfig(&kit, &routes, args, ctx);
     match blocker {
         Some(Problem { reason, remedy }) => Err(BreakGlassError::CaNotTrusted { reason, remedy }.into()),
         None => Ok(()),
     }
 }
 
-fn describe(route: &Route) -> String {
+fn describe_route(route: &Route) -> String {
     match &route.verdict {
         Verdict::Accepts => format!(
             "The {} {} accepts the kit's certificates.",
@@ -164,13 +164,13 @@ fn describe(route: &Route) -> String {
     }
 }
 
-fn warn_if_unused(kit: &Kit, routes: &Routes, command: &CeremonyArgs, ctx: &BreakGlassContext<'_>) {
-    if let Some(warning) = kubeconfig_entry::warning(kit, routes, command.kit.as_deref()) {
+fn warn_about_kubeconfig(kit: &Kit, routes: &Routes, args: &CeremonyArgs, ctx: &BreakGlassContext<'_>) {
+    if let Some(warning) = kubeconfig_entry::warning(kit, routes, args.kit.as_deref()) {
         ctx.terminal.say(&warning);
     }
 }
 
-fn reason(input: &str) -> Result<Reason, BreakGlassError> {
+fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
     // Tolerate extra spaces.
     let words: Vec<_> = input.split(' ').filter(|word| !word.is_empty()).collect();
     match words.is_empty() {
@@ -181,18 +181,18 @@ fn reason(input: &str) -> Result<Reason, BreakGlassError> {
     }
 }
 
-fn probe(kit: &Kit, command: &CeremonyArgs, ctx: &BreakGlassContext<'_>) -> Result<Routes, Error> {
-    let file = command.kit.as_ref();
-    let file = file.map_or("KIT".into(), |file| {
-        escape::argument(&file.to_string_lossy(), "KIT")
+fn probe_routes(kit: &Kit, args: &CeremonyArgs, ctx: &BreakGlassContext<'_>) -> Result<Routes, Error> {
+    let kit_path = args.kit.as_ref();
+    let kit_path = kit_path.map_or("KIT".into(), |kit_path| {
+        escape::argument(&kit_path.to_string_lossy(), "KIT")
     });
-    Ok(block_on(Routes::probe(kit, &file, &ctx.settings, ctx.paths))?)
+    Ok(block_on(Routes::probe(kit, &kit_path, &ctx.settings, ctx.paths))?)
 }
 
 /// The server's clock minus the local clock, or zero if the server did not report its time.
 fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
     let (now, server) = (ctx.clock.now(), route.noun());
-    let Some(time) = route.time else {
+    let Some(server_time) = route.time else {
         let cause = route
             .verdict
             .problem()
@@ -203,11 +203,11 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
         ));
         return Duration::ZERO;
     };
-    let offset = time - now;
+    let offset = server_time - now;
     if offset.abs() >= Duration::minutes(1) {
         ctx.terminal.say(&format!(
             "The {server}'s clock shows {} UTC (unverified), but this machine's shows {} UTC. Using the {server}'s clock.",
-            format_time(time.unix_timestamp()),
+            format_time(server_time.unix_timestamp()),
             format_time(now.unix_timestamp())
         ));
     }
@@ -221,29 +221,29 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
 /// Runs the ceremony. Messages for remote holders are written to `out`.
 fn run_ceremony(
     kit: &Kit,
-    by: &Name,
+    requester: &Name,
     kind: RequestKind,
     offset: Duration,
-    command: &CeremonyArgs,
+    args: &CeremonyArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<Grant, BreakGlassError> {
     let terminal = &ctx.terminal;
     let now = ctx.clock.now();
-    let time = now.checked_add(offset).unwrap_or(now).unix_timestamp();
-    let begin = |shares: &[Share]| Ceremony::begin(kit, by.clone(), time, kind.clone(), shares, &mut OsRng);
+    let server_time = now.checked_add(offset).unwrap_or(now).unix_timestamp();
+    let begin_ceremony = |shares: &[Share]| Ceremony::begin(kit, requester.clone(), server_time, kind.clone(), shares, &mut OsRng);
     terminal.say("You are requesting:");
-    terminal.table(&begin(&[])?.request().describe(kit));
-    let mut ceremony = begin(&collect_local_shares(kit, by, command, ctx)?)?;
+    terminal.table(&begin_ceremony(&[])?.request().describe(kit));
+    let mut ceremony = begin_ceremony(&collect_local_shares(kit, requester, args, ctx)?)?;
     let request = ceremony.request().clone();
-    let drill = drill_banner(&request);
+    let banner = drill_banner(&request);
     ctx.log_event(Event::Asked(request.clone()));
     if request.terms().signers.len() < kit.threshold() {
         terminal.say(&format!(
-            "\n{drill}Send this message to the other holders through any chat. Each of them runs: kubectl gatepass break-glass approve\n"
+            "\n{banner}Send this message to the other holders through any chat. Each of them runs: kubectl gatepass break-glass approve\n"
         ));
         print_message(&request, out)?;
-        terminal.say(&format!("\n{drill}Call them, and read them these six words:\n"));
+        terminal.say(&format!("\n{banner}Call them, and read them these six words:\n"));
         terminal.table(&[("words", request.words().to_string())]);
     }
     loop {
@@ -251,68 +251,68 @@ fn run_ceremony(
             NextStep::Finish => break,
             NextStep::Send(round_two) => {
                 terminal.say(&format!(
-                    "\n{drill}Enough holders have approved. Send this message to the holders who responded:\n"
+                    "\n{banner}Enough holders have approved. Send this message to the holders who responded:\n"
                 ));
                 print_message(&round_two, out)?;
             }
             NextStep::Wait { more, of } => {
                 terminal.say(&format!(
-                    "\n{drill}Waiting for {more} more of these holders: {}. Paste their responses here.",
+                    "\n{banner}Waiting for {more} more of these holders: {}. Paste their responses here.",
                     Name::list(&of)
                 ));
                 read_response(&mut ceremony, ctx)?;
             }
         }
     }
-    let granted = ceremony.finish()?;
-    ctx.log_event(Event::from(&granted));
+    let grant = ceremony.finish()?;
+    ctx.log_event(Event::from(&grant));
     let now = ctx.clock.now() + offset;
     match request.validity() {
-        Some((_, ends)) if ends <= now.unix_timestamp() => Err(BreakGlassError::CertificateExpired),
-        _ => Ok(granted),
+        Some((_, not_after)) if not_after <= now.unix_timestamp() => Err(BreakGlassError::CertificateExpired),
+        _ => Ok(grant),
     }
 }
 
 /// Collects the shares of the holders who approve on this machine.
 fn collect_local_shares(
     kit: &Kit,
-    by: &Name,
-    command: &CeremonyArgs,
+    requester: &Name,
+    args: &CeremonyArgs,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<Vec<Share>, BreakGlassError> {
     let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));
-    let named = command
+    let files_from_args = args
         .shares
         .iter()
-        .map(|path| shares::share_files(path.clone(), &command.identities));
-    let mut files: VecDeque<_> = named.collect();
-    let should_prompt = files.is_empty();
+        .map(|path| shares::share_files(path.clone(), &args.identities));
+    let mut queue: VecDeque<_> = files_from_args.collect();
+    let should_prompt = queue.is_empty();
     if should_prompt {
-        files.extend(kits.share_files(kit));
+        queue.extend(kits.share_files(kit));
     }
     let mut shares: Vec<Share> = Vec::new();
     while shares.len() < kit.threshold() {
-        let file = match files.pop_front() {
-            Some(file) => file,
+        let files = match queue.pop_front() {
+            Some(files) => files,
             None if !should_prompt => break,
-            None => match terminal.ask_path(
+            None => match terminal.prompt_path(
                 "Share file of a holder who is at this machine (press Enter if there are no more):",
             )? {
-                Some(path) => shares::share_files(path, &command.identities),
+                Some(path) => shares::share_files(path, &args.identities),
                 None => break,
             },
         };
         // One holder's mistake must not abort the whole ceremony.
         let skip = |cause: &str| {
-            terminal.say(&format!("  skipping {}: {cause}", escape::path(&file.share)));
+            terminal.say(&format!("  skipping {}: {cause}", escape::path(&files.share)));
         };
-        let (share, opened) = match shares::decrypt(&file, terminal) {
+        let (share, working_files) = match shares::decrypt(&files, terminal) {
             Err(BreakGlassError::InputEnded) => return Err(BreakGlassError::InputEnded),
             Err(error) => {
                 skip(&error.to_string());
                 continue;
             }
-            Ok(opened) => opened,
+            Ok(decrypted) => decrypted,
         };
         let holder = share.holder();
         if share.kit().hash() != kit.hash() {
@@ -321,13 +321,13 @@ fn collect_local_shares(
             skip(&format!(
                 "{holder} has already approved, and a quorum needs different holders"
             ));
-        } else if holder == by {
+        } else if holder == requester {
             // The requester's own share needs no confirmation prompt.
-            if let Err(error) = kits.save_share_files(kit, &opened) {
+            if let Err(error) = kits.save_share_files(kit, &working_files) {
                 terminal.say(&format!("Failed to save the location of your share file, so you must specify it again next time: {error}"));
             }
             shares.push(share);
-        } else if terminal.ask_yes_no(&format!("{holder}: do you agree to sign this with your share?"))? {
+        } else if terminal.prompt_yes_no(&format!("{holder}: do you agree to sign this with your share?"))? {
             shares.push(share);
         } else {
             return Err(BreakGlassError::Declined);
@@ -352,7 +352,7 @@ fn read_response(ceremony: &mut Ceremony<'_>, ctx: &BreakGlassContext<'_>) -> Re
         _ => None,
     };
     if let Some(question) = question {
-        match ctx.terminal.ask_yes_no(&question)? {
+        match ctx.terminal.prompt_yes_no(&question)? {
             true => result = ceremony.replace_response(&response),
             false => return Ok(()),
         }
@@ -364,7 +364,7 @@ fn read_response(ceremony: &mut Ceremony<'_>, ctx: &BreakGlassContext<'_>) -> Re
     Ok(())
 }
 
-/// The prefix for every screen of a drill, so that a drill and a real emergency cannot be confused.
+/// The prefix for the instructions in a drill, so that a drill and a real emergency cannot be confused.
 pub(super) fn drill_banner(request: &Request) -> &'static str {
     match request.is_drill() {
         true => "DRILL: ",

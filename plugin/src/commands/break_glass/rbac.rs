@@ -28,7 +28,7 @@ struct Named {
 pub(super) fn describe_bindings() -> String {
     let output = block_on(kubectl::run(&["get", "clusterrolebindings", "-o", "json"]));
     let names = match output {
-        Ok(Ok(list)) => names(&list).map_err(|error| error.to_string()),
+        Ok(Ok(list)) => binding_names(&list).map_err(|error| error.to_string()),
         Ok(Err(error)) => Err(error.to_string()),
         Err(error) => Err(error.to_string()),
     };
@@ -48,7 +48,7 @@ pub(super) fn describe_bindings() -> String {
 }
 
 /// The names of the ClusterRoleBindings that have the group as a subject.
-fn names(list: &[u8]) -> Result<Vec<String>, serde_json::Error> {
+fn binding_names(list: &[u8]) -> Result<Vec<String>, serde_json::Error> {
     let list: List = serde_json::from_slice(list)?;
     let is_group = |subject: &Named| subject.kind == "Group" && subject.name == GROUP;
     let bindings = list
@@ -69,9 +69,9 @@ mod tests {
             {"metadata": {"name": "none"}},
             item("user", "User", super::GROUP),
             item("other", "Group", "gatepass:break-glas"),
-            item("ours", "Group", super::GROUP),
+            item("match", "Group", super::GROUP),
         ]});
-        assert_eq!(super::names(list.to_string().as_bytes()).unwrap(), ["ours"]);
-        assert!(super::names(b"nonsense").is_err());
+        assert_eq!(super::binding_names(list.to_string().as_bytes()).unwrap(), ["match"]);
+        assert!(super::binding_names(b"nonsense").is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! `report`: prints ceremony logs and verifies who signed.
+//! `report`: prints the break-glass logs and verifies who signed each request.
 
 use std::io::Write;
 
@@ -16,17 +16,17 @@ use crate::{
 };
 
 pub(super) fn report(
-    command: &ReportArgs,
+    args: &ReportArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), BreakGlassError> {
     let mut kits = KitStore::new(ctx.paths).usable()?;
-    for path in &command.kits {
+    for path in &args.kits {
         kits.push(kits::read(path)?);
     }
     let mut report = log::Report::default();
     report.add("this machine", &log_file::read(ctx.paths)?, &kits);
-    for path in &command.logs {
+    for path in &args.logs {
         report.add(&path.display().to_string(), &read_text(path)?, &kits);
     }
     write!(out, "{report}").map_err(BreakGlassError::Output)?;

@@ -21,15 +21,15 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
         .collect();
     let words = kit.words().to_string();
     let words: Vec<_> = words.split(' ').collect();
-    let rule = "=".repeat(78);
+    let divider = "=".repeat(78);
     let fingerprint = fingerprint(kit);
     format!(
-        "{rule}\n\
+        "{divider}\n\
          BREAK GLASS: {cluster}\n\
          Use this when normal login is down and you need access to the cluster.\n\
-         {rule}\n\
+         {divider}\n\
          \n\
-         {threshold} of these {count} holders must approve, and the server below must be up:\n\
+         {threshold} of these {holder_count} holders must approve, and the server below must be up:\n\
          \n\
          \x20 name                                   phone              share file\n\
          {holders}\
@@ -63,20 +63,20 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          Kept at      ___________________________ (kubectl-gatepass, kit and kubeconfig)\n\
          Server       {server}\n\
          Kit          {first_words}\n\
-         \x20            {more_words}\n\
-         CA, SHA-256  {first}\n\
-         \x20            {second}\n\
-         Printed      {printed} UTC\n\
-         {rule}\n",
+         \x20            {last_words}\n\
+         CA, SHA-256  {fingerprint_start}\n\
+         \x20            {fingerprint_end}\n\
+         Printed      {printed_at} UTC\n\
+         {divider}\n",
         cluster = Escaped(&payload.cluster),
         threshold = kit.threshold(),
-        count = payload.holders.len(),
+        holder_count = payload.holders.len(),
         server = Escaped(&payload.server),
         first_words = words[..6].join(" "),
-        more_words = words[6..].join(" "),
-        first = &fingerprint[..32],
-        second = &fingerprint[32..],
-        printed = format_time(now.unix_timestamp()),
+        last_words = words[6..].join(" "),
+        fingerprint_start = &fingerprint[..32],
+        fingerprint_end = &fingerprint[32..],
+        printed_at = format_time(now.unix_timestamp()),
     )
 }
 

@@ -21,14 +21,14 @@ use crate::{
 
 /// Prints the kits, the emergency sessions, and the holders who are due for a drill.
 pub(super) fn status(
-    command: &StatusArgs,
+    args: &StatusArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let now = ctx.clock.now();
     let kit_statuses = block_on(check_online(&ctx.settings, ctx.paths))??;
-    let found = EmergencySessionStore::new(ctx.paths).find(now);
-    let unix = OffsetDateTime::unix_timestamp;
+    let sessions = EmergencySessionStore::new(ctx.paths).find(now);
+    let unix_seconds = OffsetDateTime::unix_timestamp;
     let value = json!({
         "kits": kit_statuses.iter().map(|health| json!({
             "file": health.path,
@@ -36,25 +36,25 @@ pub(super) fn status(
             "words": health.kit.as_ref().ok().map(|kit| kit.words().to_string()),
             "threshold": health.kit.as_ref().ok().map(Kit::threshold),
             "lastDrills": health.kit.as_ref().map(|kit| {
-                let last = |name| (name, health.drills.get(name).map(|last| format_time(unix(*last))));
-                kit.holders().map(|(_, name)| last(name)).collect::<BTreeMap<_, _>>()
+                let drill_entry = |name| (name, health.drills.get(name).map(|time| format_time(unix_seconds(*time))));
+                kit.holders().map(|(_, name)| drill_entry(name)).collect::<BTreeMap<_, _>>()
             }).unwrap_or_default(),
             "faults": health.findings(now),
         })).collect::<Vec<_>>(),
-        "windows": found.open.iter().map(|session| json!({
+        "windows": sessions.open.iter().map(|session| json!({
             "cluster": session.cluster,
             "who": session.who,
             "credentialId": session.credential_id,
             "until": format_time(session.not_after),
         })).collect::<Vec<_>>(),
-        "notes": found.warnings,
+        "notes": sessions.warnings,
     });
-    let text = match command.output {
+    let text = match args.output {
         OutputFormat::Json => {
             escape::json(&serde_json::to_string_pretty(&value).expect("a JSON value is serializable"))
         }
         OutputFormat::Yaml => escape::yaml(&value).map_err(Error::Output)?,
-        OutputFormat::Text => text(&kit_statuses, &found, now),
+        OutputFormat::Text => render_text(&kit_statuses, &sessions, now),
     };
     writeln!(out, "{}", text.trim_end()).map_err(Error::Output)?;
     let findings = kit_statuses.iter().flat_map(|health| health.findings(now));
@@ -67,7 +67,7 @@ pub(super) fn status(
     }
 }
 
-fn text(kit_statuses: &[KitHealth], found: &EmergencySessions, now: OffsetDateTime) -> String {
+fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: OffsetDateTime) -> String {
     let mut lines = Vec::new();
     if kit_statuses.is_empty() {
         lines.push(
@@ -85,12 +85,12 @@ fn text(kit_statuses: &[KitHealth], found: &EmergencySessions, now: OffsetDateTi
                 kit.payload().holders.len()
             ));
             for (_, name) in kit.holders() {
-                let last = health
+                let last_drill = health
                     .drills
                     .get(name)
-                    .map(|last| format!("last drill {} UTC", format_time(last.unix_timestamp())));
-                let last = last.unwrap_or_else(|| "no drill recorded on this machine".into());
-                lines.push(format!("    {:<12} {last}", name.as_str()));
+                    .map(|time| format!("last drill {} UTC", format_time(time.unix_timestamp())));
+                let last_drill = last_drill.unwrap_or_else(|| "no drill recorded on this machine".into());
+                lines.push(format!("    {:<12} {last_drill}", name.as_str()));
             }
         }
         for finding in health.findings(now) {
@@ -102,7 +102,7 @@ fn text(kit_statuses: &[KitHealth], found: &EmergencySessions, now: OffsetDateTi
             lines.push(format!("    next:     {}", finding.remedy));
         }
     }
-    for session in &found.open {
+    for session in &sessions.open {
         lines.push(format!(
             "emergency session OPEN  {} as break-glass:{} until {} UTC\n  credential ID {}",
             Escaped(&session.cluster),
@@ -111,14 +111,14 @@ fn text(kit_statuses: &[KitHealth], found: &EmergencySessions, now: OffsetDateTi
             session.credential_id
         ));
     }
-    if found.open.is_empty() {
+    if sessions.open.is_empty() {
         lines.push("No emergency session is open.".into());
     }
     lines.extend(
-        found
+        sessions
             .warnings
             .iter()
-            .map(|note| format!("NOTE  {}", escape::message(note))),
+            .map(|warning| format!("NOTE  {}", escape::message(warning))),
     );
     lines.join("\n")
 }

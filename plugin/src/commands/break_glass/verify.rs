@@ -12,24 +12,24 @@ use crate::{
 };
 
 pub(super) fn verify(
-    command: &VerifyArgs,
+    args: &VerifyArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), BreakGlassError> {
     let kits = KitStore::new(ctx.paths);
-    let kit = kits.select(command.kit.as_deref(), &ctx.terminal)?;
-    let text = if command.print {
+    let kit = kits.select(args.kit.as_deref(), &ctx.terminal)?;
+    let text = if args.print {
         runbook::render(&kit, ctx.clock.now())
-    } else if command.ca {
+    } else if args.ca {
         confirm_if_untested(&kit, ctx)?;
         kit.certificate_pem()
-    } else if command.kubeconfig {
+    } else if args.kubeconfig {
         escape::yaml(&kubeconfig_entry::generate(&kit)).map_err(BreakGlassError::Output)?
     } else {
         describe(&kit)
     };
     write!(out, "{text}").map_err(BreakGlassError::Output)?;
-    if command.keep {
+    if args.keep {
         let path = kits.save(&kit)?;
         ctx.terminal.say(&format!(
             "A copy of the kit is stored in {}.",
@@ -42,21 +42,21 @@ pub(super) fn verify(
 /// Asks for confirmation before the CA is exported if a holder has never taken part in a drill. A CA whose shares cannot be decrypted
 /// provides no emergency access.
 fn confirm_if_untested(kit: &Kit, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
-    let drilled = log::last_drills(&log_file::read(ctx.paths)?, kit);
-    let missing: Vec<_> = kit
+    let last_drills = log::last_drills(&log_file::read(ctx.paths)?, kit);
+    let untested_holders: Vec<_> = kit
         .holders()
         .map(|(_, name)| name)
-        .filter(|name| !drilled.contains_key(name))
+        .filter(|name| !last_drills.contains_key(name))
         .collect();
-    if missing.is_empty() {
+    if untested_holders.is_empty() {
         return Ok(());
     }
     let question = format!(
         "This machine has no record of a drill for these holders, so they may be unable to decrypt their share files: {}. Print the CA \
          certificate anyway?",
-        Name::list(missing)
+        Name::list(untested_holders)
     );
-    match ctx.terminal.ask_yes_no(&question)? {
+    match ctx.terminal.prompt_yes_no(&question)? {
         true => Ok(()),
         false => Err(BreakGlassError::Declined),
     }

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, CheckResult};
 use crate::{
-    clients::ssh_agent::{AgentError, keys},
+    clients::ssh_agent::{AgentError, list_keys},
     config::settings::Settings,
     text::escape::Escaped,
 };
@@ -15,10 +15,10 @@ const CHECK: &str = "session key";
 /// Checks that the agent has the key that `sessionKey` selects. If `sessionKey` is not set, only lists the agent's keys, and a missing
 /// agent is not an error.
 pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
-    let failed = |error: AgentError| CheckResult::failed(CHECK, error.to_string(), error.hint());
-    let (keys, failure) = match timeout(CHECK_TIMEOUT, keys(settings)).await {
+    let to_failure = |error: AgentError| CheckResult::failed(CHECK, error.to_string(), error.hint());
+    let (keys, failure) = match timeout(CHECK_TIMEOUT, list_keys(settings)).await {
         Ok(Ok(keys)) => (keys, None),
-        Ok(Err(error)) => (Vec::new(), Some(failed(error))),
+        Ok(Err(error)) => (Vec::new(), Some(to_failure(error))),
         Err(_) => (
             Vec::new(),
             Some(CheckResult::failed(
@@ -28,23 +28,23 @@ pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
             )),
         ),
     };
-    let Some(chosen) = &settings.file.session_key else {
+    let Some(fingerprint) = &settings.file.session_key else {
         return keys.iter().map(describe_key).collect();
     };
     if let Some(key) = keys
         .iter()
-        .find(|key| key.fingerprint == *chosen && key.point.is_some())
+        .find(|key| key.fingerprint == *fingerprint && key.point.is_some())
     {
         return vec![CheckResult::ok(
             CHECK,
             format!(
                 "found in your SSH agent: {}{}",
                 Escaped(&key.comment),
-                caveat(key)
+                piv_slot_warning(key)
             ),
         )];
     }
-    let failure = failure.unwrap_or_else(|| failed(AgentError::NoKey(chosen.clone())));
+    let failure = failure.unwrap_or_else(|| to_failure(AgentError::NoKey(fingerprint.clone())));
     [failure]
         .into_iter()
         .chain(keys.iter().map(describe_key))
@@ -53,7 +53,7 @@ pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
 
 /// Returns a warning if the key appears to be in PIV slot 9c, which needs the PIN for every signature. The agent protocol does not report
 /// the slot, but OpenSSH uses the PKCS#11 label as the key's comment, so this matches the labels that OpenSC and YKCS11 use for that slot.
-fn caveat(key: &Key) -> &'static str {
+fn piv_slot_warning(key: &Key) -> &'static str {
     let labels = ["SIGN pubkey", "for Digital Signature"];
     match labels.iter().any(|label| key.comment.contains(label)) {
         true => {
@@ -67,7 +67,7 @@ fn describe_key(key: &Key) -> CheckResult {
     let verdict = match &key.kind {
         _ if key.point.is_some() => format!(
             "is supported{}; to use it, add this to ~/.config/gatepass/config.yaml: sessionKey: {}",
-            caveat(key),
+            piv_slot_warning(key),
             key.fingerprint
         ),
         kind if kind.starts_with("sk-") => {

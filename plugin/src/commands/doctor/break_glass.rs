@@ -22,16 +22,16 @@ pub(super) fn check(
     config: Option<&Config>,
     now: OffsetDateTime,
 ) -> Vec<CheckResult> {
-    let mut lines = Vec::new();
-    for note in &sessions.warnings {
-        lines.push(CheckResult::warning(
+    let mut results = Vec::new();
+    for warning in &sessions.warnings {
+        results.push(CheckResult::warning(
             CHECK,
-            note.as_str(),
+            warning.as_str(),
             "kubectl gatepass break-glass status",
         ));
     }
     for session in &sessions.open {
-        lines.push(CheckResult::warning(
+        results.push(CheckResult::warning(
             CHECK,
             session.announcement(),
             "when you no longer need it, run: kubectl gatepass break-glass close",
@@ -40,23 +40,23 @@ pub(super) fn check(
     for health in kit_statuses {
         let findings = health.findings(now);
         if let Ok(kit) = &health.kit {
-            let probed = health.routes.as_ref().zip(config);
-            match probed.and_then(|(routes, config)| {
+            let routes_and_config = health.routes.as_ref().zip(config);
+            match routes_and_config.and_then(|(routes, config)| {
                 kubeconfig_entry::problem(kit, routes, config, Some(&health.path))
             }) {
-                Some(problem) => lines.push(CheckResult::warning(CHECK, problem.reason, problem.remedy)),
+                Some(problem) => results.push(CheckResult::warning(CHECK, problem.reason, problem.remedy)),
                 None if findings.is_empty() => {
                     let message = format!("the kit for {} is ready", Escaped(&kit.payload().cluster));
-                    lines.push(CheckResult::ok(CHECK, message));
+                    results.push(CheckResult::ok(CHECK, message));
                 }
                 None => {}
             }
         }
-        lines.extend(findings.into_iter().map(|finding| match finding.severity {
+        results.extend(findings.into_iter().map(|finding| match finding.severity {
             Severity::Failed => CheckResult::failed(CHECK, finding.message, finding.remedy),
             Severity::Warning => CheckResult::warning(CHECK, finding.message, finding.remedy),
             Severity::Unknown => CheckResult::unknown(CHECK, finding.message, Some(&finding.remedy)),
         }));
     }
-    lines
+    results
 }

@@ -31,18 +31,18 @@ pub(super) async fn check(
     store: Option<&Store>,
 ) -> Vec<CheckResult> {
     let url = &issuer.url;
-    let route = config.and_then(|config| route(config, url));
+    let route = config.and_then(|config| proxy_route(config, url));
     let target = Target {
         issuer,
         bearer_tokens: gateway.bearer_tokens,
-        token_bytes: store.and_then(|store| largest_token(issuer, store)),
+        token_bytes: store.and_then(|store| largest_token_size(issuer, store)),
         route: route.as_ref(),
     };
-    let unknown = |cause: &str, next| {
+    let unknown = |cause: &str, hint| {
         let message = format!("cannot check whether a proxy interferes with requests to {url}: {cause}");
-        CheckResult::unknown(CHECK, message, next)
+        CheckResult::unknown(CHECK, message, hint)
     };
-    let line = match tokio::time::timeout(PROBE_TIMEOUT, target.diagnose(settings)).await {
+    let result = match tokio::time::timeout(PROBE_TIMEOUT, target.diagnose(settings)).await {
         Ok(Ok(Some(Diagnosis::Passthrough))) => {
             CheckResult::ok(CHECK, format!("{url}: no proxy terminates or inspects TLS"))
         }
@@ -54,11 +54,11 @@ pub(super) async fn check(
             ),
         ),
         Ok(Ok(Some(Diagnosis::Terminated { problems, .. }))) => {
-            let line = |problem| match (problem, target.explain(problem)) {
-                (&Problem::WebSocketDropped, (message, next)) => CheckResult::warning(CHECK, message, next),
-                (_, (message, next)) => CheckResult::failed(CHECK, message, next),
+            let to_result = |problem| match (problem, target.explain(problem)) {
+                (&Problem::WebSocketDropped, (message, hint)) => CheckResult::warning(CHECK, message, hint),
+                (_, (message, hint)) => CheckResult::failed(CHECK, message, hint),
             };
-            return problems.iter().map(line).collect();
+            return problems.iter().map(to_result).collect();
         }
         Ok(Ok(None)) => unknown("the issuer's version does not support this check", None),
         // The issuer check connected without the kubeconfig's proxy and accepted the certificate, so that proxy is the likely cause.
@@ -73,12 +73,12 @@ pub(super) async fn check(
         ),
         Err(_) => unknown("the gateway did not respond in time", None),
     };
-    vec![line]
+    vec![result]
 }
 
 /// The proxy that the kubeconfig names for this gateway.
-fn route(config: &Config, issuer: &str) -> Option<Route> {
-    let mut clusters = config.clusters.iter().map(|named| &named.cluster);
+fn proxy_route(config: &Config, issuer: &str) -> Option<Route> {
+    let mut clusters = config.clusters.iter().map(|entry| &entry.cluster);
     let cluster = clusters.find(|cluster| cluster.is_behind(issuer) && cluster.proxy_url.is_some())?;
     Some(Route {
         server: server_url(&cluster.server)?,
@@ -87,7 +87,7 @@ fn route(config: &Config, issuer: &str) -> Option<Route> {
 }
 
 /// The size of the largest bearer token that any profile has for this issuer.
-fn largest_token(issuer: &TrustedIssuer, store: &Store) -> Option<usize> {
+fn largest_token_size(issuer: &TrustedIssuer, store: &Store) -> Option<usize> {
     let size = |profile: &String| {
         let stored = store.load(&issuer.credential_entry(profile)).ok()??;
         Some(Credential::read(&stored)?.bearer_token?.expose().len())

@@ -38,9 +38,9 @@ impl Machine {
 
     fn open(&self, kit_hash: Hash) -> EmergencySession {
         let (certificate, key) = certificate_and_key(NOW);
-        let mut signed = session_for(&certificate);
-        signed.kit_hash = kit_hash;
-        open_session(&self.sessions, &self.store, &signed, &key)
+        let mut session = session_for(&certificate);
+        session.kit_hash = kit_hash;
+        open_session(&self.sessions, &self.store, &session, &key)
     }
 
     fn close(&self, now: OffsetDateTime) -> Result<(), BreakGlassError> {
@@ -79,12 +79,12 @@ fn closes_session_despite_unwritable_log() {
 fn closes_session_after_clock_is_set_back() {
     let machine = Machine::new();
     let session = machine.open(test_kit_hash('a'));
-    let before = NOW - Duration::hours(5);
-    assert_eq!(session.state(before), State::ClockSetBack);
-    machine.close(before).unwrap();
+    let before_opening = NOW - Duration::hours(5);
+    assert_eq!(session.state(before_opening), State::ClockSetBack);
+    machine.close(before_opening).unwrap();
     assert!(machine.sessions.find(NOW).is_empty() && !machine.has_key(&session));
-    let none = machine.close(before).unwrap_err();
-    assert!(matches!(none, BreakGlassError::NoSession), "{none}");
+    let error = machine.close(before_opening).unwrap_err();
+    assert!(matches!(error, BreakGlassError::NoSession), "{error}");
 }
 
 #[test]
@@ -93,14 +93,14 @@ fn continues_after_key_deletion_fails() {
     let first = machine.open(test_kit_hash('a'));
     // Replace the key file with a directory, so that deleting it fails.
     let secrets = fs::read_dir(machine.paths.state_dir().join("secrets")).unwrap();
-    let [key] = &secrets.flatten().map(|file| file.path()).collect::<Vec<_>>()[..] else {
+    let [key_file] = &secrets.flatten().map(|file| file.path()).collect::<Vec<_>>()[..] else {
         panic!("expected exactly one key file");
     };
-    fs::remove_file(key).unwrap();
-    fs::create_dir(key).unwrap();
+    fs::remove_file(key_file).unwrap();
+    fs::create_dir(key_file).unwrap();
     let second = machine.open(test_kit_hash('b'));
-    let failed = machine.close(NOW).unwrap_err();
-    assert!(matches!(failed, BreakGlassError::NotClosed), "{failed}");
+    let error = machine.close(NOW).unwrap_err();
+    assert!(matches!(error, BreakGlassError::NotClosed), "{error}");
     assert!(machine.sessions.find(NOW).is_empty() && !machine.has_key(&second));
     let outcome = machine.sessions.close(&first, Ok(&machine.store));
     let hint = outcome.unwrap_err().hint().unwrap();
