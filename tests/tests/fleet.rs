@@ -85,17 +85,17 @@ fn open_requests(operator: &Machine, user: &str) -> Vec<usize> {
     let receipt = run(operator, "kubectl gatepass who --all-contexts -o json")
         .expect_ok()
         .json();
-    let open_at = |cluster: &Value| {
+    let count_in_cluster = |cluster: &Value| {
         let sessions = cluster["sessions"].as_array().expect("a list").iter();
-        let own = sessions.filter(|session| session["user"] == user);
-        own.map(|session| session["open"].as_array().expect("a list").len())
+        let user_sessions = sessions.filter(|session| session["user"] == user);
+        user_sessions.map(|session| session["open"].as_array().expect("a list").len())
             .sum()
     };
     receipt["clusters"]
         .as_array()
         .expect("a list")
         .iter()
-        .map(open_at)
+        .map(count_in_cluster)
         .collect()
 }
 
@@ -106,7 +106,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     let dir = DIRS.dir("three");
     let idp = Idp::start(&dir.join("idp"));
     idp.user("bob", &json!({"groups": ["security"]}));
-    let start = |name: &str| -> (Issuer, Cluster) {
+    let start_site = |name: &str| -> (Issuer, Cluster) {
         let cluster = Cluster::start(&dir.join(name).join("cluster"));
         let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
         setup.enable_gateway();
@@ -124,8 +124,8 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
         (setup.serve(), cluster)
     };
     let mut sites = thread::scope(|scope| {
-        let started = NAMES.map(|name| scope.spawn(|| start(name)));
-        started.map(|thread| thread.join().expect("the cluster starts"))
+        let threads = NAMES.map(|name| scope.spawn(|| start_site(name)));
+        threads.map(|thread| thread.join().expect("the cluster starts"))
     });
     let labels = ["--label=env=dev", "--label=env=prod", "--label=env=prod"];
     let entries: Vec<_> = (sites.iter().zip(labels))
@@ -217,14 +217,14 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     // The session was used at all three issuers, so a logout must revoke it at each.
     run(&bob, "kubectl gatepass logout --all").expect_ok();
     for (_, cluster) in &sites {
-        let sessions = cluster.admin_ok(&[
+        let revoked_sessions = cluster.admin_ok(&[
             "get",
             "revocations.gatepass.dev",
             "-o",
             "jsonpath={..target.session}",
         ]);
-        let from_sudo = usize::from(cluster.url == sites[2].1.url);
-        assert!(sessions.split_whitespace().count() > from_sudo, "{sessions}");
+        let sudo_revocations = usize::from(cluster.url == sites[2].1.url);
+        assert!(revoked_sessions.split_whitespace().count() > sudo_revocations, "{revoked_sessions}");
     }
 }
 
@@ -236,21 +236,21 @@ fn direct_mode_fleet_needs_consent_and_spares_other_contexts() {
     world.idp.user("bob", &json!({"groups": ["fleet-operators"]}));
     allow_revoking(&world.cluster, "fleet-operators");
     let bob = Machine::new(&world.dir.join("bob"), "bob", &world.idp);
-    let other = LoadBalancer::start(world.cluster.port());
+    let unrelated_server = LoadBalancer::start(world.cluster.port());
     bob.write_kubeconfig(&json!({
         "apiVersion": "v1", "kind": "Config",
-        "clusters": [{"name": "direct", "cluster": {"server": format!("https://localhost:{}", other.port)}}],
+        "clusters": [{"name": "direct", "cluster": {"server": format!("https://localhost:{}", unrelated_server.port)}}],
         "contexts": [{"name": "direct", "context": {"cluster": "direct", "user": "admin"}}],
         "users": [{"name": "admin", "user": {"token": "secret"}}],
     }));
     write_fleet(&bob, &[fleet_entry(&world.issuer, &["--label=env=prod"])]);
-    let scheduled = "kubectl gatepass setup --fleet fleet.yaml --prune --yes";
-    run(&bob, scheduled).expect_ok();
+    let unattended_setup = "kubectl gatepass setup --fleet fleet.yaml --prune --yes";
+    run(&bob, unattended_setup).expect_ok();
     // kubectl keeps the fleet's extensions when it rewrites the file.
     run(&bob, "kubectl config set-context --current --namespace web").expect_ok();
     let kubeconfig = || fs::read_to_string(bob.dir.join("kubeconfig")).expect("setup wrote the kubeconfig");
     let before = kubeconfig();
-    run(&bob, scheduled).expect_ok();
+    run(&bob, unattended_setup).expect_ok();
     assert_eq!(kubeconfig(), before);
 
     let revoke = "kubectl gatepass revoke --user left-the-fleet --all-contexts --dry-run -o json";
@@ -265,21 +265,21 @@ fn direct_mode_fleet_needs_consent_and_spares_other_contexts() {
         "direct-gatepass=forbidden"
     );
     run(&bob, "kubectl gatepass who --contexts direct").expect_refused(&["no context direct"]);
-    assert_eq!(other.connections(), 0);
+    assert_eq!(unrelated_server.connections(), 0);
     // A program under `lend` must not get the user's full permissions.
-    let under_lend = bob.dir.join("home/lend");
-    write_atomically(&under_lend, &format!("{unrevoke} || exit"));
+    let script_named_lend = bob.dir.join("home/lend");
+    write_atomically(&script_named_lend, &format!("{unrevoke} || exit"));
     run(&bob, "sh lend --read").expect_refused(&["runs under `kubectl gatepass lend`"]);
 
     // The issuer gets a new CA, and the fleet file lists its hash.
     let (dir, ca) = (world.issuer.dir().to_owned(), TestCa::new("another serving CA"));
-    let serving = ca.server_like(&world.issuer.serving_ca);
-    write_atomically(&dir.join("serving.crt"), &serving.certificate);
-    write_secret(&dir.join("serving.key"), &serving.key);
+    let serving_identity = ca.server_like(&world.issuer.serving_ca);
+    write_atomically(&dir.join("serving.crt"), &serving_identity.certificate);
+    write_secret(&dir.join("serving.key"), &serving_identity.key);
     write_atomically(&dir.join("serving-ca.crt"), &ca.pem());
     let issuer = world.issuer.restart_with(|_| {});
     write_fleet(&bob, &[fleet_entry(&issuer, &[])]);
-    run(&bob, scheduled).expect_refused(&["issuer's CA", "--allow-changed"]);
+    run(&bob, unattended_setup).expect_refused(&["issuer's CA", "--allow-changed"]);
     assert!(setup_with_answer(&bob, "no").contains("WARNING"));
     assert_eq!(kubeconfig(), before);
     setup_with_answer(&bob, "yes");

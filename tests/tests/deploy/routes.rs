@@ -22,7 +22,7 @@ static DIRS: TestDirs = TestDirs::new("routes");
 const POD_NETWORK: &str = "10.244.0.0/24";
 
 /// Adds the values that a terminating proxy needs.
-fn terminating(mut values: Value) -> Value {
+fn with_terminating_proxy(mut values: Value) -> Value {
     values["gateway"] = json!({"bearerTokens": "always"});
     values["terminatingProxy"]["trustedProxies"] = json!([POD_NETWORK]);
     values
@@ -41,13 +41,13 @@ fn gateway_route() -> Value {
 fn rejects_routes_that_cannot_work() {
     let (route, proxies) = (gateway_route(), json!({"trustedProxies": [POD_NETWORK]}));
     let (ca, kit) = (TestCa::new("CA"), json!([{"kit": "BEGIN GATEPASS KIT"}]));
-    let sends_header = json!({"service.beta.kubernetes.io/aws-load-balancer-proxy-protocol": "*"});
+    let proxy_protocol_annotation = json!({"service.beta.kubernetes.io/aws-load-balancer-proxy-protocol": "*"});
     let with_secret = |class, passthrough| {
         let mut ingress = ingress(class, passthrough);
         ingress["tlsSecret"] = "tls".into();
         json!({"ingress": ingress})
     };
-    for (values, named) in [
+    for (values, expected) in [
         (json!({"httpRoute": route}), "terminatingProxy.trustedProxies"),
         (
             json!({"ingress": ingress("nginx", false)}),
@@ -66,15 +66,15 @@ fn rejects_routes_that_cannot_work() {
             "gateway.bearerTokens=always",
         ),
         (
-            terminating(json!({"httpRoute": route, "tlsRoute": route})),
+            with_terminating_proxy(json!({"httpRoute": route, "tlsRoute": route})),
             "enable only one",
         ),
         (
-            terminating(json!({"httpRoute": route, "breakGlass": kit})),
+            with_terminating_proxy(json!({"httpRoute": route, "breakGlass": kit})),
             "breakGlass",
         ),
         (
-            terminating(json!({"service": {"type": "ClusterIP"}, "breakGlass": kit})),
+            with_terminating_proxy(json!({"service": {"type": "ClusterIP"}, "breakGlass": kit})),
             "breakGlass",
         ),
         (
@@ -86,27 +86,27 @@ fn rejects_routes_that_cannot_work() {
             "service.externalTrafficPolicy",
         ),
         (
-            terminating(json!({"terminatingProxy": {"backendName": "other"}})),
+            with_terminating_proxy(json!({"terminatingProxy": {"backendName": "other"}})),
             "backendName",
         ),
         (
-            terminating(json!({"terminatingProxy": {"publicCA": "ca.crt"}})),
+            with_terminating_proxy(json!({"terminatingProxy": {"publicCA": "ca.crt"}})),
             "--set-file",
         ),
         (
-            terminating(json!({"terminatingProxy": {"publicCA": ca.pem() + &ca.server().key}})),
+            with_terminating_proxy(json!({"terminatingProxy": {"publicCA": ca.pem() + &ca.server().key}})),
             "private key",
         ),
-        (terminating(json!({"tls": {"ca": ca.pem()}})), "tls.ca"),
+        (with_terminating_proxy(json!({"tls": {"ca": ca.pem()}})), "tls.ca"),
         (
-            terminating(json!({"ingress": ingress("internal", false)})),
+            with_terminating_proxy(json!({"ingress": ingress("internal", false)})),
             "ingress.controller",
         ),
         (
-            terminating(json!({"ingress": {"enabled": true, "controller": "other"}})),
+            with_terminating_proxy(json!({"ingress": {"enabled": true, "controller": "other"}})),
             "annotations",
         ),
-        (terminating(with_secret("alb", false)), "certificate-arn"),
+        (with_terminating_proxy(with_secret("alb", false)), "certificate-arn"),
         (with_secret("nginx", true), "tls.secret"),
         (json!({"ingress": ingress("alb", true)}), "NLB"),
         (json!({"tlsRoute": {"enabled": true}}), "tlsRoute.parentRefs"),
@@ -121,11 +121,11 @@ fn rejects_routes_that_cannot_work() {
             "/proxyProtocol/trustedProxies",
         ),
         (
-            json!({"service": {"annotations": sends_header}}),
+            json!({"service": {"annotations": proxy_protocol_annotation}}),
             "proxyProtocol.trustedProxies",
         ),
     ] {
-        expect_rejected(&values, named);
+        expect_rejected(&values, expected);
     }
 }
 
@@ -134,21 +134,21 @@ fn rejects_routes_that_cannot_work() {
 fn passthrough_behind_terminating_proxy_needs_proxy_header() {
     let with_proxy_protocol = |mut values: Value| {
         values["proxyProtocol"] = json!({"trustedProxies": [POD_NETWORK]});
-        terminating(values)
+        with_terminating_proxy(values)
     };
     for class in ["traefik", "haproxy"] {
         let values = json!({"ingress": ingress(class, true)});
-        expect_rejected(&terminating(values.clone()), "X-Forwarded-For");
+        expect_rejected(&with_terminating_proxy(values.clone()), "X-Forwarded-For");
         let listen = &Rendered::new(&with_proxy_protocol(values)).config()["listen"];
         assert!(listen["terminatingProxy"].is_object(), "{class}");
     }
-    for sends_no_header in [
+    for route_without_header in [
         json!({"tlsRoute": gateway_route()}),
         json!({"openshiftRoute": {"enabled": true}}),
         json!({"ingress": ingress("nginx", true)}),
         json!({"ingress": ingress("traefik", true), "tlsRoute": gateway_route()}),
     ] {
-        expect_rejected(&with_proxy_protocol(sends_no_header), "X-Forwarded-For");
+        expect_rejected(&with_proxy_protocol(route_without_header), "X-Forwarded-For");
     }
 }
 
@@ -169,7 +169,7 @@ fn traefik_passthrough_keeps_ingress_class() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn ingress_has_its_controllers_annotations() {
+fn ingress_annotations_match_controller() {
     let annotations =
         |values: &Value| Rendered::new(values).get("Ingress")["metadata"]["annotations"].clone();
     for (class, prefix, expected) in [
@@ -191,9 +191,9 @@ fn ingress_has_its_controllers_annotations() {
             json!({"backend-protocol": "HTTPS", "target-type": "ip", "load-balancer-attributes": "idle_timeout.timeout_seconds=4000"}),
         ),
     ] {
-        let found = annotations(&terminating(json!({"ingress": ingress(class, false)})));
+        let actual = annotations(&with_terminating_proxy(json!({"ingress": ingress(class, false)})));
         for (key, value) in expected.as_object().expect("a map") {
-            assert_eq!(&found[format!("{prefix}/{key}")], value, "{class}: {key}");
+            assert_eq!(&actual[format!("{prefix}/{key}")], value, "{class}: {key}");
         }
     }
 
@@ -203,7 +203,7 @@ fn ingress_has_its_controllers_annotations() {
     let expected = json!({"haproxy.org/ssl-passthrough": "true", "haproxy.org/send-proxy-protocol": "proxy-v2", "team": "platform"});
     assert_eq!(annotations(&values), expected);
 
-    let alb = Rendered::new(&terminating(json!({"ingress": ingress("alb", false)})));
+    let alb = Rendered::new(&with_terminating_proxy(json!({"ingress": ingress("alb", false)})));
     assert_eq!(
         alb.pod()["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"],
         180
@@ -216,12 +216,12 @@ fn ingress_has_its_controllers_annotations() {
 #[ignore = "extended: needs Helm"]
 fn public_and_backend_cas_are_separate() {
     let (public, backend) = (TestCa::new("public").pem(), TestCa::new("backend").pem());
-    let mut values = terminating(json!({
+    let mut values = with_terminating_proxy(json!({
         "httpRoute": gateway_route(), "tls": {"issuerRef": {"name": "internal"}, "ca": backend},
         "terminatingProxy": {"publicCA": public, "backendName": "gatepass.chart.svc"},
     }));
     let rendered = Rendered::new(&values);
-    let file = |name: &Value| {
+    let file_contents = |name: &Value| {
         rendered
             .0
             .iter()
@@ -229,10 +229,10 @@ fn public_and_backend_cas_are_separate() {
     };
     let listen = &rendered.config()["listen"];
     assert_eq!(
-        file(&listen["terminatingProxy"]["publicAuthority"]),
+        file_contents(&listen["terminatingProxy"]["publicAuthority"]),
         Some(&*public)
     );
-    assert_eq!(file(&listen["tls"]["authority"]), Some(&*backend));
+    assert_eq!(file_contents(&listen["tls"]["authority"]), Some(&*backend));
     assert_eq!(
         rendered.get("Certificate")["spec"]["dnsNames"],
         json!(["gatepass.chart.svc"])
@@ -266,26 +266,26 @@ fn routes_use_served_api_version() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn chart_accepts_documented_examples() {
-    let mut recipes = code_blocks("docs/exposing-the-gateway.md", "yaml");
-    recipes.retain(|block| block.starts_with("# values.yaml"));
+    let mut examples = code_blocks("docs/exposing-the-gateway.md", "yaml");
+    examples.retain(|block| block.starts_with("# values.yaml"));
     let routes = ["TLSRoute", "HTTPRoute", "IngressRouteTCP", "Ingress", "Ingress"];
     let kinds = [&["Service"][..], &routes, &["Service"]].concat();
-    assert_eq!(recipes.len(), kinds.len());
-    for (recipe, kind) in recipes.iter().zip(kinds) {
-        let rendered = Rendered::new(&serde_saphyr::from_str(recipe).expect("YAML"));
-        assert!(rendered.get(kind).is_object(), "no {kind} for {recipe}");
+    assert_eq!(examples.len(), kinds.len());
+    for (example, kind) in examples.iter().zip(kinds) {
+        let rendered = Rendered::new(&serde_saphyr::from_str(example).expect("YAML"));
+        assert!(rendered.get(kind).is_object(), "no {kind} for {example}");
     }
 }
 
 /// Traefik's port on the node.
-const PORT: u16 = 9443;
+const TRAEFIK_PORT: u16 = 9443;
 
 /// Starts Traefik in the node's network, where it can reach pods, with these Traefik providers enabled.
 fn start_traefik(release: &Release<'_>, dir: &Path, providers: &[&str]) -> ManagedProcess {
     let mut command = release.node.in_network(&traefik());
     command.env("KUBECONFIG", release.node.admin_kubeconfig());
     command.arg(format!(
-        "--entryPoints.websecure.address={}:{PORT}",
+        "--entryPoints.websecure.address={}:{TRAEFIK_PORT}",
         node_address()
     ));
     command.args([
@@ -308,7 +308,7 @@ fn start_traefik(release: &Release<'_>, dir: &Path, providers: &[&str]) -> Manag
 
 /// Installs or upgrades the release, and applies a Gateway API `Gateway` with this listener.
 fn expose(release: &Release<'_>, dir: &Path, values: &Value, mut listener: Value) {
-    (listener["name"], listener["port"]) = ("secure".into(), PORT.into());
+    (listener["name"], listener["port"]) = ("secure".into(), TRAEFIK_PORT.into());
     release.node.apply(&json!({
         "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": {"name": "public", "namespace": "routes"},
         "spec": {"gatewayClassName": "traefik", "listeners": [listener]},
@@ -325,9 +325,9 @@ fn expose(release: &Release<'_>, dir: &Path, values: &Value, mut listener: Value
 
 /// Logs a new user in through Traefik, and checks the client address in their audit record.
 fn expect_access(release: &Release<'_>, name: &'static str, address: &str) {
-    let check =
+    let check_output =
         release.kubectl("exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml");
-    let setup: Vec<_> = setup_command(&check)
+    let setup: Vec<_> = setup_command(&check_output)
         .split(' ')
         .skip(1)
         .chain(["--yes"])
@@ -367,15 +367,15 @@ fn traefik_serves_each_kind_of_route() {
         release.node.apply(&object);
     }
     // Routes need a host name, so forward a port on localhost to Traefik.
-    let link = Link::to_address(format!("{}:{PORT}", node_address()).parse().expect("an address"));
+    let link = Link::to_address(format!("{}:{TRAEFIK_PORT}", node_address()).parse().expect("an address"));
     let url = format!("https://localhost:{}", link.port);
-    let (ingresses, gateways) = (["kubernetesIngress", "kubernetesCRD"], ["kubernetesGateway"]);
+    let (ingress_providers, gateway_providers) = (["kubernetesIngress", "kubernetesCRD"], ["kubernetesGateway"]);
     let expect_route = |providers: &[&str], user, address: &str| {
         let _traefik = start_traefik(&release, &dir, providers);
         expect_access(&release, user, address);
     };
 
-    let mut values = terminating(json!({
+    let mut values = with_terminating_proxy(json!({
         "url": url, "ingress": ingress("traefik", false), "httpRoute": gateway_route(), "terminatingProxy": {"publicCA": ca.pem()},
     }));
     values["ingress"]["tlsSecret"] = "public".into();
@@ -385,8 +385,8 @@ fn traefik_serves_each_kind_of_route() {
         &values,
         json!({"protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "public"}]}}),
     );
-    expect_route(&ingresses, "via-ingress", &host_address());
-    expect_route(&gateways, "via-http-route", &host_address());
+    expect_route(&ingress_providers, "via-ingress", &host_address());
+    expect_route(&gateway_providers, "via-http-route", &host_address());
 
     let values = json!({
         "url": url, "ingress": ingress("traefik", true), "tlsRoute": gateway_route(), "proxyProtocol": {"trustedProxies": [POD_NETWORK]},
@@ -397,7 +397,7 @@ fn traefik_serves_each_kind_of_route() {
         &values,
         json!({"protocol": "TLS", "tls": {"mode": "Passthrough"}}),
     );
-    expect_route(&ingresses, "via-tcp-route", &host_address());
+    expect_route(&ingress_providers, "via-tcp-route", &host_address());
     // A TLSRoute cannot enable the PROXY protocol, so the issuer sees Traefik's address.
-    expect_route(&gateways, "via-tls-route", "10.244.0.1");
+    expect_route(&gateway_providers, "via-tls-route", "10.244.0.1");
 }

@@ -65,14 +65,14 @@ impl Rendered {
     }
 }
 
-/// Asserts that the chart rejects these values with an error that names `value`.
+/// Asserts that the chart rejects these values with an error that contains `expected`.
 #[track_caller]
-pub(super) fn expect_rejected(values: &Value, value: &str) {
+pub(super) fn expect_rejected(values: &Value, expected: &str) {
     let rendered = Rendered::try_new(&root().join("deploy/chart"), values, &[]);
     let error = rendered
         .err()
         .unwrap_or_else(|| panic!("the chart accepted invalid values: {values}"));
-    assert!(error.contains(value), "{values}: {error}");
+    assert!(error.contains(expected), "{values}: {error}");
 }
 
 #[test]
@@ -221,29 +221,29 @@ fn image_accepts_string_or_map() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn network_policy_can_be_narrowed_or_disabled() {
-    let policy = |policy: Value| {
-        let values = json!({"networkPolicy": policy, "apiServer": "https://api.example.com"});
+    let render_policy = |settings: Value| {
+        let values = json!({"networkPolicy": settings, "apiServer": "https://api.example.com"});
         Rendered::new(&values).get("NetworkPolicy")["spec"].clone()
     };
-    assert!(policy(json!({"enabled": false})).is_null());
+    assert!(render_policy(json!({"enabled": false})).is_null());
 
     let office = json!([{"ipBlock": {"cidr": "192.0.2.0/24"}}]);
     let [https, webhooks] = ["https", "webhooks"].map(|port| json!([{"port": port, "protocol": "TCP"}]));
     let (ingress, egress) = (json!({"from": office, "ports": https}), json!({"to": office}));
-    let narrow = policy(json!({"ingress": [ingress], "egress": [egress]}));
-    let replicas = json!([{"podSelector": narrow["podSelector"]}]);
+    let narrowed_policy = render_policy(json!({"ingress": [ingress], "egress": [egress]}));
+    let replicas = json!([{"podSelector": narrowed_policy["podSelector"]}]);
     let from_replicas = json!({"from": replicas, "ports": https});
     // Without the rule for the webhooks, revocations would silently have no effect.
     assert_eq!(
-        narrow["ingress"],
+        narrowed_policy["ingress"],
         json!([ingress, from_replicas, {"ports": webhooks}])
     );
     let to_replicas = json!({"to": replicas, "ports": [{"port": 8443, "protocol": "TCP"}]});
-    assert_eq!(narrow["egress"], json!([egress, to_replicas]));
+    assert_eq!(narrowed_policy["egress"], json!([egress, to_replicas]));
 
     let ingress = json!({"from": office, "ports": webhooks});
     assert_eq!(
-        policy(json!({"ingress": [ingress]}))["ingress"],
+        render_policy(json!({"ingress": [ingress]}))["ingress"],
         json!([ingress, from_replicas])
     );
 }
@@ -252,7 +252,7 @@ fn network_policy_can_be_narrowed_or_disabled() {
 #[ignore = "extended: needs Helm"]
 fn pods_outlast_deregistration_of_aws_ip_targets() {
     let nlb =
-        |kind| json!({"annotations": {"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": kind}});
+        |target_type| json!({"annotations": {"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": target_type}});
     for (values, seconds) in [
         (json!({"service": nlb("instance")}), 5),
         (json!({"service": nlb("ip")}), 180),
@@ -288,10 +288,10 @@ fn argo_cd_example_renders_no_generated_data() {
         }
     }
 
-    let policies: Value =
+    let policy_values: Value =
         serde_saphyr::from_str(&code_blocks("docs/helm-chart.md", "yaml")[0]).expect("YAML");
     assert_eq!(
-        Rendered::new(&policies).pod()["tolerations"],
-        policies["tolerations"]
+        Rendered::new(&policy_values).pod()["tolerations"],
+        policy_values["tolerations"]
     );
 }

@@ -32,38 +32,38 @@ fn documented_queries_find_requests_and_revokers() {
         .kubectl(&["exec", "web", "--", "true"])
         .expect_refused(&["host assigned"]);
 
-    let query = |word: &str, id: &str| -> Vec<Value> {
+    let run_query = |keyword: &str, id: &str| -> Vec<Value> {
         let events = world.cluster.audit_events();
         let lines: String = events.iter().map(|event| format!("{event}\n")).collect();
         fs::write(world.issuer.dir().join("kube-audit.jsonl"), lines).expect("the directory is writable");
         let script = code_blocks("docs/monitoring.md", "sh")
             .into_iter()
-            .find(|block| block.contains(word));
+            .find(|block| block.contains(keyword));
         let mut shell = Command::new("sh");
-        shell.args(["-euc", &script.expect(word)]).env("REQUEST_ID", id);
+        shell.args(["-euc", &script.expect(keyword)]).env("REQUEST_ID", id);
         let out = shell.current_dir(world.issuer.dir()).output().expect("sh runs");
         assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
         let values = serde_json::Deserializer::from_slice(&out.stdout).into_iter();
         values.collect::<Result<_, _>>().expect("jq prints JSON")
     };
-    for path in ["/exec", "/revocations"] {
+    for suffix in ["/exec", "/revocations"] {
         let record = until("the gateway has audited the request", || {
             let mut records = world.issuer.audit().into_iter();
             records.find(|record| {
                 record["path"]
                     .as_str()
-                    .is_some_and(|audited| audited.ends_with(path))
+                    .is_some_and(|audited_path| audited_path.ends_with(suffix))
                     && record["status"] != 200
             })
         });
         let id = record["requestId"].as_str().expect("a string");
         let event = until("the API server has audited the request", || {
-            query("auditID", id).pop()
+            run_query("auditID", id).pop()
         });
         assert_eq!(event["impersonatedUser"]["username"], "alice");
         assert_eq!(event["responseStatus"]["code"], record["status"]);
     }
-    let changes = query("revocations", "");
+    let changes = run_query("revocations", "");
     let changes: Vec<_> = changes
         .iter()
         .map(|change| json!([change["verb"], change["user"], change["name"].is_string()]))

@@ -47,7 +47,7 @@ fn running_client_recovers_after_new_login() {
     world.cluster.allow_list_pods("dev");
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
-    let (old_session, token) = alice.credential_at_gateway(&world.issuer);
+    let (old_client, token) = alice.credential_at_gateway(&world.issuer);
     // Like k9s, `kubectl proxy` caches its credential until the credential expires or a request gets a 401.
     let port = free_port();
     let _proxy = alice.start_kubectl(&["proxy", &format!("--port={port}")]);
@@ -62,7 +62,7 @@ fn running_client_recovers_after_new_login() {
     alice.gatepass(&["login"]).expect_ok();
     until("the old session gets 401", || {
         let url = format!("{}{PODS}", world.issuer.url);
-        let response = old_session.send("GET", &url, &[("authorization", &token)], Vec::new());
+        let response = old_client.send("GET", &url, &[("authorization", &token)], Vec::new());
         (response.ok()?.status == 401).then_some(())
     });
     until("the proxy lists pods again", lists_pods);

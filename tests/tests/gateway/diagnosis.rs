@@ -26,7 +26,7 @@ static DIRS: TestDirs = TestDirs::new("diagnosis");
 /// Asserts that one line has this prefix and contains all of these fragments.
 #[track_caller]
 fn assert_line(output: &str, prefix: &str, fragments: &[&str]) {
-    let matches = |line: &str| line.starts_with(prefix) && fragments.iter().all(|word| line.contains(word));
+    let matches = |line: &str| line.starts_with(prefix) && fragments.iter().all(|fragment| line.contains(fragment));
     assert!(
         output.lines().any(matches),
         "no {prefix:?} with {fragments:?} in:\n{output}"
@@ -83,56 +83,56 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
         issuer.edit(|config| config["cluster"]["url"] = url.into());
     });
     let tunnel = Proxy::start();
-    let (_mitmproxy, inspecting) = start_mitmproxy(&world.dir, &tunnel, &world.issuer.serving_ca_file());
+    let (_mitmproxy, mitmproxy_url) = start_mitmproxy(&world.dir, &tunnel, &world.issuer.serving_ca_file());
     let proxy_ca = world.dir.join("mitmproxy-ca-cert.pem");
     let alice = administrator(&world, "inspected");
-    let through = |proxy: &str, line: &str| -> CommandOutput {
+    let kubectl_via = |proxy: &str, line: &str| -> CommandOutput {
         let mut kubectl = alice.command("kubectl");
         alice.run(kubectl.args(line.split(' ')).env("HTTPS_PROXY", proxy))
     };
-    let inspected = |line: &str| through(&inspecting, line);
-    let uninspected = |line: &str| through(&tunnel.address, line);
+    let via_mitmproxy = |line: &str| kubectl_via(&mitmproxy_url, line);
+    let via_tunnel = |line: &str| kubectl_via(&tunnel.address, line);
     let setup = world.issuer.setup_command().replace("kubectl ", "") + " --yes --use";
     let login = format!("gatepass login {}", world.issuer.url);
     let advice = ["\"mitmproxy\"", "exempt this host", "proxyCertificateAuthority"];
 
     // The plugin rejects the proxy's CA during the first `setup` and after the issuer is pinned, even if the system trusts that CA.
-    inspected(&setup).expect_refused(&advice);
+    via_mitmproxy(&setup).expect_refused(&advice);
     assert!(!alice.dir.join("kubeconfig").exists());
-    uninspected(&setup).expect_ok();
-    uninspected(&login).expect_ok();
-    let doctor = uninspected("gatepass doctor").expect_ok().stdout;
+    via_tunnel(&setup).expect_ok();
+    via_tunnel(&login).expect_ok();
+    let doctor = via_tunnel("gatepass doctor").expect_ok().stdout;
     assert_line(&doctor, "ok       gateway", &["no proxy terminates"]);
-    inspected("get pods").expect_refused(&["x509"]);
-    inspected(&login).expect_refused(&["inspect TLS", "kubectl gatepass doctor"]);
+    via_mitmproxy("get pods").expect_refused(&["x509"]);
+    via_mitmproxy(&login).expect_refused(&["inspect TLS", "kubectl gatepass doctor"]);
     let mut doctor = alice.command("kubectl-gatepass");
     doctor
         .arg("doctor")
-        .env("HTTPS_PROXY", &inspecting)
+        .env("HTTPS_PROXY", &mitmproxy_url)
         .env("SSL_CERT_FILE", &proxy_ca);
     assert_line(&alice.run(&mut doctor).stdout, "FAILED   issuer", &advice);
 
     // Once the proxy's CA is configured, TLS works but client certificates do not.
     alice.configure(|config| config["proxyCertificateAuthority"] = json!(proxy_ca));
-    let needs_tokens = ["\"mitmproxy\"", "gateway.bearerTokens: always", "exemption"];
-    let warned = inspected(&setup).expect_ok().stderr;
-    assert!(needs_tokens.iter().all(|word| warned.contains(word)), "{warned}");
-    inspected("get pods").expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
-    let doctor = inspected("gatepass doctor").expect_refused(&[]).stdout;
-    assert_line(&doctor, "FAILED   gateway", &needs_tokens);
+    let bearer_token_advice = ["\"mitmproxy\"", "gateway.bearerTokens: always", "exemption"];
+    let warning = via_mitmproxy(&setup).expect_ok().stderr;
+    assert!(bearer_token_advice.iter().all(|word| warning.contains(word)), "{warning}");
+    via_mitmproxy("get pods").expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
+    let doctor = via_mitmproxy("gatepass doctor").expect_refused(&[]).stdout;
+    assert_line(&doctor, "FAILED   gateway", &bearer_token_advice);
 
     world
         .issuer
         .edit(|config| config["gateway"]["bearerTokens"] = "always".into());
     world.issuer.restart();
-    inspected(&login).expect_ok();
-    inspected("get pods").expect_ok();
-    inspected("create configmap inspected").expect_ok();
-    inspected("gatepass lend --read -- kubectl get configmap inspected").expect_ok();
-    let doctor = inspected("gatepass doctor").expect_ok().stdout;
+    via_mitmproxy(&login).expect_ok();
+    via_mitmproxy("get pods").expect_ok();
+    via_mitmproxy("create configmap inspected").expect_ok();
+    via_mitmproxy("gatepass lend --read -- kubectl get configmap inspected").expect_ok();
+    let doctor = via_mitmproxy("gatepass doctor").expect_ok().stdout;
     assert_line(&doctor, "ok       gateway", &["\"mitmproxy\"", "WebSocket"]);
-    uninspected("get pods").expect_ok();
-    inspected("gatepass logout").expect_ok();
+    via_tunnel("get pods").expect_ok();
+    via_mitmproxy("gatepass logout").expect_ok();
 
     // `setup --fleet` also adds the proxy's CA to its kubeconfig entries.
     let (fleet, kubeconfig) = (alice.dir.join("fleet.yaml"), alice.dir.join("kubeconfig"));
@@ -140,16 +140,16 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     let clusters = json!({"clusters": [{"name": "listed", "url": world.issuer.url, "caHash": hash}]});
     write_atomically(&fleet, &clusters.to_string());
     std::fs::remove_file(&kubeconfig).expect("`setup` wrote the kubeconfig");
-    inspected(&format!("gatepass setup --fleet {} --yes", fleet.display())).expect_ok();
-    inspected(&login).expect_ok();
-    inspected("get pods").expect_ok();
-    inspected(&setup).expect_ok();
+    via_mitmproxy(&format!("gatepass setup --fleet {} --yes", fleet.display())).expect_ok();
+    via_mitmproxy(&login).expect_ok();
+    via_mitmproxy("get pods").expect_ok();
+    via_mitmproxy(&setup).expect_ok();
 
     // Once the setting is removed, the next `setup` removes the proxy's CA from the kubeconfig.
     alice.configure(|config| config["proxyCertificateAuthority"] = json!(null));
-    uninspected(&setup).expect_ok();
-    uninspected(&login).expect_ok();
-    inspected("get pods").expect_refused(&["x509"]);
+    via_tunnel(&setup).expect_ok();
+    via_tunnel(&login).expect_ok();
+    via_mitmproxy("get pods").expect_refused(&["x509"]);
 }
 
 #[test]
@@ -157,9 +157,9 @@ fn proxy_ca_is_trusted_for_the_identity_provider() {
     let world = World::behind_gateway(&DIRS, "provider");
     let alice = world.machine_via_gateway("alice");
     // Simulate TLS inspection by configuring a different CA than the one that the identity provider uses.
-    let expected = alice.dir.join("expected.crt");
-    write_atomically(&expected, &TestCa::new("expected").pem());
-    alice.configure(|config| config["identityProviders"][0]["certificateAuthority"] = json!(expected));
+    let wrong_ca = alice.dir.join("expected.crt");
+    write_atomically(&wrong_ca, &TestCa::new("expected").pem());
+    alice.configure(|config| config["identityProviders"][0]["certificateAuthority"] = json!(wrong_ca));
     let whoami = alice.kubectl(&["auth", "whoami"]);
     whoami.expect_refused(&["proxyCertificateAuthority"]);
     alice.configure(|config| config["proxyCertificateAuthority"] = json!(world.idp.ca_file));
@@ -177,7 +177,7 @@ fn diagnoses_misconfigured_nginx() {
     let mut nginx = IngressConfig::new(Product::Nginx, Mode::Terminate);
     nginx.upgrades = false;
     let (mut world, _nginx) = World::behind_ingress(&DIRS, "nginx", nginx);
-    let (limit, upgrades) = (
+    let (limit_advice, upgrade_advice) = (
         ["header limit", "large_client_header_buffers"],
         ["upgrades", "proxy_set_header"],
     );
@@ -186,22 +186,22 @@ fn diagnoses_misconfigured_nginx() {
     assert_line(
         &report,
         "WARNING  proxy",
-        &[limit[0], limit[1], "about 130 groups"],
+        &[limit_advice[0], limit_advice[1], "about 130 groups"],
     );
-    assert_line(&report, "FAILED   proxy", &upgrades);
+    assert_line(&report, "FAILED   proxy", &upgrade_advice);
 
     // The estimate of 130 groups is close: 125 groups fit. HTTP/2 compresses headers, so kubectl fails only well above the limit.
     let alice = user_with_groups(&world, "few-groups", 125);
     run_setup(&alice, &world.issuer.setup_command());
     let doctor = alice.gatepass(&["doctor"]).expect_refused(&[]).stdout;
-    assert_line(&doctor, "FAILED   gateway", &upgrades);
-    assert!(!doctor.contains(limit[0]), "{doctor}");
+    assert_line(&doctor, "FAILED   gateway", &upgrade_advice);
+    assert!(!doctor.contains(limit_advice[0]), "{doctor}");
     let bob = user_with_groups(&world, "many-groups", 250);
     let setup = world.issuer.setup_command() + " --yes --use";
     let setup: Vec<_> = setup.split(' ').skip(1).collect();
-    assert!(bob.kubectl(&setup).expect_ok().stderr.contains(upgrades[1]));
-    bob.kubectl(&["auth", "whoami"]).expect_refused(&limit);
-    assert_line(&bob.gatepass(&["doctor"]).stdout, "FAILED   gateway", &limit);
+    assert!(bob.kubectl(&setup).expect_ok().stderr.contains(upgrade_advice[1]));
+    bob.kubectl(&["auth", "whoami"]).expect_refused(&limit_advice);
+    assert_line(&bob.gatepass(&["doctor"]).stdout, "FAILED   gateway", &limit_advice);
 
     let carol = administrator(&world, "operator");
     run_setup(&carol, &world.issuer.setup_command());
@@ -280,7 +280,7 @@ fn diagnoses_misconfigured_nginx() {
 #[test]
 #[ignore = "extended: needs nginx, HAProxy and Traefik"]
 fn checks_pass_behind_working_proxies() {
-    for (name, product, extra, tokens) in [
+    for (name, product, extra, token_size_message) in [
         (
             "buffers",
             Product::Nginx,
@@ -296,7 +296,7 @@ fn checks_pass_behind_working_proxies() {
         };
         let (world, _proxy) = World::behind_ingress(&DIRS, name, proxy);
         let report = check_online(&world);
-        assert_line(&report, "ok       proxy", &[tokens]);
+        assert_line(&report, "ok       proxy", &[token_size_message]);
         let mut lines = report.lines().filter(|line| line.contains(" proxy: "));
         assert!(lines.all(|line| line.starts_with("ok")), "{report}");
         let user = user_with_groups(&world, name, 200);

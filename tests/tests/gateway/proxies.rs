@@ -25,7 +25,7 @@ static DIRS: TestDirs = TestDirs::new("proxies");
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const REVIEWS: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
 const JSON: (&str, &str) = ("content-type", "application/json");
-const FORGED: (&str, &str) = ("x-forwarded-for", "203.0.113.66");
+const FORGED_XFF: (&str, &str) = ("x-forwarded-for", "203.0.113.66");
 
 /// Runs the `setup` command that the issuer prints for users, and logs in with kubectl.
 pub(crate) fn run_setup(user: &Machine, command: &str) {
@@ -38,10 +38,10 @@ pub(crate) fn run_setup(user: &Machine, command: &str) {
 fn bearer_token(world: &World, name: &str) -> String {
     let user = administrator(world, name);
     run_setup(&user, &world.issuer.setup_command());
-    let printed = user.gatepass(&["get-credential", "--issuer", &world.issuer.url, "--gateway"]);
+    let credential = user.gatepass(&["get-credential", "--issuer", &world.issuer.url, "--gateway"]);
     format!(
         "Bearer {}",
-        printed.expect_ok().json()["status"]["token"]
+        credential.expect_ok().json()["status"]["token"]
             .as_str()
             .expect("a token")
     )
@@ -63,22 +63,24 @@ fn only_listed_peers_report_addresses_and_only_others_use_certificates() {
         .machine_via_gateway("alice")
         .identity_at_gateway(&world.issuer);
     let ca = world.issuer.serving_ca.clone();
-    let with_certificate = Http::with_client_cert(&ca, &identity.certificate, &identity.key);
-    let mut trust = |peers: &str| {
+    let mtls_client = Http::with_client_cert(&ca, &identity.certificate, &identity.key);
+    // Restarts the issuer with `address` as its only trusted proxy. Returns the status of a request with a client certificate, and the
+    // audited address of a request with a forged `X-Forwarded-For` header.
+    let mut probe_with_trusted_proxy = |address: &str| {
         world.issuer.edit(|config| {
             config["gateway"]["bearerTokens"] = "always".into();
-            config["listen"]["proxyProtocol"] = json!({"trustedProxies": [peers]});
-            config["listen"]["terminatingProxy"] = json!({"trustedProxies": [peers]});
+            config["listen"]["proxyProtocol"] = json!({"trustedProxies": [address]});
+            config["listen"]["terminatingProxy"] = json!({"trustedProxies": [address]});
         });
         world.issuer.restart();
-        let path = format!("{CONFIG_MAPS}/{peers}");
+        let path = format!("{CONFIG_MAPS}/{address}");
         let url = format!("{}{path}", world.issuer.upstream());
-        let status = with_certificate
-            .send("DELETE", &url, &[FORGED], Vec::new())
+        let status = mtls_client
+            .send("DELETE", &url, &[FORGED_XFF], Vec::new())
             .expect("a response")
             .status;
         let url = format!("{}/v1/certificates", world.issuer.upstream());
-        let refused = Http::trusting(&ca).send("POST", &url, &[FORGED, JSON], "{}".into());
+        let refused = Http::trusting(&ca).send("POST", &url, &[FORGED_XFF, JSON], "{}".into());
         let id = refused.expect("a response").json()["requestId"].take();
         let record = until("the refusal is audited", || {
             world
@@ -89,8 +91,8 @@ fn only_listed_peers_report_addresses_and_only_others_use_certificates() {
         });
         (status, record["remote"].as_str().expect("an address").to_owned())
     };
-    assert_eq!(trust("127.0.0.1"), (401, "203.0.113.66:0".into()));
-    let (status, remote) = trust("192.0.2.1");
+    assert_eq!(probe_with_trusted_proxy("127.0.0.1"), (401, "203.0.113.66:0".into()));
+    let (status, remote) = probe_with_trusted_proxy("192.0.2.1");
     assert_eq!((status, &remote[..10]), (403, "127.0.0.1:"));
     assert_eq!(
         audited_address(&world.issuer, &format!("{CONFIG_MAPS}/192.0.2.1")),
@@ -114,30 +116,30 @@ fn only_listed_peers_report_addresses_and_only_others_use_certificates() {
 
 /// Reads a watch until `text` appears. Returns `false` if the watch ends first.
 fn read_until(watch: &mut Response, text: &str) -> bool {
-    let mut read = String::new();
-    while !read.contains(text) {
+    let mut received = String::new();
+    while !received.contains(text) {
         // The text may span two chunks.
-        read.drain(..read.len().saturating_sub(text.len()));
+        received.drain(..received.len().saturating_sub(text.len()));
         let chunk = runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.chunk()).await });
         let Ok(Some(chunk)) = chunk.expect("the watch sends data or closes before the timeout") else {
             return false;
         };
-        read += &String::from_utf8_lossy(&chunk);
+        received += &String::from_utf8_lossy(&chunk);
     }
     true
 }
 
 /// Counts the established connections to a loopback port.
 fn connections_to(port: u16) -> usize {
-    let (table, end) = (
+    let (table, port_and_state) = (
         fs::read_to_string("/proc/net/tcp").expect("Linux has /proc/net/tcp"),
         format!(":{port:04X} 01 "),
     );
-    table.lines().filter(|line| line.contains(&end)).count()
+    table.lines().filter(|line| line.contains(&port_and_state)).count()
 }
 
 /// Two users alternate on the proxy's connections. Then one user stops reading a watch and is revoked, while the other keeps watching.
-fn revokes_one_of_two_users(name: &'static str, proxy: IngressConfig<'_>, is_multiplexed: bool) {
+fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<'_>, is_multiplexed: bool) {
     let _runtime_guard = runtime().enter();
     let (world, ingress) = World::behind_ingress(&DIRS, name, proxy);
     let (url, http) = (format!("https://localhost:{}", ingress.port), &world.issuer.http);
@@ -166,10 +168,10 @@ fn revokes_one_of_two_users(name: &'static str, proxy: IngressConfig<'_>, is_mul
         assert_eq!(response.expect("a response").status, 200);
     };
     world.cluster.admin_ok(&["create", "configmap", name]);
-    let watch = format!("{url}{CONFIG_MAPS}?watch=true&resourceVersion=0&fieldSelector=metadata.name={name}");
-    let [mut unread, mut other] = tokens
+    let watch_url = format!("{url}{CONFIG_MAPS}?watch=true&resourceVersion=0&fieldSelector=metadata.name={name}");
+    let [mut unread_watch, mut other_watch] = tokens
         .each_ref()
-        .map(|token| http.open(&watch, &[("authorization", token)]));
+        .map(|token| http.open(&watch_url, &[("authorization", token)]));
     let connections = connections_to(world.issuer.upstream_port());
     assert_eq!(connections == 1, is_multiplexed, "{connections} connections");
     // In total, these events exceed all buffers between the gateway and the client. HAProxy would then stop reading a multiplexed
@@ -177,31 +179,31 @@ fn revokes_one_of_two_users(name: &'static str, proxy: IngressConfig<'_>, is_mul
     let size = if is_multiplexed { 100 } else { 1_000_000 };
     for number in 0..16 {
         update(format!("{} event-{number}.", "x".repeat(size)));
-        assert!(read_until(&mut other, &format!("event-{number}.")));
+        assert!(read_until(&mut other_watch, &format!("event-{number}.")));
     }
     assert_eq!(open_requests(&world.issuer.metrics()), 2);
 
     world.cluster.revoke(name, &json!({"target": {"user": users[0]}}));
-    let revoked = Instant::now();
+    let revoked_at = Instant::now();
     until("one watch is closed", || {
         (open_requests(&world.issuer.metrics()) == 1).then_some(())
     });
     assert_prompt(
         &format!("an unread watch behind {name} is closed"),
-        revoked.elapsed(),
+        revoked_at.elapsed(),
     );
     update("after the revocation".into());
-    assert!(read_until(&mut other, "after the revocation"));
+    assert!(read_until(&mut other_watch, "after the revocation"));
     let never_sent = if is_multiplexed {
         "after the revocation"
     } else {
         "event-15."
     };
-    assert!(!read_until(&mut unread, never_sent));
+    assert!(!read_until(&mut unread_watch, never_sent));
     assert!(whoami(&[JSON, ("authorization", &tokens[0])]).is_null());
 
     // The proxy either appends the real address to the forged `X-Forwarded-For` header or replaces the header.
-    let headers = [("authorization", &*tokens[1]), FORGED];
+    let headers = [("authorization", &*tokens[1]), FORGED_XFF];
     let deleted = http.send(
         "DELETE",
         &format!("{}{path}", world.issuer.url),
@@ -219,7 +221,7 @@ fn revocation_spares_others_on_one_http2_connection() {
         extra: "proto h2",
         ..IngressConfig::new(Product::Haproxy, Mode::Terminate)
     };
-    revokes_one_of_two_users("haproxy-http2", proxy, true);
+    assert_revocation_spares_other_user("haproxy-http2", proxy, true);
 }
 
 #[test]
@@ -230,7 +232,7 @@ fn revocation_spares_others_in_a_connection_pool() {
         ("nginx", Product::Nginx),
         ("haproxy", Product::Haproxy),
     ] {
-        revokes_one_of_two_users(name, IngressConfig::new(product, Mode::Terminate), false);
+        assert_revocation_spares_other_user(name, IngressConfig::new(product, Mode::Terminate), false);
     }
 }
 
@@ -243,11 +245,11 @@ fn plugin_commands_work_behind_terminating_proxy() {
         IngressConfig::new(Product::Traefik, Mode::Terminate),
     );
     let replica = world.issuer.replica("replica");
-    // The impostor replica has the correct marker key, but a serving certificate from another CA.
+    // The impostor replica has the correct HMAC key, but a serving certificate from another CA.
     let (dir, other_ca) = (world.issuer.dir(), TestCa::new("another CA"));
-    let other = other_ca.server();
-    write_atomically(&dir.join("other.crt"), &other.certificate);
-    write_secret(&dir.join("other.key"), &other.key);
+    let other_identity = other_ca.server();
+    write_atomically(&dir.join("other.crt"), &other_identity.certificate);
+    write_secret(&dir.join("other.key"), &other_identity.key);
     write_atomically(&dir.join("other-ca.crt"), &other_ca.pem());
     let impostor = world.issuer.replica_with("impostor", |config| {
         config["listen"]["tls"] =

@@ -17,18 +17,18 @@ static DIRS: TestDirs = TestDirs::new("requests");
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
 /// Starts watches at an otherwise idle gateway, and waits until each is open.
-fn watch(machine: &Machine, count: usize, open: impl Fn() -> usize) -> Vec<RunningCommand> {
+fn start_watches(machine: &Machine, count: usize, open_count: impl Fn() -> usize) -> Vec<RunningCommand> {
     // Earlier requests may still be closing, so wait for the gauge to reach zero before counting the watches.
-    until("the gateway is idle", || (open() == 0).then_some(()));
+    until("the gateway is idle", || (open_count() == 0).then_some(()));
     let watches = (0..count)
         .map(|_| machine.start_kubectl(&["get", "pods", "--watch"]))
         .collect();
-    until("the watches are open", || (open() == count).then_some(()));
+    until("the watches are open", || (open_count() == count).then_some(()));
     watches
 }
 
 /// The session ID of a logged-in user.
-fn session(machine: &Machine) -> String {
+fn session_id(machine: &Machine) -> String {
     let status = machine.gatepass(&["status", "-o", "json"]).expect_ok().json();
     status[0]["credential"]["session"]
         .as_str()
@@ -49,7 +49,7 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
     let world = World::behind_gateway(&DIRS, "revocation");
     world.cluster.allow_list_pods("dev");
     let replica = world.issuer.replica("replica");
-    let open = || open_requests(&world.issuer.metrics()) + open_requests(&replica.metrics());
+    let open_count = || open_requests(&world.issuer.metrics()) + open_requests(&replica.metrics());
     let alice = world.machine_via_gateway("alice");
     let user = alice.whoami();
     assert_eq!(
@@ -57,31 +57,31 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
         (&json!("alice"), vec!["dev", "ops", "system:authenticated"])
     );
     // Connections go to the replicas round-robin, but kubectl opens several, so all watches may land on one replica.
-    let each_has_one = || open_requests(&replica.metrics()) > 0 && open_requests(&world.issuer.metrics()) > 0;
+    let each_replica_has_watch = || open_requests(&replica.metrics()) > 0 && open_requests(&world.issuer.metrics()) > 0;
     let mut watches = Vec::new();
     for _ in 0..5 {
-        if !each_has_one() {
+        if !each_replica_has_watch() {
             watches.extend((0..4).map(|_| alice.start_kubectl(&["get", "pods", "--watch"])));
             // Compare with the total number of watches, because an earlier value of the gauge may include discovery and list requests.
-            until("the watches are open", || (open() == watches.len()).then_some(()));
+            until("the watches are open", || (open_count() == watches.len()).then_some(()));
         }
     }
-    assert!(each_has_one());
-    let session = session(&alice);
-    let revoked = Instant::now();
+    assert!(each_replica_has_watch());
+    let session = session_id(&alice);
+    let revoked_at = Instant::now();
     let spec = json!({"target": {"session": session}, "reason": "laptop stolen"});
     world.cluster.revoke("gateway-session", &spec);
-    assert_closed(watches, revoked);
+    assert_closed(watches, revoked_at);
     alice
         .kubectl_without_terminal(&["get", "pods"])
         .expect_refused(&["laptop stolen"]);
 
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "pods"]).expect_ok();
-    let watches = watch(&bob, 2, open);
-    let logout = Instant::now();
+    let watches = start_watches(&bob, 2, open_count);
+    let logged_out_at = Instant::now();
     bob.gatepass(&["logout"]).expect_ok();
-    assert_closed(watches, logout);
+    assert_closed(watches, logged_out_at);
 }
 
 #[test]
@@ -105,8 +105,8 @@ fn headers_cannot_spoof_identity() {
         let response = response.expect("a response").json();
         response.pointer("/status/userInfo").cloned()
     };
-    let plain = whoami(("accept", "application/json"));
-    assert_eq!(plain.as_ref().expect("a user")["username"], "alice");
+    let baseline = whoami(("accept", "application/json"));
+    assert_eq!(baseline.as_ref().expect("a user")["username"], "alice");
     for header in [
         ("connection", "impersonate-user"),
         ("connection", "impersonate-group, impersonate-uid, authorization"),
@@ -119,7 +119,7 @@ fn headers_cannot_spoof_identity() {
             "base64url.bearer.authorization.k8s.io.YWRtaW4",
         ),
     ] {
-        assert_eq!(whoami(header), plain, "{header:?}");
+        assert_eq!(whoami(header), baseline, "{header:?}");
     }
     assert_eq!(whoami(("impersonate-user", "system:admin")), None);
     let events = until("the API server has written its audit log", || {
@@ -179,7 +179,7 @@ fn authorized_impersonation_records_both_users() {
     );
     assert_eq!(user["extra"]["gatepass.dev/impersonator"], json!(["alice"]));
     // `can-i` works for a service account. kubectl first uses discovery to find the API group of `deployments`.
-    let builder = "--as=system:serviceaccount:default:builder";
+    let as_builder = "--as=system:serviceaccount:default:builder";
     let role = [
         "create",
         "clusterrole",
@@ -196,13 +196,13 @@ fn authorized_impersonation_records_both_users() {
         "--group=system:serviceaccounts:default",
     ]);
     until("the service account's binding takes effect", || {
-        let can_i = alice.kubectl(&["auth", "can-i", "create", "deployments", builder]);
+        let can_i = alice.kubectl(&["auth", "can-i", "create", "deployments", as_builder]);
         (can_i.stdout == "yes\n").then_some(())
     });
-    let no = alice.kubectl(&["auth", "can-i", "delete", "nodes", builder]);
-    assert_eq!(no.stdout, "no\n", "{no:?}");
+    let can_i = alice.kubectl(&["auth", "can-i", "delete", "nodes", as_builder]);
+    assert_eq!(can_i.stdout, "no\n", "{can_i:?}");
     alice
-        .kubectl(&["get", "pods", builder])
+        .kubectl(&["get", "pods", as_builder])
         .expect_refused(&["the API server's own address"]);
     alice
         .kubectl(&["get", "pods", "--as=system:admin"])
@@ -241,31 +241,31 @@ fn large_lists_or_slow_clients_block_no_one() {
     let alice = world.machine_via_gateway("alice");
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let admin = &world.cluster.administrator;
-    let direct = Http::with_client_cert(&world.cluster.ca, &admin.certificate, &admin.key);
+    let direct_client = Http::with_client_cert(&world.cluster.ca, &admin.certificate, &admin.key);
     // Both clients read the same resource version, because the API server keeps writing.
-    let first = direct.send(
+    let first_page = direct_client.send(
         "GET",
         &format!("{}{PODS}?limit=1", world.cluster.url),
         &[],
         Vec::new(),
     );
-    let first = first.expect("a response").json();
-    let version = first["metadata"]["resourceVersion"].as_str().expect("a version");
-    let snapshot = format!("{PODS}?resourceVersion={version}&resourceVersionMatch=Exact");
+    let first_page = first_page.expect("a response").json();
+    let version = first_page["metadata"]["resourceVersion"].as_str().expect("a version");
+    let snapshot_path = format!("{PODS}?resourceVersion={version}&resourceVersionMatch=Exact");
     for accept in [
         ("accept", "application/json"),
         ("accept", "application/vnd.kubernetes.protobuf"),
         ("accept-encoding", "gzip"),
     ] {
         let get = |http: &Http, url: &str, headers: &[_]| {
-            let response = http.send("GET", &format!("{url}{snapshot}"), headers, Vec::new());
+            let response = http.send("GET", &format!("{url}{snapshot_path}"), headers, Vec::new());
             let response = response.expect("a response");
             assert_eq!(response.status, 200);
             response.body
         };
         let via_gateway = get(&http, &world.issuer.url, &[("authorization", &token[..]), accept]);
         assert!(
-            via_gateway == get(&direct, &world.cluster.url, &[accept]),
+            via_gateway == get(&direct_client, &world.cluster.url, &[accept]),
             "{accept:?}: {} bytes",
             via_gateway.len()
         );
@@ -289,14 +289,14 @@ fn large_lists_or_slow_clients_block_no_one() {
     assert!(open_requests(&world.issuer.metrics()) >= 160);
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "pods", "p7"]).expect_ok();
-    let revoked = Instant::now();
+    let revoked_at = Instant::now();
     world
         .cluster
         .revoke("alice", &json!({"target": {"user": "alice"}}));
     until("Alice's requests are closed", || {
         (open_requests(&world.issuer.metrics()) == 0).then_some(())
     });
-    assert_prompt("all requests are closed", revoked.elapsed());
+    assert_prompt("all requests are closed", revoked_at.elapsed());
 }
 
 #[test]
@@ -329,9 +329,9 @@ fn partitioned_replica_fails_closed_then_recovers() {
     until("open requests are closed", || {
         (open_requests(&replica.metrics()) == 0).then_some(())
     });
-    let output = get(PODS).expect("a response");
+    let response = get(PODS).expect("a response");
     assert_eq!(
-        (output.status, output.json()["reason"].as_str()),
+        (response.status, response.json()["reason"].as_str()),
         (503, Some("ServiceUnavailable"))
     );
     connection.reconnect();
@@ -342,15 +342,15 @@ fn partitioned_replica_fails_closed_then_recovers() {
         &format!("{}{PODS}?watch=true", replica.upstream),
         &[("authorization", &token)],
     );
-    let revoked = Instant::now();
+    let revoked_at = Instant::now();
     cluster.revoke(
         "gateway-partition",
-        &json!({"target": {"session": session(&alice)}}),
+        &json!({"target": {"session": session_id(&alice)}}),
     );
     until("revocations take effect again", || {
         (open_requests(&replica.metrics()) == 0).then_some(())
     });
-    assert_prompt("all requests are closed", revoked.elapsed());
+    assert_prompt("all requests are closed", revoked_at.elapsed());
     drop(watch);
 }
 
@@ -359,12 +359,12 @@ fn stale_revocation_list_blocks_new_requests() {
     let world = World::with_webhooks(&DIRS, "stale", IssuerSetup::enable_gateway);
     world.cluster.allow_list_pods("dev");
     let (http, token) = world.machine("alice").credential_at_gateway(&world.issuer);
-    let (pods, token) = (
+    let (pods_url, headers) = (
         format!("{}{PODS}", world.issuer.url),
         [("authorization", &*token)],
     );
-    let gets = |status| (http.send("GET", &pods, &token, Vec::new()).ok()?.status == status).then_some(());
-    let issuer_may = |verbs: &[&str]| {
+    let responds_with = |status| (http.send("GET", &pods_url, &headers, Vec::new()).ok()?.status == status).then_some(());
+    let set_issuer_verbs = |verbs: &[&str]| {
         let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
         let patch = format!("--patch={patch}");
         world
@@ -372,10 +372,10 @@ fn stale_revocation_list_blocks_new_requests() {
             .admin_ok(&["patch", "clusterrole/gatepass-issuer", "--type=json", &patch]);
     };
     let _runtime_guard = runtime().enter();
-    let _watch = http.open(&format!("{pods}?watch=true"), &token);
+    let _watch = http.open(&format!("{pods_url}?watch=true"), &headers);
 
-    issuer_may(&["create"]);
-    until("new requests are refused", || gets(503));
+    set_issuer_verbs(&["create"]);
+    until("new requests are refused", || responds_with(503));
     let metrics = world.issuer.metrics();
     let age: f64 = metric(&metrics, "gatepass_revocation_view_age_seconds");
     assert!(
@@ -384,8 +384,8 @@ fn stale_revocation_list_blocks_new_requests() {
     );
     assert_eq!(open_requests(&metrics), 1, "the watch stays open");
 
-    issuer_may(&["list", "watch"]);
-    until("requests succeed again", || gets(200));
+    set_issuer_verbs(&["list", "watch"]);
+    until("requests succeed again", || responds_with(200));
 }
 
 #[test]
@@ -393,38 +393,38 @@ fn reports_apiserver_outage_and_recovers() {
     let world = World::with_webhooks(&DIRS, "outage", IssuerSetup::enable_gateway);
     world.cluster.allow_list_pods("dev");
     let alice = world.machine_via_gateway("alice");
-    let get = || alice.kubectl_without_terminal(&["get", "pods"]);
+    let get_pods = || alice.kubectl_without_terminal(&["get", "pods"]);
     alice.kubectl(&["get", "pods"]).expect_ok();
-    let mut watch = watch(&alice, 1, || open_requests(&world.issuer.metrics())).remove(0);
+    let mut watch = start_watches(&alice, 1, || open_requests(&world.issuer.metrics())).remove(0);
     world.cluster.signal("STOP");
-    let stopped = Instant::now();
-    get().expect_refused(&["Gatepass: "]);
+    let stopped_at = Instant::now();
+    get_pods().expect_refused(&["Gatepass: "]);
     until("the watch is closed", || watch.exit_status());
     assert!(
-        stopped.elapsed() < Duration::from_secs(60),
+        stopped_at.elapsed() < Duration::from_secs(60),
         "{:?}",
-        stopped.elapsed()
+        stopped_at.elapsed()
     );
     world.cluster.signal("CONT");
-    until("kubectl works again", || get().ok.then_some(()));
+    until("kubectl works again", || get_pods().ok.then_some(()));
     world
         .cluster
-        .without_api_server(|| drop(get().expect_refused(&["the API server is not responding"])));
-    until("kubectl works again", || get().ok.then_some(()));
+        .without_api_server(|| drop(get_pods().expect_refused(&["the API server is not responding"])));
+    until("kubectl works again", || get_pods().ok.then_some(()));
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let _runtime_guard = runtime().enter();
     let watch = format!("{}{PODS}?watch=true", world.issuer.url);
     let watch = http.open(&watch, &[("authorization", &token)]);
     assert!(watch.status().is_success(), "{watch:?}");
     // Deleting the service account invalidates the issuer's token.
-    let account = [
+    let delete_account = [
         "--namespace=gatepass",
         "delete",
         "serviceaccount",
         "gatepass-issuer",
     ];
-    world.cluster.admin_ok(&account);
+    world.cluster.admin_ok(&delete_account);
     until("the issuer's token is rejected", || {
-        get().stderr.contains("the issuer's own ").then_some(())
+        get_pods().stderr.contains("the issuer's own ").then_some(())
     });
 }

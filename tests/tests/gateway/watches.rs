@@ -27,7 +27,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn at_api_server_with(name: &'static str, flags: &'static [&'static str]) -> Self {
+    fn with_api_server_flags(name: &'static str, flags: &'static [&'static str]) -> Self {
         let world = World::behind_gateway_with(&DIRS, name, flags);
         for command in [
             "create role watcher --verb=get,watch --resource=configmaps",
@@ -44,20 +44,20 @@ impl Watcher {
     }
 
     /// Sends `count` requests concurrently, as an IDE does.
-    fn reads(&self, count: usize, url_suffix: &str) -> Vec<Response> {
+    fn send_reads(&self, count: usize, url_suffix: &str) -> Vec<Response> {
         let url = format!("{}{CONFIG_MAPS}{url_suffix}", self.world.issuer.upstream());
         let open = || self.http.open(&url, &[("authorization", &self.token)]);
         std::thread::scope(|scope| {
-            let opening: Vec<_> = (0..count).map(|_| scope.spawn(open)).collect();
-            opening
+            let threads: Vec<_> = (0..count).map(|_| scope.spawn(open)).collect();
+            threads
                 .into_iter()
-                .map(|one| one.join().expect("the watch opens"))
+                .map(|thread| thread.join().expect("the watch opens"))
                 .collect()
         })
     }
 
-    fn watches(&self, count: usize) -> Vec<Response> {
-        let watches = self.reads(count, "?watch=true&resourceVersion=0");
+    fn open_watches(&self, count: usize) -> Vec<Response> {
+        let watches = self.send_reads(count, "?watch=true&resourceVersion=0");
         assert!(watches.iter().all(|watch| watch.status() == 200));
         watches
     }
@@ -65,41 +65,41 @@ impl Watcher {
     fn assert_each_sees_change(&self, watches: &mut [Response]) {
         self.world.cluster.admin_ok(&["create", "configmap", "zzz-new"]);
         for watch in watches {
-            reads_until(watch, "zzz-new");
+            read_until(watch, "zzz-new");
         }
     }
 }
 
 /// Reads a watch until `name` appears, and returns the number of bytes read.
-fn reads_until(watch: &mut Response, name: &str) -> usize {
-    let mut read = String::new();
+fn read_until(watch: &mut Response, name: &str) -> usize {
+    let mut received = String::new();
     // A name may span two chunks, so the search starts slightly before the new chunk.
-    let mut from = 0;
-    while !read[from..].contains(name) {
-        from = read.len().saturating_sub(name.len());
-        let part =
+    let mut search_start = 0;
+    while !received[search_start..].contains(name) {
+        search_start = received.len().saturating_sub(name.len());
+        let chunk =
             runtime().block_on(async { tokio::time::timeout(Duration::from_secs(60), watch.chunk()).await });
-        let part = part.expect("the watch is not blocked");
-        read += &String::from_utf8_lossy(&part.expect("a complete body").expect("the watch stays open"));
+        let chunk = chunk.expect("the watch is not blocked");
+        received += &String::from_utf8_lossy(&chunk.expect("a complete body").expect("the watch stays open"));
     }
-    read.len()
+    received.len()
 }
 
 #[test]
 fn five_hundred_watches_share_five_connections() {
     let _runtime_guard = runtime().enter();
-    let alice = Watcher::at_api_server_with("many", &[]);
+    let alice = Watcher::with_api_server_flags("many", &[]);
     let (cluster, issuer) = (&alice.world.cluster, &alice.world.issuer);
     let before = cluster.connections();
-    let five_hundred = || (0..10).flat_map(|_| alice.watches(50)).collect::<Vec<_>>();
-    drop(five_hundred());
+    let open_500_watches = || (0..10).flat_map(|_| alice.open_watches(50)).collect::<Vec<_>>();
+    drop(open_500_watches());
     until("all watches are closed", || {
         (open_requests(&issuer.metrics()) == 0).then_some(())
     });
-    let mut watches = five_hundred();
+    let mut watches = open_500_watches();
     // The issuer's own requests may have opened one or two more connections.
-    let opened = cluster.connections().saturating_sub(before);
-    assert!(opened <= 5 + 2, "{opened}");
+    let new_connections = cluster.connections().saturating_sub(before);
+    assert!(new_connections <= 5 + 2, "{new_connections}");
     alice.assert_each_sees_change(&mut watches);
 }
 
@@ -107,13 +107,13 @@ fn five_hundred_watches_share_five_connections() {
 fn burst_of_slow_reads_shares_connections() {
     let _runtime_guard = runtime().enter();
     // API Priority and Fairness could make the API server reject some of the requests.
-    let alice = Watcher::at_api_server_with("burst", &["--enable-priority-and-fairness=false"]);
+    let alice = Watcher::with_api_server_flags("burst", &["--enable-priority-and-fairness=false"]);
     let before = alice.world.cluster.connections();
     // These reads are slow, because the API server waits three seconds for a resource version that it does not have yet. See
     // `blockTimeout` in k8s.io/apiserver's watch_cache.go.
-    let responses = alice.reads(300, "/any?resourceVersion=999999999");
-    let opened = alice.world.cluster.connections().saturating_sub(before);
-    assert!(opened < 150, "{opened}");
+    let responses = alice.send_reads(300, "/any?resourceVersion=999999999");
+    let new_connections = alice.world.cluster.connections().saturating_sub(before);
+    assert!(new_connections < 150, "{new_connections}");
     for response in responses {
         let status = runtime().block_on(response.text()).expect("a complete body");
         assert!(status.contains("Too large resource version"), "{status}");
@@ -123,7 +123,7 @@ fn burst_of_slow_reads_shares_connections() {
 #[test]
 fn unread_watches_do_not_block_others() {
     let _runtime_guard = runtime().enter();
-    let alice = Watcher::at_api_server_with("unread", &[]);
+    let alice = Watcher::with_api_server_flags("unread", &[]);
     // In total, these objects exceed all buffers between the gateway and the client.
     let (cluster, text) = (&alice.world.cluster, "x".repeat(1_000_000));
     let admin = Http::with_client_cert(
@@ -132,21 +132,21 @@ fn unread_watches_do_not_block_others() {
         &cluster.administrator.key,
     );
     for number in 0..16 {
-        let large = json!({"metadata": {"name": format!("large-{number}")}, "data": {"text": text}});
+        let config_map = json!({"metadata": {"name": format!("large-{number}")}, "data": {"text": text}});
         let url = format!("{}{CONFIG_MAPS}", cluster.url);
         let created = admin.send(
             "POST",
             &url,
             &[("content-type", "application/json")],
-            large.to_string().into(),
+            config_map.to_string().into(),
         );
         assert_eq!(created.expect("a response").status, 201);
     }
-    let mut watches = alice.watches(6);
+    let mut watches = alice.open_watches(6);
     cluster.admin_ok(&["create", "configmap", "zzz-new"]);
     // While the first watch is read, the other five are not.
     for watch in &mut watches {
-        assert!(reads_until(watch, "zzz-new") > 16 * text.len());
+        assert!(read_until(watch, "zzz-new") > 16 * text.len());
     }
 }
 
@@ -155,8 +155,8 @@ fn watches_survive_stream_limit_with_goaway() {
     let _runtime_guard = runtime().enter();
     // The API server responds to one request in fifty with GOAWAY, while other watches are open on that connection.
     let flags = &["--http2-max-streams-per-connection=20", "--goaway-chance=0.02"];
-    let alice = Watcher::at_api_server_with("goaway", flags);
-    let mut watches: Vec<_> = (0..30).flat_map(|_| alice.watches(10)).collect();
+    let alice = Watcher::with_api_server_flags("goaway", flags);
+    let mut watches: Vec<_> = (0..30).flat_map(|_| alice.open_watches(10)).collect();
     alice.assert_each_sees_change(&mut watches);
 }
 
@@ -174,11 +174,11 @@ fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
         [&length[1..], &[kind, flags, 0, 0, 0, stream], content].concat()
     };
     // Encodes an HPACK string literal (RFC 7541, sections 5.1 and 5.2).
-    let text = |text: &[u8]| {
-        let digit = |number: usize| u8::try_from(number % 128).expect("seven bits fit in u8");
+    let hpack_string = |text: &[u8]| {
+        let low_7_bits = |number: usize| u8::try_from(number % 128).expect("seven bits fit in u8");
         let length = match text.len().checked_sub(127) {
-            None => vec![digit(text.len())],
-            Some(rest) => vec![127, 128 + digit(rest), 128 + digit(rest >> 7), digit(rest >> 14)],
+            None => vec![low_7_bits(text.len())],
+            Some(rest) => vec![127, 128 + low_7_bits(rest), 128 + low_7_bits(rest >> 7), low_7_bits(rest >> 14)],
         };
         [&length, text].concat()
     };
@@ -186,7 +186,7 @@ fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
     bytes.extend(frame(SETTINGS, 0, 0, &[]));
     let fields = headers
         .iter()
-        .flat_map(|(name, value)| [vec![0], text(name.as_bytes()), text(value)]);
+        .flat_map(|(name, value)| [vec![0], hpack_string(name.as_bytes()), hpack_string(value)]);
     let fields: Vec<u8> = fields.flatten().collect();
     let parts: Vec<_> = fields.chunks(16 * 1024).collect();
     bytes.extend(frame(HEADERS, END_STREAM, 1, parts[0]));
@@ -200,8 +200,8 @@ fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
 #[test]
 fn malformed_request_does_not_close_other_watches() {
     let _runtime_guard = runtime().enter();
-    let alice = Watcher::at_api_server_with("unreadable", &[]);
-    let mut watches = alice.watches(1);
+    let alice = Watcher::with_api_server_flags("unreadable", &[]);
+    let mut watches = alice.open_watches(1);
 
     let issuer = &alice.world.issuer;
     let (identity, token) = alice.world.machine_via_gateway("bob").identity_at_gateway(issuer);
@@ -209,7 +209,7 @@ fn malformed_request_does_not_close_other_watches() {
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let tls = ClientConnection::new(Arc::new(tls), "localhost".try_into().expect("a name"));
     let tcp = TcpStream::connect(("127.0.0.1", issuer.upstream_port())).expect("a connection");
-    let mut bob = StreamOwned::new(tls.expect("a client"), tcp);
+    let mut bobs_stream = StreamOwned::new(tls.expect("a client"), tcp);
     let request = uncompressed_http2(&[
         (":method", b"GET"),
         (":scheme", b"https"),
@@ -223,8 +223,8 @@ fn malformed_request_does_not_close_other_watches() {
         // This header must be last, because the gateway removes it and moves the last header into its place.
         ("authorization", token.as_bytes()),
     ]);
-    bob.write_all(&request)
-        .and_then(|()| bob.flush())
+    bobs_stream.write_all(&request)
+        .and_then(|()| bobs_stream.flush())
         .expect("the request is sent");
     until("the request was forwarded", || {
         let mut records = issuer.audit().into_iter();
@@ -236,8 +236,8 @@ fn malformed_request_does_not_close_other_watches() {
 #[test]
 fn warns_once_when_apiserver_lacks_http2() {
     let _runtime_guard = runtime().enter();
-    let alice = Watcher::at_api_server_with("http1", &["--disable-http2-serving"]);
-    alice.assert_each_sees_change(&mut alice.watches(3));
+    let alice = Watcher::with_api_server_flags("http1", &["--disable-http2-serving"]);
+    alice.assert_each_sees_change(&mut alice.open_watches(3));
     let log = alice.world.issuer.log();
     assert_eq!(log.matches("each watch needs its own connection").count(), 1);
 }

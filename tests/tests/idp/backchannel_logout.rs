@@ -13,7 +13,7 @@ use serde_json::json;
 static DIRS: TestDirs = TestDirs::new("backchannel_logout");
 /// The initial clock offset, in seconds. A login up to a minute after a logout is treated as preceding it, so the test starts in the past
 /// and later advances the clock.
-const START: i64 = -100;
+const START_OFFSET: i64 = -100;
 
 fn login(idp: &Idp, user: &str, offset: i64) -> ManualLogin {
     ManualLogin::at(idp, user, unix_time() + offset)
@@ -29,25 +29,25 @@ fn renew(login: &ManualLogin, issuer: &Issuer, offset: i64) -> IssuerResponse {
 
 #[test]
 fn provider_logout_revokes_session() {
-    let world = World::at(&DIRS, "logout", START);
+    let world = World::at(&DIRS, "logout", START_OFFSET);
     let (idp, issuer) = (&world.idp, &world.issuer);
     idp.set(&json!({
         "backchannelUri": format!("{}{}", issuer.url, path::BACKCHANNEL_LOGOUT),
         "backchannelCa": issuer.serving_ca,
     }));
-    let (alice, bob) = (login(idp, "alice", START), login(idp, "bob", START));
-    renew(&alice, issuer, START).expect_issued();
+    let (alice, bob) = (login(idp, "alice", START_OFFSET), login(idp, "bob", START_OFFSET));
+    renew(&alice, issuer, START_OFFSET).expect_issued();
 
     idp.back_channel_logout("alice", CLIENT_ID);
     // The issuer responds only once the revocation is in effect.
-    let refused = renew(&alice, issuer, START);
+    let refused = renew(&alice, issuer, START_OFFSET);
     refused.expect_refused(&Code::Revoked);
     let detail = refused.body["detail"].as_str().expect("a detail");
     assert!(detail.contains("logged out at the identity provider"), "{detail}");
     assert!(refused.body["loginAfter"].is_string(), "{}", refused.body);
-    renew(&bob, issuer, START).expect_issued();
+    renew(&bob, issuer, START_OFFSET).expect_issued();
     // A login within the leeway for clock skew is treated as preceding the logout.
-    renew(&login(idp, "alice", START), issuer, START).expect_refused(&Code::Revoked);
+    renew(&login(idp, "alice", START_OFFSET), issuer, START_OFFSET).expect_refused(&Code::Revoked);
 
     world.clock.as_ref().expect("a clock").set(0);
     renew(&alice, issuer, 0).expect_refused(&Code::Revoked);
@@ -59,15 +59,15 @@ fn provider_logout_revokes_session() {
     assert_eq!(logout_record.expect("a record")["subject"], "alice");
 
     // Replaying the provider's logout token changes nothing.
-    let replayed = idp.back_channel_logouts();
+    let logout_requests = idp.back_channel_logouts();
     let headers = [("content-type", "application/x-www-form-urlencoded")];
     let url = format!("{}{}", issuer.url, path::BACKCHANNEL_LOGOUT);
     let response = issuer
         .http
-        .send("POST", &url, &headers, replayed[0].clone().into_bytes());
+        .send("POST", &url, &headers, logout_requests[0].clone().into_bytes());
     assert_eq!(response.expect("the issuer responds").status, 200);
     renew(&login(idp, "alice", 0), issuer, 0).expect_issued();
-    let providers = "--output=jsonpath={.items[*].spec.target.subject.issuer}";
-    let revocations = world.cluster.admin_ok(&["get", "revocations", providers]);
+    let jsonpath = "--output=jsonpath={.items[*].spec.target.subject.issuer}";
+    let revocations = world.cluster.admin_ok(&["get", "revocations", jsonpath]);
     assert_eq!(revocations.matches(&idp.issuer).count(), 1, "{revocations}");
 }

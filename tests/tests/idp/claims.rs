@@ -11,7 +11,7 @@ use e2e::world::World;
 use gatepass_api::Code;
 use serde_json::{Value, json};
 
-use crate::idp::pipelines::{documented_yaml, github_claims, gitlab_claims, merge_claims, yaml};
+use crate::idp::pipelines::{documented_yaml, github_claims, gitlab_claims, merge_claims, parse_yaml};
 
 static DIRS: TestDirs = TestDirs::new("claims");
 
@@ -32,8 +32,8 @@ fn rejects_system_group_but_drops_invalid_group() {
         .idp
         .user("bob", &json!({"groups": ["dev", "Platform Team "]}));
     let run = world.machine("bob").get_credential(&world.issuer).expect_ok();
-    let group = "your group \"Platform Team \" is ignored";
-    assert!(run.stderr.contains(group), "{run:?}");
+    let warning = "your group \"Platform Team \" is ignored";
+    assert!(run.stderr.contains(warning), "{run:?}");
     assert_eq!(world.issuer.audit()[1]["groups"], json!(["dev"]));
 }
 
@@ -60,21 +60,21 @@ enum Outcome {
     /// Both return this username and these groups.
     Same(&'static str, &'static [&'static str]),
     /// Both reject the token. The issuer returns this code.
-    Refused(Code),
+    BothReject(Code),
     /// The issuer drops groups with unsupported names and keeps the listed groups.
     FewerGroups(&'static [&'static str]),
     /// Only the issuer rejects the token, with this code.
-    Stricter(Code),
+    OnlyIssuerRejects(Code),
 }
 
 /// Entries of `authentication.jwt`, one per identity provider.
-fn sections() -> [(&'static str, Value); 6] {
+fn jwt_entries() -> [(&'static str, Value); 6] {
     let sub = json!({"claim": "sub", "prefix": "plain:"});
-    let page = yaml(&documented_yaml("claimValidationRules"));
+    let documented_entries = parse_yaml(&documented_yaml("claimValidationRules"));
     // Copy only these two fields from the documented entry, because its other fields are specific to the issuer.
-    let documented = |number: usize| {
-        let section = &page[number];
-        json!({"claimMappings": section["claimMappings"], "claimValidationRules": section["claimValidationRules"]})
+    let documented_entry = |index: usize| {
+        let entry = &documented_entries[index];
+        json!({"claimMappings": entry["claimMappings"], "claimValidationRules": entry["claimValidationRules"]})
     };
     [
         (
@@ -101,15 +101,15 @@ fn sections() -> [(&'static str, Value); 6] {
                 "claimValidationRules": [{"claim": "environment"}],
             }),
         ),
-        ("github", documented(0)),
-        ("gitlab", documented(1)),
+        ("github", documented_entry(0)),
+        ("gitlab", documented_entry(1)),
     ]
 }
 
 /// Test cases: the entry's name, claim overrides, and the expected result.
 fn cases() -> Vec<(&'static str, Value, Outcome)> {
-    use Outcome::{FewerGroups, Refused, Same, Stricter};
-    let rule = || Refused(Code::ClaimRuleFailed);
+    use Outcome::{BothReject, FewerGroups, OnlyIssuerRejects, Same};
+    let rule_failed = || BothReject(Code::ClaimRuleFailed);
     let now = unix_time();
     let gitlab_job = merge_claims(gitlab_claims(), &json!({"iat": now}));
     vec![
@@ -122,30 +122,30 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         ("plain", json!({"groups": "a"}), Same("plain:job", &["g:a"])),
         ("plain", json!({"groups": null}), Same("plain:job", &[])),
         ("plain", json!({"groups": []}), Same("plain:job", &[])),
-        ("plain", json!({"groups": ["a", 7]}), rule()),
-        ("plain", json!({"groups": {"a": true}}), rule()),
+        ("plain", json!({"groups": ["a", 7]}), rule_failed()),
+        ("plain", json!({"groups": {"a": true}}), rule_failed()),
         ("plain", json!({"groups": ["a", "", "b "]}), FewerGroups(&["g:a"])),
         ("plain", json!({"aud": ["gatepass"]}), Same("plain:job", &[])),
         ("plain", json!({"aud": "second"}), Same("plain:job", &[])),
-        ("plain", json!({"aud": "other"}), Refused(Code::WrongAudience)),
-        ("plain", json!({"aud": []}), Refused(Code::WrongAudience)),
+        ("plain", json!({"aud": "other"}), BothReject(Code::WrongAudience)),
+        ("plain", json!({"aud": []}), BothReject(Code::WrongAudience)),
         (
             "plain",
             json!({"aud": ["other", "gatepass"]}),
-            Stricter(Code::WrongParty),
+            OnlyIssuerRejects(Code::WrongParty),
         ),
         (
             "plain",
             json!({"aud": ["other", "gatepass"], "azp": "gatepass"}),
             Same("plain:job", &[]),
         ),
-        ("plain", json!({"exp": now - 60}), Refused(Code::TokenExpired)),
+        ("plain", json!({"exp": now - 60}), BothReject(Code::TokenExpired)),
         (
             "plain",
             json!({"nbf": now + 300}),
-            Refused(Code::TokenNotYetValid),
+            BothReject(Code::TokenNotYetValid),
         ),
-        ("plain", json!({"iat": now - 900}), Stricter(Code::TokenNotFresh)),
+        ("plain", json!({"iat": now - 900}), OnlyIssuerRejects(Code::TokenNotFresh)),
         (
             "email",
             json!({"email": "a@example.com"}),
@@ -159,32 +159,32 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         (
             "email",
             json!({"email": "a@example.com", "email_verified": false}),
-            rule(),
+            rule_failed(),
         ),
         (
             "email",
             json!({"email": "a@example.com", "email_verified": "true"}),
-            rule(),
+            rule_failed(),
         ),
-        ("email", json!({}), rule()),
-        ("email", json!({"email": 7}), rule()),
+        ("email", json!({}), rule_failed()),
+        ("email", json!({"email": 7}), rule_failed()),
         (
             "email",
             json!({"email": "ci:example/shop"}),
-            Stricter(Code::ForbiddenName),
+            OnlyIssuerRejects(Code::ForbiddenName),
         ),
         ("rules", json!({}), Same("ci:example/shop", &[])),
-        ("rules", json!({"owner": "stranger"}), rule()),
-        ("rules", json!({"owner": "Example"}), rule()),
-        ("rules", json!({"owner": null}), rule()),
-        ("rules", json!({"owner": ["example"]}), rule()),
-        ("rules", json!({"protected": true}), rule()),
-        ("rules", json!({"protected": "false"}), rule()),
-        ("empty", json!({}), rule()),
+        ("rules", json!({"owner": "stranger"}), rule_failed()),
+        ("rules", json!({"owner": "Example"}), rule_failed()),
+        ("rules", json!({"owner": null}), rule_failed()),
+        ("rules", json!({"owner": ["example"]}), rule_failed()),
+        ("rules", json!({"protected": true}), rule_failed()),
+        ("rules", json!({"protected": "false"}), rule_failed()),
+        ("empty", json!({}), rule_failed()),
         ("empty", json!({"environment": ""}), Same("empty:job", &[])),
         ("empty", json!({"environment": null}), Same("empty:job", &[])),
-        ("empty", json!({"environment": "production"}), rule()),
-        ("empty", json!({"environment": false}), rule()),
+        ("empty", json!({"environment": "production"}), rule_failed()),
+        ("empty", json!({"environment": false}), rule_failed()),
         (
             "github",
             github_claims(),
@@ -193,7 +193,7 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         (
             "github",
             merge_claims(github_claims(), &json!({"event_name": "pull_request"})),
-            rule(),
+            rule_failed(),
         ),
         (
             "gitlab",
@@ -203,7 +203,7 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         (
             "gitlab",
             merge_claims(gitlab_job, &json!({"ref_protected": "false"})),
-            rule(),
+            rule_failed(),
         ),
     ]
 }
@@ -211,25 +211,25 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
 #[test]
 fn claim_mappings_match_apiserver() {
     let dir = DIRS.dir("parity");
-    let platforms = sections().map(|(name, section)| (name, CiPlatform::start(&dir.join(name)), section));
+    let platforms = jwt_entries().map(|(name, entry)| (name, CiPlatform::start(&dir.join(name)), entry));
     let jwt: Vec<Value> = platforms
         .iter()
-        .map(|(_, platform, section)| {
+        .map(|(_, platform, entry)| {
             let idp = &platform.provider;
-            let mut section = section.clone();
-            section["issuer"] = json!({
+            let mut entry = entry.clone();
+            entry["issuer"] = json!({
                 "url": idp.issuer, "certificateAuthority": idp.ca, "audiences": ["gatepass", "second"], "audienceMatchPolicy": "MatchAny",
             });
-            section
+            entry
         })
         .collect();
     let api_server = DIRS
         .shared_cluster()
         .another_with_jwt_auth(&dir.join("api-server"), &json!(jwt));
-    let (_, first, _) = &platforms[0];
-    let prepared = IssuerSetup::init(&dir.join("issuer"), "parity", &first.provider);
-    prepared.edit(|config| config["authentication"]["jwt"] = json!(jwt));
-    let issuer = prepared.for_cluster(DIRS.shared_cluster()).serve();
+    let (_, first_platform, _) = &platforms[0];
+    let setup = IssuerSetup::init(&dir.join("issuer"), "parity", &first_platform.provider);
+    setup.edit(|config| config["authentication"]["jwt"] = json!(jwt));
+    let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
     for (_, platform, _) in &platforms {
         let claims = json!({"email": "a", "repository": "a", "owner": "example", "protected": "true", "environment": ""});
         let claims = merge_claims(merge_claims(gitlab_claims(), &github_claims()), &claims);
@@ -237,14 +237,14 @@ fn claim_mappings_match_apiserver() {
             api_server.authenticate_token(&platform.token("gatepass", &claims))
         });
     }
-    for (section, changes, expected) in cases() {
+    for (entry_name, changes, expected) in cases() {
         let (_, platform, _) = platforms
             .iter()
-            .find(|(name, ..)| *name == section)
-            .expect("a section");
+            .find(|(name, ..)| *name == entry_name)
+            .expect("the case names an entry");
         let keys = fakes::ClientSession::new(unix_time().unsigned_abs());
         let mut claims = json!({"nonce": keys.nonce()});
-        if section == "rules" {
+        if entry_name == "rules" {
             claims = json!({"nonce": keys.nonce(), "repository": "example/shop", "owner": "example", "protected": "true"});
         }
         let claims = merge_claims(claims, &changes);
@@ -259,22 +259,22 @@ fn claim_mappings_match_apiserver() {
         match expected {
             Outcome::Same(username, expected) => {
                 let from_api_server = from_api_server
-                    .unwrap_or_else(|| panic!("{section} {changes}: the API server rejected the token"));
+                    .unwrap_or_else(|| panic!("{entry_name} {changes}: the API server rejected the token"));
                 let issued = from_issuer.expect_issued();
                 assert_eq!(
                     (&from_api_server["username"], &issued["username"]),
                     (&json!(username), &json!(username)),
                     "{changes}"
                 );
-                let others = groups(&from_api_server)
+                let mapped_groups = groups(&from_api_server)
                     .into_iter()
                     .filter(|group| *group != "system:authenticated");
-                assert_eq!(others.collect::<Vec<_>>(), expected, "{changes}");
+                assert_eq!(mapped_groups.collect::<Vec<_>>(), expected, "{changes}");
                 assert_eq!(issued["groups"], json!(expected), "{changes}");
             }
             Outcome::FewerGroups(expected) => {
                 let from_api_server = from_api_server
-                    .unwrap_or_else(|| panic!("{section} {changes}: the API server rejected the token"));
+                    .unwrap_or_else(|| panic!("{entry_name} {changes}: the API server rejected the token"));
                 assert!(
                     groups(&from_api_server).len() > expected.len() + 1,
                     "{from_api_server}"
@@ -285,14 +285,14 @@ fn claim_mappings_match_apiserver() {
                     "{changes}"
                 );
             }
-            Outcome::Refused(code) => {
-                assert_eq!(from_api_server, None, "{section} {changes}");
+            Outcome::BothReject(code) => {
+                assert_eq!(from_api_server, None, "{entry_name} {changes}");
                 from_issuer.expect_refused(&code);
             }
-            Outcome::Stricter(code) => {
+            Outcome::OnlyIssuerRejects(code) => {
                 assert!(
                     from_api_server.is_some(),
-                    "{section} {changes}: the API server also rejected the token"
+                    "{entry_name} {changes}: the API server also rejected the token"
                 );
                 from_issuer.expect_refused(&code);
             }

@@ -87,7 +87,7 @@ const USER_RULES: [&str; 4] = [
 ];
 
 /// Claim overrides: typical, unusual and malicious.
-fn tokens() -> [Value; 13] {
+fn claim_overrides() -> [Value; 13] {
     [
         json!({}),
         json!({"groups": "single", "roles": "", "email_verified": false, "hd": "example.org", "amr": ["pwd"], "tenant": "two"}),
@@ -105,7 +105,7 @@ fn tokens() -> [Value; 13] {
     ]
 }
 
-fn claims() -> Value {
+fn base_claims() -> Value {
     json!({
         "username": "al", "upn": "alice@corp", "email": "alice@example.com", "email_verified": true, "groups": ["dev", "ops"],
         "roles": "dev, ops", "role": "admin", "hd": "example.com", "tenant": "one", "realm_access": {"roles": ["dev"]},
@@ -115,14 +115,14 @@ fn claims() -> Value {
 }
 
 /// Entries of `jwt`, each with one expression under test.
-fn sections() -> Vec<Value> {
+fn jwt_entries() -> Vec<Value> {
     let with_username = |username: &str| json!({"claimMappings": {"username": {"expression": username}}});
     // The API server rejects an email address as the username unless an expression refers to `email_verified`.
-    let verified = json!([{"expression": "claims.?email_verified.orValue(true) == true || true"}]);
+    let email_verified_rule = json!([{"expression": "claims.?email_verified.orValue(true) == true || true"}]);
     let usernames = USERNAMES.map(|username| {
         merge_claims(
             with_username(username),
-            &json!({"claimValidationRules": verified}),
+            &json!({"claimValidationRules": email_verified_rule}),
         )
     });
     let groups = GROUPS.map(|groups| {
@@ -158,17 +158,17 @@ fn whois(config: &str, claims: &str) -> (MappedUser, String) {
         .args(["whois", "--config", config, claims])
         .output();
     let output = output.expect("gatepass-issuer runs");
-    let lines = String::from_utf8(output.stdout).expect("a string");
-    let value = |name: &str| {
-        let line = lines.lines().find_map(|line| line.strip_prefix(name))?;
+    let stdout = String::from_utf8(output.stdout).expect("a string");
+    let field = |name: &str| {
+        let line = stdout.lines().find_map(|line| line.strip_prefix(name))?;
         Some(line.trim().to_owned())
     };
-    let groups = value("groups").unwrap_or_default();
+    let groups = field("groups").unwrap_or_default();
     let groups = groups
         .split(", ")
         .filter(|group| !group.is_empty())
         .map(str::to_owned);
-    let mapped = value("username").map(|username| (username, groups.collect()));
+    let mapped = field("username").map(|username| (username, groups.collect()));
     (mapped, String::from_utf8(output.stderr).expect("a string"))
 }
 
@@ -176,15 +176,15 @@ fn whois(config: &str, claims: &str) -> (MappedUser, String) {
 fn expression_results_match_apiserver() {
     let dir = DIRS.dir("parity");
     let platform = CiPlatform::start(&dir.join("platform"));
-    let sections = sections();
-    assert!(sections.len() >= 50);
+    let entries = jwt_entries();
+    assert!(entries.len() >= 50);
     let Provider { issuer, ca, .. } = &platform.provider;
-    let jwt: Vec<Value> = sections
+    let jwt: Vec<Value> = entries
         .iter()
         .enumerate()
-        .map(|(position, section)| {
+        .map(|(position, entry)| {
             let issuer = json!({"url": format!("{issuer}/{position}"), "certificateAuthority": ca, "audiences": ["gatepass"]});
-            merge_claims(section.clone(), &json!({"issuer": issuer}))
+            merge_claims(entry.clone(), &json!({"issuer": issuer}))
         })
         .collect();
     let api_server = DIRS
@@ -201,32 +201,32 @@ fn expression_results_match_apiserver() {
             groups.map(str::to_owned).collect(),
         ))
     };
-    let (mut accepted, mut refused, mut stricter) = (0, 0, 0);
-    for (position, section) in jwt.iter().enumerate() {
-        let file = dir.join(format!("{position}.yaml"));
+    let (mut accepted_by_both, mut rejected_by_both, mut rejected_by_issuer) = (0, 0, 0);
+    for (position, entry) in jwt.iter().enumerate() {
+        let config_file = dir.join(format!("{position}.yaml"));
         let config = json!({
-            "apiVersion": "gatepass.dev/v1alpha1", "kind": "IssuerConfiguration", "authentication": {"jwt": [section]},
+            "apiVersion": "gatepass.dev/v1alpha1", "kind": "IssuerConfiguration", "authentication": {"jwt": [entry]},
             "cluster": {"id": "c", "name": "c", "url": "https://localhost"}, "marker": {"keys": ["none"]}, "audit": {"file": "-"},
             "listen": {"address": "127.0.0.1:1", "healthAddress": "127.0.0.1:2", "tls": {"key": "none", "certificate": "none"}},
             "signer": {"file": {"certificate": "none", "key": "none"}}, "gateway": {},
         });
-        std::fs::write(&file, config.to_string()).expect("the test directory is writable");
-        let iss = json!({"iss": section["issuer"]["url"]});
-        let usual = merge_claims(claims(), &iss);
+        std::fs::write(&config_file, config.to_string()).expect("the test directory is writable");
+        let iss = json!({"iss": entry["issuer"]["url"]});
+        let default_claims = merge_claims(base_claims(), &iss);
         until(
-            &format!("the API server has fetched the JWKS for {section}"),
-            || api_server_user(&platform.token("gatepass", &usual)),
+            &format!("the API server has fetched the JWKS for {entry}"),
+            || api_server_user(&platform.token("gatepass", &default_claims)),
         );
-        for changes in tokens() {
-            let claims = merge_claims(merge_claims(claims(), &changes), &iss);
+        for changes in claim_overrides() {
+            let claims = merge_claims(merge_claims(base_claims(), &changes), &iss);
             let token = platform.token("gatepass", &claims);
             let token_file = dir.join("token");
             std::fs::write(&token_file, &token).expect("the test directory is writable");
-            let (from_issuer, stderr) = whois(&file.display().to_string(), &token_file.display().to_string());
+            let (from_issuer, stderr) = whois(&config_file.display().to_string(), &token_file.display().to_string());
             let from_api_server = api_server_user(&token);
             if from_issuer == from_api_server {
-                accepted += usize::from(from_issuer.is_some());
-                refused += usize::from(from_issuer.is_none());
+                accepted_by_both += usize::from(from_issuer.is_some());
+                rejected_by_both += usize::from(from_issuer.is_none());
                 continue;
             }
             // The results may differ in only one way: the issuer rejects a name that it never puts in a certificate.
@@ -234,16 +234,16 @@ fn expression_results_match_apiserver() {
                 || stderr.contains("contains an invisible character");
             assert!(
                 from_issuer.is_none() && is_forbidden,
-                "{section}\n{changes}\n{from_api_server:?}\n{from_issuer:?} {stderr}"
+                "{entry}\n{changes}\n{from_api_server:?}\n{from_issuer:?} {stderr}"
             );
-            stricter += 1;
+            rejected_by_issuer += 1;
         }
     }
     println!(
-        "{accepted} tokens accepted by both, {refused} rejected by both, {stricter} rejected only by the issuer"
+        "{accepted_by_both} tokens accepted by both, {rejected_by_both} rejected by both, {rejected_by_issuer} rejected only by the issuer"
     );
     assert!(
-        accepted > 200 && refused > 100,
+        accepted_by_both > 200 && rejected_by_both > 100,
         "the tokens must cover both outcomes"
     );
 }
@@ -259,35 +259,35 @@ fn reload_with_invalid_expression_keeps_old_rules() {
             .expect_issued()["groups"]
             .clone()
     };
-    let set = |expression: &str| {
+    let set_groups_expression = |expression: &str| {
         let change = |config: &mut Value| {
             config["authentication"]["jwt"][0]["claimMappings"]["groups"] = json!({"expression": expression});
         };
         world.issuer.edit(change);
         world.issuer.send_sighup();
     };
-    set("dyn(claims.groups).map(g, 'idp:' + g)");
+    set_groups_expression("dyn(claims.groups).map(g, 'idp:' + g)");
     until("the expression takes effect", || {
         (groups() == json!(["idp:dev", "idp:ops"])).then_some(())
     });
-    set("dyn(claims.groups).mapp(g, g)");
-    let stderr = "authentication.jwt[0].claimMappings.groups.expression: \\\"dyn(claims.groups).mapp(g, g)\\\" is not a valid expression here";
+    set_groups_expression("dyn(claims.groups).mapp(g, g)");
+    let expected = "authentication.jwt[0].claimMappings.groups.expression: \\\"dyn(claims.groups).mapp(g, g)\\\" is not a valid expression here";
     until("the error is logged", || {
-        world.issuer.log().contains(stderr).then_some(())
+        world.issuer.log().contains(expected).then_some(())
     });
     assert_eq!(groups(), json!(["idp:dev", "idp:ops"]));
 }
 
 #[test]
 fn slow_expression_times_out_without_blocking() {
-    let world = World::with_setup(&DIRS, "expensive", |prepared| {
-        prepared.edit(|config| {
+    let world = World::with_setup(&DIRS, "expensive", |setup| {
+        setup.edit(|config| {
             let quadratic = "dyn(claims.groups).filter(a, dyn(claims.groups).all(b, a != b + 'x'))";
             config["authentication"]["jwt"][0]["claimMappings"]["groups"] = json!({"expression": quadratic});
         });
     });
-    let many: Vec<_> = (0..2000).map(|number| format!("group-{number}")).collect();
-    world.idp.user("bob", &json!({"groups": many}));
+    let groups: Vec<_> = (0..2000).map(|number| format!("group-{number}")).collect();
+    world.idp.user("bob", &json!({"groups": groups}));
     let (alice, bob) = (
         ManualLogin::new(&world.idp, "alice"),
         ManualLogin::new(&world.idp, "bob"),
@@ -309,8 +309,8 @@ fn slow_expression_times_out_without_blocking() {
 
 #[test]
 fn interactive_whois_shows_each_rule_result() {
-    let world = World::with_setup(&DIRS, "terminal", |prepared| {
-        prepared.edit(|config| {
+    let world = World::with_setup(&DIRS, "terminal", |setup| {
+        setup.edit(|config| {
             let provider = &mut config["authentication"]["jwt"][0];
             provider["claimValidationRules"] =
                 json!([{"expression": "claims.email.endsWith('@example.test')"}]);
@@ -319,7 +319,7 @@ fn interactive_whois_shows_each_rule_result() {
         });
     });
     let config = world.dir.join("issuer/issuer.yaml").display().to_string();
-    let whois = || {
+    let run_whois = || {
         let mut whois = Command::new(binary("gatepass-issuer"));
         let whois = whois
             .args(["whois", "--config", &config])
@@ -327,11 +327,11 @@ fn interactive_whois_shows_each_rule_result() {
             .stderr(Stdio::piped());
         let mut whois = whois.spawn().expect("gatepass-issuer runs");
         let mut stderr = BufReader::new(whois.stderr.take().expect("a pipe"));
-        let mut page = String::new();
-        while !page.trim().starts_with("https://") {
-            page.clear();
+        let mut login_url = String::new();
+        while !login_url.trim().starts_with("https://") {
+            login_url.clear();
             assert_ne!(
-                stderr.read_line(&mut page).expect("a string"),
+                stderr.read_line(&mut login_url).expect("a string"),
                 0,
                 "`whois` prints the login URL"
             );
@@ -340,19 +340,19 @@ fn interactive_whois_shows_each_rule_result() {
             .arg(asset("idp/browser-http.py"))
             .arg("--ca")
             .arg(&world.idp.ca_file)
-            .arg(page.trim())
+            .arg(login_url.trim())
             .output();
         assert!(browser.expect("the browser runs").status.success());
-        let mut rest = String::new();
-        stderr.read_to_string(&mut rest).expect("a string");
+        let mut remaining_stderr = String::new();
+        stderr.read_to_string(&mut remaining_stderr).expect("a string");
         let output = whois.wait_with_output().expect("the process exits");
         (
             output.status.success(),
             String::from_utf8(output.stdout).expect("a string"),
-            rest,
+            remaining_stderr,
         )
     };
-    let (is_accepted, output, errors) = whois();
+    let (is_accepted, output, errors) = run_whois();
     assert!(
         !is_accepted && errors.contains("rejected: only the night shift gets in"),
         "{output}{errors}"
@@ -364,7 +364,7 @@ fn interactive_whois_shows_each_rule_result() {
     assert!(output.contains("NO   'night' in user.groups\n"), "{output}");
 
     world.idp.user("alice", &json!({"groups": ["night"]}));
-    let (is_accepted, output, errors) = whois();
+    let (is_accepted, output, errors) = run_whois();
     assert!(is_accepted && errors.trim().is_empty(), "{errors}");
     assert!(
         output.contains("username                  alice\ngroups                    night\n"),
@@ -374,9 +374,9 @@ fn interactive_whois_shows_each_rule_result() {
 
 #[test]
 fn gateway_forwards_extra_attributes() {
-    let world = World::with_setup(&DIRS, "extra", |prepared| {
-        prepared.enable_gateway();
-        prepared.edit(|config| {
+    let world = World::with_setup(&DIRS, "extra", |setup| {
+        setup.enable_gateway();
+        setup.edit(|config| {
             config["authentication"]["jwt"][0]["claimMappings"]["extra"] =
                 json!([{"key": "example.com/mail", "valueExpression": "claims.email"}]);
         });
@@ -396,7 +396,7 @@ fn gateway_forwards_extra_attributes() {
         "verbs": ["impersonate", "impersonate:user-info"],
     });
     let patch = json!([{"op": "add", "path": "/rules/-", "value": rule}]).to_string();
-    let role = [
+    let patch_role = [
         "patch",
         "clusterrole",
         "gatepass-issuer",
@@ -404,7 +404,7 @@ fn gateway_forwards_extra_attributes() {
         "--patch",
         &patch,
     ];
-    world.cluster.admin_ok(&role);
+    world.cluster.admin_ok(&patch_role);
     until("the issuer may impersonate the extra attribute", || {
         check().contains("ok       extra example.com/mail").then_some(())
     });

@@ -16,7 +16,7 @@ const HOUR: i64 = 3600;
 const DEADLINE: Duration = Duration::from_secs(45);
 
 /// Returns a test environment in which Alice logged in `seconds` ago, and her machine.
-fn logged_in_before(name: &'static str, seconds: i64) -> (World, Machine) {
+fn logged_in_seconds_ago(name: &'static str, seconds: i64) -> (World, Machine) {
     let world = World::at(&DIRS, name, -seconds);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
@@ -32,32 +32,33 @@ fn set_clock(world: &World, seconds: i64) {
 }
 
 fn within_deadline<T>(work: impl FnOnce() -> T) -> T {
-    let begin = Instant::now();
-    let done = work();
+    let start = Instant::now();
+    let result = work();
     assert!(
-        begin.elapsed() < DEADLINE,
+        start.elapsed() < DEADLINE,
         "the command took too long: {:?}",
-        begin.elapsed()
+        start.elapsed()
     );
-    done
+    result
 }
 
 /// The number of plugin messages in kubectl's stderr, excluding log lines.
-fn messages(run: &CommandOutput) -> usize {
+fn message_count(run: &CommandOutput) -> usize {
     run.stderr
         .lines()
         .filter(|line| line.starts_with("kubectl-gatepass: "))
         .count()
 }
 
-fn try_again(alice: &Machine, issuer: &Issuer, browsers: usize, message: &str) {
+/// Asserts that the plugin returns a credential, and that it has launched the browser this many times in total.
+fn assert_gets_credential(alice: &Machine, issuer: &Issuer, browser_launches: usize, message: &str) {
     alice.get_credential(issuer).expect_ok();
-    assert_eq!(alice.opened_urls().len(), browsers, "{message}");
+    assert_eq!(alice.opened_urls().len(), browser_launches, "{message}");
 }
 
 #[test]
 fn frozen_provider_is_reported_once_per_command() {
-    let (world, alice) = logged_in_before("frozen", HOUR);
+    let (world, alice) = logged_in_seconds_ago("frozen", HOUR);
     set_clock(&world, 0);
     world.idp.freeze();
     // client-go runs the plugin five times for this command, but only the first run waits for the timeout.
@@ -65,14 +66,14 @@ fn frozen_provider_is_reported_once_per_command() {
     world.idp.thaw();
     pods.clone()
         .expect_refused(&[&world.idp.issuer, "the request timed out", "next: try again"]);
-    assert_eq!(messages(&pods), 1, "the error is printed once: {}", pods.stderr);
-    try_again(&alice, &world.issuer, 1, "the session survives the outage");
+    assert_eq!(message_count(&pods), 1, "the error is printed once: {}", pods.stderr);
+    assert_gets_credential(&alice, &world.issuer, 1, "the session survives the outage");
     assert_eq!(world.idp.stats().logins(), 1);
 }
 
 #[test]
-fn commands_wait_together_for_a_frozen_provider() {
-    let (world, alice) = logged_in_before("frozen-parallel", HOUR);
+fn parallel_commands_time_out_together_on_frozen_provider() {
+    let (world, alice) = logged_in_seconds_ago("frozen-parallel", HOUR);
     set_clock(&world, 0);
     world.idp.freeze();
     let runs: Vec<_> = within_deadline(|| {
@@ -87,9 +88,9 @@ fn commands_wait_together_for_a_frozen_provider() {
     world.idp.thaw();
     for run in runs {
         let run = run.expect_refused(&[&world.idp.issuer, "the request timed out"]);
-        assert_eq!(messages(&run), 1, "{}", run.stderr);
+        assert_eq!(message_count(&run), 1, "{}", run.stderr);
     }
-    try_again(
+    assert_gets_credential(
         &alice,
         &world.issuer,
         1,
@@ -100,37 +101,37 @@ fn commands_wait_together_for_a_frozen_provider() {
 #[test]
 fn serves_valid_credential_while_provider_hangs() {
     // After nine minutes a renewal is due, but the issuer still accepts the old ID token.
-    let (world, alice) = logged_in_before("frozen-valid", 540);
+    let (world, alice) = logged_in_seconds_ago("frozen-valid", 540);
     set_clock(&world, 0);
     world.idp.freeze();
-    let [first, next] = [(); 2].map(|()| {
-        let begin = Instant::now();
+    let [first_duration, second_duration] = [(); 2].map(|()| {
+        let start = Instant::now();
         within_deadline(|| alice.get_credential(&world.issuer)).expect_ok();
-        begin.elapsed()
+        start.elapsed()
     });
     assert!(
-        next < first / 2,
-        "only the first command waits for the provider: {first:?}, {next:?}"
+        second_duration < first_duration / 2,
+        "only the first command waits for the provider: {first_duration:?}, {second_duration:?}"
     );
     world.idp.thaw();
 }
 
 #[test]
 fn tolerates_slow_provider() {
-    let (world, alice) = logged_in_before("slow", HOUR);
+    let (world, alice) = logged_in_seconds_ago("slow", HOUR);
     set_clock(&world, 0);
     world.idp.set(&json!({"latencyMs": {"/token": 4000}}));
-    try_again(&alice, &world.issuer, 1, "a slow response needs no login");
+    assert_gets_credential(&alice, &world.issuer, 1, "a slow response needs no login");
     assert_eq!(world.idp.stats().refreshes(), 1);
 }
 
 #[test]
 fn only_oauth_errors_discard_refresh_token() {
-    let (world, alice) = logged_in_before("refresh", 20 * HOUR);
-    let token = |response: Value| world.idp.set(&json!({"fail": {"/token": response}}));
+    let (world, alice) = logged_in_seconds_ago("refresh", 20 * HOUR);
+    let set_token_failure = |response: Value| world.idp.set(&json!({"fail": {"/token": response}}));
     let html = json!({"content-type": "text/html"});
-    let mut now = -20 * HOUR;
-    set_clock(&world, now + HOUR);
+    let mut offset = -20 * HOUR;
+    set_clock(&world, offset + HOUR);
     for (response, expected) in [
         (json!(500), "returned 500"),
         (json!(429), "returned 429"),
@@ -167,7 +168,7 @@ fn only_oauth_errors_discard_refresh_token() {
             "without a valid token response",
         ),
     ] {
-        token(response.clone());
+        set_token_failure(response.clone());
         let before = world.idp.stats().requests("/token");
         within_deadline(|| alice.get_credential(&world.issuer)).expect_refused(&[
             &world.idp.issuer,
@@ -180,10 +181,10 @@ fn only_oauth_errors_discard_refresh_token() {
             "{response}: one request, no redirect followed"
         );
     }
-    token(json!(null));
-    try_again(&alice, &world.issuer, 1, "the session survives every failure");
+    set_token_failure(json!(null));
+    assert_gets_credential(&alice, &world.issuer, 1, "the session survives every failure");
 
-    let mut browsers = 1;
+    let mut browser_launches = 1;
     for (status, body) in [
         (400, "{\"error\": \"invalid_grant\"}"),
         (400, "{\"error\": \"invalid_request\"}"),
@@ -195,15 +196,15 @@ fn only_oauth_errors_discard_refresh_token() {
         (401, "{\"error\": \"invalid_client\"}"),
         (403, "{\"error\": \"invalid_grant\"}"),
     ] {
-        now += 2 * HOUR;
-        set_clock(&world, now);
+        offset += 2 * HOUR;
+        set_clock(&world, offset);
         // Fail only the refresh. The subsequent login redeems its code at the same endpoint.
         world
             .idp
             .set(&json!({"fail": {"/token": {"status": status, "body": body}}, "failTimes": {"/token": 1}}));
         let run = alice.get_credential(&world.issuer).expect_ok();
-        browsers += 1;
-        assert_eq!(alice.opened_urls().len(), browsers, "{status} {body}: one login");
+        browser_launches += 1;
+        assert_eq!(alice.opened_urls().len(), browser_launches, "{status} {body}: one login");
         assert!(
             run.stderr.contains("at the identity provider has ended") && !run.stderr.contains('\u{1b}'),
             "{status} {body}: the reason for the login is printed, with control characters escaped: {}",
@@ -214,7 +215,7 @@ fn only_oauth_errors_discard_refresh_token() {
 
 #[test]
 fn rejected_refresh_token_is_not_reused() {
-    let (world, alice) = logged_in_before("rejected-token", HOUR);
+    let (world, alice) = logged_in_seconds_ago("rejected-token", HOUR);
     world.idp.revoke("alice");
     set_clock(&world, 0);
     for _ in 0..3 {
@@ -223,7 +224,7 @@ fn rejected_refresh_token_is_not_reused() {
             "run: kubectl gatepass login",
             &world.issuer.url,
         ]);
-        assert_eq!(messages(&run), 1, "{}", run.stderr);
+        assert_eq!(message_count(&run), 1, "{}", run.stderr);
     }
     assert_eq!(
         world.idp.stats().refreshes(),
@@ -240,8 +241,8 @@ fn login_recovers_after_invalid_response() {
     let discovery = "/.well-known/openid-configuration";
     let html = json!({"status": 200, "headers": {"content-type": "text/html"}, "body": "<h1>hello</h1>"});
     let location = json!({"location": format!("{}{discovery}", world.idp.issuer)});
-    let refused = |error| json!({"status": 400, "body": json!({"error": error}).to_string()});
-    for (path, response, expected, browsers) in [
+    let oauth_error = |error| json!({"status": 400, "body": json!({"error": error}).to_string()});
+    for (path, response, expected, browser_launches) in [
         (discovery, json!(500), "returned 500", 0),
         (discovery, html.clone(), "its discovery document is invalid", 0),
         (
@@ -256,18 +257,18 @@ fn login_recovers_after_invalid_response() {
         ("/token", json!("reset"), "cannot be reached", 1),
         (
             "/token",
-            refused("not_allowed"),
+            oauth_error("not_allowed"),
             "refused the scopes openid offline_access profile groups: not_allowed",
             1,
         ),
         (
             "/token",
-            refused("unauthorized_client"),
+            oauth_error("unauthorized_client"),
             "it must work without a secret",
             1,
         ),
     ] {
-        let opened = alice.opened_urls().len();
+        let launches_before = alice.opened_urls().len();
         let requests_before = world.idp.stats().requests(path);
         world.idp.set(&json!({"fail": {path: response}}));
         // An explicit login is attempted even after a recent failure.
@@ -277,8 +278,8 @@ fn login_recovers_after_invalid_response() {
             "next: ",
         ]);
         assert_eq!(
-            alice.opened_urls().len() - opened,
-            browsers,
+            alice.opened_urls().len() - launches_before,
+            browser_launches,
             "{path}: {expected}: number of browser windows opened"
         );
         assert_eq!(
@@ -312,12 +313,12 @@ fn login_times_out_if_provider_hangs() {
 fn rejects_metadata_with_wrong_issuer_or_http() {
     let world = World::new(&DIRS, "metadata");
     let alice = world.machine("alice");
-    let plain = world.idp.issuer.replace("https", "http");
+    let http_url = world.idp.issuer.replace("https", "http");
     for (patch, expected) in [
         (json!({"issuer": "https://evil.example"}), "unexpected issuer"),
-        (json!({"token_endpoint": format!("{plain}/token")}), "not https"),
+        (json!({"token_endpoint": format!("{http_url}/token")}), "not https"),
         (
-            json!({"authorization_endpoint": format!("{plain}/auth")}),
+            json!({"authorization_endpoint": format!("{http_url}/auth")}),
             "not https",
         ),
         (json!({"token_endpoint": null}), "no token endpoint"),
@@ -333,7 +334,7 @@ fn rejects_metadata_with_wrong_issuer_or_http() {
 
 #[test]
 fn login_of_disabled_account_times_out() {
-    let (world, alice) = logged_in_before("disabled", HOUR);
+    let (world, alice) = logged_in_seconds_ago("disabled", HOUR);
     alice.configure(|config| config["loginTimeout"] = json!("10s"));
     world.idp.set(&json!({"disabled": ["alice"]}));
     set_clock(&world, 0);
@@ -373,10 +374,10 @@ fn denied_login_opens_browser_only_once() {
         pods.stderr
     );
     // A command shortly afterwards opens no browser either, and says why.
-    let again = alice
+    let second_run = alice
         .kubectl(&["auth", "whoami"])
         .expect_refused(&["access_denied", "another command just failed"]);
-    assert_eq!(messages(&again), 1);
+    assert_eq!(message_count(&second_run), 1);
     assert_eq!(alice.opened_urls().len(), 1);
 }
 
@@ -388,17 +389,17 @@ fn warns_once_if_refresh_returns_no_id_token() {
         .set(&json!({"ttl": {"IdToken": 720}, "patch": {"token refresh_token": {"id_token": null}}}));
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
-    let count = |run: &CommandOutput| run.stderr.matches("so you must log in each time").count();
+    let warning_count = |run: &CommandOutput| run.stderr.matches("so you must log in each time").count();
     // Past 80% of the maximum token age and 85% of the certificate's lifetime, a refresh is due. It returns no ID token.
     set_clock(&world, -HOUR + 515);
     let first = alice.get_credential(&world.issuer).expect_ok();
-    assert_eq!((count(&first), world.issuer.issued()), (1, 2), "{}", first.stderr);
+    assert_eq!((warning_count(&first), world.issuer.issued()), (1, 2), "{}", first.stderr);
     // The ID token is now too old for the issuer, but the certificate is valid until the token expires in half a minute. No login starts
     // while a valid credential exists.
     set_clock(&world, -HOUR + 692);
     let second = alice.get_credential(&world.issuer).expect_ok();
     assert_eq!(
-        count(&second),
+        warning_count(&second),
         0,
         "the warning is not repeated: {}",
         second.stderr
@@ -410,7 +411,7 @@ fn warns_once_if_refresh_returns_no_id_token() {
     );
     assert_eq!((world.idp.stats().refreshes(), alice.opened_urls().len()), (1, 1));
     set_clock(&world, 0);
-    try_again(
+    assert_gets_credential(
         &alice,
         &world.issuer,
         2,
@@ -420,21 +421,21 @@ fn warns_once_if_refresh_returns_no_id_token() {
 
 #[test]
 fn single_grant_provider_causes_no_login_loop() {
-    let (world, one) = logged_in_before("one-grant", 3 * HOUR);
+    let (world, first_machine) = logged_in_seconds_ago("one-grant", 3 * HOUR);
     world.idp.set(&json!({"oneGrant": true}));
-    let two = world.machine_named("alice-two", "alice");
-    two.get_credential(&world.issuer).expect_ok();
+    let second_machine = world.machine_named("alice-two", "alice");
+    second_machine.get_credential(&world.issuer).expect_ok();
     set_clock(&world, -2 * HOUR);
     // The first machine's refresh token is invalid. Its new login invalidates the second machine's token.
-    try_again(&one, &world.issuer, 2, "the first machine logs in again once");
+    assert_gets_credential(&first_machine, &world.issuer, 2, "the first machine logs in again once");
     set_clock(&world, -HOUR);
-    try_again(
-        &one,
+    assert_gets_credential(
+        &first_machine,
         &world.issuer,
         2,
         "the first machine's new refresh token is valid",
     );
-    assert_eq!(two.opened_urls().len(), 1);
-    try_again(&two, &world.issuer, 2, "the second machine logs in again once");
+    assert_eq!(second_machine.opened_urls().len(), 1);
+    assert_gets_credential(&second_machine, &world.issuer, 2, "the second machine logs in again once");
     assert_eq!(world.idp.stats().logins(), 4);
 }

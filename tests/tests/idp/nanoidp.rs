@@ -16,15 +16,15 @@ fn works_with_provider_that_drops_nonce() {
     let dir = DIRS.dir("session");
     let clock = Clock::new(&dir, -3600);
     let idp = NanoIdp::start_at(&dir.join("idp"), Some(&clock));
-    let prepared = IssuerSetup::init_at(&dir.join("issuer"), "second", &idp, Some(&clock))
+    let setup = IssuerSetup::init_at(&dir.join("issuer"), "second", &idp, Some(&clock))
         .for_cluster(DIRS.shared_cluster());
     // This provider's ID tokens identify the user only by `sub`.
-    prepared.edit(|config| {
+    setup.edit(|config| {
         config["authentication"]["jwt"][0]["claimMappings"] =
             json!({"username": {"claim": "sub", "prefix": "nano:"}});
     });
-    DIRS.shared_cluster().trust_client_ca(&prepared.client_ca());
-    let issuer = prepared.serve_at(Some(&clock));
+    DIRS.shared_cluster().trust_client_ca(&setup.client_ca());
+    let issuer = setup.serve_at(Some(&clock));
     let alice = Machine::with(&dir.join("alice"), "alice", &idp, Browser::Fast, Some(&clock));
     alice.trust_issuer(&issuer);
     alice.kubeconfig(&[Context {

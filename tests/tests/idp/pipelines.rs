@@ -17,18 +17,18 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("pipelines");
 
 /// The issuer URL in the documentation, which is also the client ID.
-const URL: &str = "https://gatepass.example.com";
+const EXAMPLE_URL: &str = "https://gatepass.example.com";
 
-/// The first YAML block in `docs/ci.md` that contains `word`.
-pub(super) fn documented_yaml(word: &str) -> String {
+/// The first YAML block in `docs/ci.md` that contains `keyword`.
+pub(super) fn documented_yaml(keyword: &str) -> String {
     let page = std::fs::read_to_string(root().join("docs/ci.md")).expect("docs/ci.md exists");
     let blocks = page.split("```yaml\n").skip(1);
     let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
-    let block = blocks.find(|block| block.contains(word));
-    block.unwrap_or_else(|| panic!("no block has {word}")).to_owned()
+    let block = blocks.find(|block| block.contains(keyword));
+    block.unwrap_or_else(|| panic!("no block has {keyword}")).to_owned()
 }
 
-pub(super) fn yaml(text: &str) -> Value {
+pub(super) fn parse_yaml(text: &str) -> Value {
     serde_saphyr::from_str(text).expect("valid YAML")
 }
 
@@ -63,8 +63,8 @@ pub(super) fn gitlab_claims() -> Value {
 }
 
 /// A service account token from "another" cluster. The target cluster plays that role, to avoid starting a second one.
-fn service_account(name: &str, audience: &str) -> String {
-    let namespace = [
+fn service_account_token(name: &str, audience: &str) -> String {
+    let args = [
         "--namespace=jobs",
         "create",
         "token",
@@ -72,7 +72,7 @@ fn service_account(name: &str, audience: &str) -> String {
         "--audience",
         audience,
     ];
-    DIRS.shared_cluster().admin_ok(&namespace)
+    DIRS.shared_cluster().admin_ok(&args)
 }
 
 /// An issuer for interactive users that also trusts the documented CI platforms.
@@ -88,8 +88,8 @@ impl Fixture {
         let [users, github, gitlab] =
             ["users", "github", "gitlab"].map(|name| CiPlatform::start(&dir.join(name)));
         let east = DIRS.shared_cluster();
-        let prepared = IssuerSetup::init(&dir.join("issuer"), "pipelines", &users.provider);
-        let mut jwt = documented_yaml("claimValidationRules").replace(URL, &prepared.url());
+        let setup = IssuerSetup::init(&dir.join("issuer"), "pipelines", &users.provider);
+        let mut jwt = documented_yaml("claimValidationRules").replace(EXAMPLE_URL, &setup.url());
         for (url, platform) in [
             (
                 "https://token.actions.githubusercontent.com",
@@ -100,7 +100,7 @@ impl Fixture {
         ] {
             jwt = jwt.replace(url, platform);
         }
-        let mut jwt = yaml(&jwt).as_array().expect("a list").clone();
+        let mut jwt = parse_yaml(&jwt).as_array().expect("a list").clone();
         jwt[0]["issuer"]["certificateAuthority"] = json!(github.provider.ca);
         jwt[1]["issuer"]["certificateAuthority"] = json!(gitlab.provider.ca);
         jwt[2]["issuer"]["certificateAuthority"] = json!(east.ca);
@@ -111,18 +111,18 @@ impl Fixture {
         for name in ["report", "other"] {
             east.admin_ok(&["--namespace=jobs", "create", "serviceaccount", name]);
         }
-        prepared.edit(|config| {
+        setup.edit(|config| {
             let providers = config["authentication"]["jwt"].as_array_mut();
             providers
                 .expect("`init` wrote a list of providers")
                 .append(&mut jwt);
         });
-        prepared.advertise_cluster(DIRS.shared_cluster());
-        DIRS.shared_cluster().trust_client_ca(&prepared.client_ca());
+        setup.advertise_cluster(DIRS.shared_cluster());
+        DIRS.shared_cluster().trust_client_ca(&setup.client_ca());
         for group in ["github:example", "gitlab:example"] {
             DIRS.shared_cluster().allow_list_pods(group);
         }
-        let issuer = prepared.for_cluster(DIRS.shared_cluster()).serve();
+        let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
         Self {
             github,
             gitlab,
@@ -141,16 +141,16 @@ impl Fixture {
     }
 
     /// Replaces the example setup command in a job's script with this issuer's.
-    fn script(&self, lines: &str) -> String {
-        let example = format!("kubectl gatepass setup {URL} --ca-hash sha256:4f5c…");
+    fn adapt_script(&self, lines: &str) -> String {
+        let example = format!("kubectl gatepass setup {EXAMPLE_URL} --ca-hash sha256:4f5c…");
         assert!(lines.contains(&example), "{lines}");
         lines.replace(&example, &self.issuer.setup_command())
     }
 
-    /// Sends a token with the key of `login`, as an attacker with a stolen token would.
-    fn send(&self, token: String, login: fakes::ClientSession) -> IssuerResponse {
+    /// Sends a token with the key of `session`, as an attacker with a stolen token would.
+    fn send(&self, token: String, session: fakes::ClientSession) -> IssuerResponse {
         let login = ManualLogin {
-            keys: login,
+            keys: session,
             id_token: token,
             access_token: String::new(),
         };
@@ -159,13 +159,13 @@ impl Fixture {
     }
 
     /// Sends a GitHub token together with the key that it is bound to.
-    fn send_bound(&self, job: &Value) -> IssuerResponse {
-        let login = login();
-        self.send(self.github.token(&self.audience(&login), job), login)
+    fn send_bound(&self, claims: &Value) -> IssuerResponse {
+        let session = new_session();
+        self.send(self.github.token(&self.bound_audience(&session), claims), session)
     }
 
-    fn audience(&self, login: &fakes::ClientSession) -> String {
-        format!("{}/{}", self.issuer.url, login.nonce())
+    fn bound_audience(&self, session: &fakes::ClientSession) -> String {
+        format!("{}/{}", self.issuer.url, session.nonce())
     }
 
     /// Whether the audit log has a record for `username` with this value of `bound`.
@@ -180,7 +180,7 @@ fn fixture() -> &'static Fixture {
     FIXTURE.get_or_init(Fixture::new)
 }
 
-fn login() -> fakes::ClientSession {
+fn new_session() -> fakes::ClientSession {
     fakes::ClientSession::new(unix_time().unsigned_abs())
 }
 
@@ -197,23 +197,23 @@ const WHOAMI: &str = "kubectl auth whoami -o jsonpath='{.status.userInfo.usernam
 fn documented_github_job_works() {
     let fixture = fixture();
     fixture.github.set_job_claims(&github_claims());
-    let workflow = yaml(&documented_yaml("runs-on"));
+    let workflow = parse_yaml(&documented_yaml("runs-on"));
     let script = workflow["jobs"]["deploy"]["steps"][0]["run"].as_str();
-    let script = fixture.script(script.expect("a script"));
+    let script = fixture.adapt_script(script.expect("a script"));
     assert_eq!(workflow["permissions"]["id-token"], "write");
     let runner = fixture.runner("github-job");
     let variables = fixture.github.variables();
 
     // Without `permissions`, GitHub sets no variables.
     run(&runner, &script, &[]).expect_refused(&["this job has no ID token", "id-token: write"]);
-    let done = run(&runner, &script, &variables).expect_ok();
-    assert!(done.stdout.contains("github:example/shop"), "{}", done.stdout);
-    assert!(done.stderr.contains("No resources found"), "{}", done.stderr);
+    let output = run(&runner, &script, &variables).expect_ok();
+    assert!(output.stdout.contains("github:example/shop"), "{}", output.stdout);
+    assert!(output.stderr.contains("No resources found"), "{}", output.stderr);
     assert!(fixture.has_issued("github:example/shop", true));
 
-    let again = run(&runner, WHOAMI, &variables).expect_ok();
+    let whoami = run(&runner, WHOAMI, &variables).expect_ok();
     assert_eq!(
-        (again.stdout.as_str(), again.stderr.as_str()),
+        (whoami.stdout.as_str(), whoami.stderr.as_str()),
         ("github:example/shop", "")
     );
     let explicit_login = run(&runner, "kubectl gatepass login", &variables).expect_ok();
@@ -238,53 +238,53 @@ fn documented_github_job_works() {
 #[test]
 fn documented_gitlab_job_works_with_unbound_token() {
     let fixture = fixture();
-    let job = yaml(&documented_yaml("id_tokens"))["deploy"].clone();
+    let job = parse_yaml(&documented_yaml("id_tokens"))["deploy"].clone();
     let lines: Vec<_> = job["script"]
         .as_array()
         .expect("a list")
         .iter()
         .map(|line| line.as_str().expect("a line"))
         .collect();
-    let script = fixture.script(&lines.join("\n"));
+    let script = fixture.adapt_script(&lines.join("\n"));
     let (name, token) = job["id_tokens"]
         .as_object()
         .expect("tokens")
         .iter()
         .next()
         .expect("the job declares an ID token");
-    assert_eq!(token["aud"], URL);
+    assert_eq!(token["aud"], EXAMPLE_URL);
     let token = fixture.gitlab.token(&fixture.issuer.url, &gitlab_claims());
-    let done = run(&fixture.runner("gitlab-job"), &script, &[(name, token)]).expect_ok();
-    assert!(done.stdout.contains("gitlab:example/shop"), "{}", done.stdout);
+    let output = run(&fixture.runner("gitlab-job"), &script, &[(name, token)]).expect_ok();
+    assert!(output.stdout.contains("gitlab:example/shop"), "{}", output.stdout);
     assert!(fixture.has_issued("gitlab:example/shop", false));
 }
 
 #[test]
 fn documented_cronjob_works_only_for_its_account() {
     let fixture = fixture();
-    let pod = yaml(&documented_yaml("serviceAccountName"));
+    let pod = parse_yaml(&documented_yaml("serviceAccountName"));
     let (container, volume) = (&pod["containers"][0], &pod["volumes"][0]);
     let token = &volume["projected"]["sources"][0]["serviceAccountToken"];
-    assert_eq!(token["audience"], URL);
+    assert_eq!(token["audience"], EXAMPLE_URL);
     let text = |value: &Value| value.as_str().expect("a string").to_owned();
     let mount = text(&container["volumeMounts"][0]["mountPath"]);
     let path = format!("{mount}/{}", text(&token["path"]));
     let variable = json!({"name": "GATEPASS_ID_TOKEN_FILE", "value": path});
     assert_eq!(container["env"][1], variable);
 
-    let script = fixture.script(&text(&container["command"][2]));
+    let script = fixture.adapt_script(&text(&container["command"][2]));
     let runner = fixture.runner("cronjob");
     let file = runner.dir.join("token");
-    let job = |name: &str| {
-        std::fs::write(&file, service_account(name, &fixture.issuer.url)).expect("the file is writable");
+    let run_job = |name: &str| {
+        std::fs::write(&file, service_account_token(name, &fixture.issuer.url)).expect("the file is writable");
         let variables = [("GATEPASS_ID_TOKEN_FILE", file.display().to_string())];
         run(&runner, &script, &variables)
     };
-    let done = job("report").expect_ok();
+    let output = run_job("report").expect_ok();
     let name = "east:system:serviceaccount:jobs:report";
-    assert!(done.stdout.contains(name), "{}", done.stdout);
+    assert!(output.stdout.contains(name), "{}", output.stdout);
     assert!(fixture.has_issued(name, false));
-    job("other").expect_refused(&["claim_rule_failed", "`sub`"]);
+    run_job("other").expect_refused(&["claim_rule_failed", "`sub`"]);
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn reads_id_token_from_file_or_command() {
         "users": [{"name": "u", "user": {"exec": Machine::exec_stanza()}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
     }));
-    let issuer = ("GATEPASS_ISSUER", fixture.issuer.url.clone());
+    let issuer_variable = ("GATEPASS_ISSUER", fixture.issuer.url.clone());
     let file = runner.dir.join("token");
     std::fs::write(
         &file,
@@ -306,7 +306,7 @@ fn reads_id_token_from_file_or_command() {
     )
     .expect("the file is writable");
     let variables = [
-        issuer.clone(),
+        issuer_variable.clone(),
         ("GATEPASS_ID_TOKEN_FILE", file.display().to_string()),
     ];
     assert_eq!(
@@ -316,11 +316,11 @@ fn reads_id_token_from_file_or_command() {
 
     let east = DIRS.shared_cluster();
     runner.configure(|config| {
-        let builder = east.admin_kubeconfig();
+        let kubeconfig = east.admin_kubeconfig();
         config["idTokenCommand"] = json!([
             "kubectl",
             "--kubeconfig",
-            builder,
+            kubeconfig,
             "--namespace=jobs",
             "create",
             "token",
@@ -330,9 +330,9 @@ fn reads_id_token_from_file_or_command() {
         ]);
         config["issuers"][0]["identityProvider"] = json!(east.url);
     });
-    let done = run(&runner, WHOAMI, &[issuer]).expect_ok();
+    let output = run(&runner, WHOAMI, &[issuer_variable]).expect_ok();
     let name = "east:system:serviceaccount:jobs:report";
-    assert_eq!((done.stdout.as_str(), done.stderr.as_str()), (name, ""));
+    assert_eq!((output.stdout.as_str(), output.stderr.as_str()), (name, ""));
     assert!(fixture.has_issued(name, true));
 }
 
@@ -342,17 +342,17 @@ fn a_runner_keeps_no_credential_for_the_next_job() {
     let runner = fixture.runner("shared-runner");
     // `keepJobCredential` applies only in pods, so it must have no effect on this runner.
     runner.configure(|config| config["keepJobCredential"] = true.into());
-    let job = |project: &str| {
+    let job_variables = |project: &str| {
         let claims = merge_claims(gitlab_claims(), &json!({"project_path": project}));
         let token = fixture.gitlab.token(&fixture.issuer.url, &claims);
         [("GATEPASS_ID_TOKEN", token)]
     };
-    let (one, two) = (job("example/one"), job("example/two"));
+    let (first_job, second_job) = (job_variables("example/one"), job_variables("example/two"));
     let setup = format!("{} --yes", fixture.issuer.setup_command());
-    run(&runner, &setup, &one).expect_ok();
-    for (job, name) in [(&one, "one"), (&two, "two")] {
+    run(&runner, &setup, &first_job).expect_ok();
+    for (variables, name) in [(&first_job, "one"), (&second_job, "two")] {
         let name = format!("gitlab:example/{name}");
-        assert_eq!(run(&runner, WHOAMI, job).expect_ok().stdout, name);
+        assert_eq!(run(&runner, WHOAMI, variables).expect_ok().stdout, name);
     }
     run(&runner, WHOAMI, &[]).expect_refused(&["this job has no ID token"]);
 }
@@ -364,18 +364,18 @@ fn github_token_must_be_bound_to_the_key() {
     assert_eq!(issued.expect_issued()["bound"], true);
     let token = fixture
         .github
-        .token(&fixture.audience(&login()), &github_claims());
+        .token(&fixture.bound_audience(&new_session()), &github_claims());
     fixture
-        .send(token, login())
+        .send(token, new_session())
         .expect_refused(&Code::BindingMismatch);
     let token = fixture.github.token(&fixture.issuer.url, &github_claims());
-    fixture.send(token, login()).expect_refused(&Code::BindingMissing);
+    fixture.send(token, new_session()).expect_refused(&Code::BindingMissing);
     // Even where unbound tokens are accepted, a token bound to another key is rejected.
     let token = fixture
         .gitlab
-        .token(&fixture.audience(&login()), &gitlab_claims());
+        .token(&fixture.bound_audience(&new_session()), &gitlab_claims());
     fixture
-        .send(token, login())
+        .send(token, new_session())
         .expect_refused(&Code::BindingMismatch);
 }
 
@@ -401,11 +401,11 @@ fn rejects_untrusted_or_expired_job_tokens() {
         assert!(!detail.contains("stranger"), "{detail}");
     }
     // Another repository in the organization is accepted, but under its own username.
-    let other = fixture.send_bound(&merge_claims(
+    let other_repository = fixture.send_bound(&merge_claims(
         github_claims(),
         &json!({"repository": "example/other"}),
     ));
-    assert_eq!(other.expect_issued()["username"], "github:example/other");
+    assert_eq!(other_repository.expect_issued()["username"], "github:example/other");
     let expired = json!({"iat": unix_time() - 400, "exp": unix_time() - 100});
     fixture
         .send_bound(&merge_claims(github_claims(), &expired))
@@ -416,7 +416,7 @@ fn rejects_untrusted_or_expired_job_tokens() {
         "https://gatepass.example.com/x",
     ] {
         let token = fixture.github.token(audience, &github_claims());
-        fixture.send(token, login()).expect_refused(&Code::WrongAudience);
+        fixture.send(token, new_session()).expect_refused(&Code::WrongAudience);
     }
 }
 
@@ -448,7 +448,7 @@ fn rejected_job_does_not_leak_tokens() {
 
     let attacker = LoadBalancer::start(1);
     let mut kubeconfig =
-        yaml(&std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("`setup` wrote the kubeconfig"));
+        parse_yaml(&std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("`setup` wrote the kubeconfig"));
     let url = format!("https://127.0.0.1:{}/idtoken?api-version=2.0", attacker.port);
     kubeconfig["users"][0]["user"]["exec"]["env"] =
         json!([{"name": "ACTIONS_ID_TOKEN_REQUEST_URL", "value": url}]);

@@ -19,9 +19,9 @@ static DIRS: TestDirs = TestDirs::new("providers");
 const HOUR: i64 = 3600;
 
 /// A test environment with one changed setting in the issuer's OIDC client.
-fn world(name: &'static str, setting: &str, value: Value) -> World {
-    World::with_setup(&DIRS, name, |prepared| {
-        prepared.edit(|config| client_config(config)[setting] = value);
+fn world_with_client_setting(name: &'static str, setting: &str, value: Value) -> World {
+    World::with_setup(&DIRS, name, |setup| {
+        setup.edit(|config| client_config(config)[setting] = value);
     })
 }
 
@@ -31,9 +31,9 @@ fn login(machine: &Machine, issuer: &Issuer) -> String {
 }
 
 /// Starts an issuer that is configured as the documentation recommends for this provider.
-fn issuer_for(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> Issuer {
-    let prepared = IssuerSetup::init_at(dir, "day", idp, Some(clock)).for_cluster(cluster);
-    prepared.edit(|config| {
+fn start_issuer(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> Issuer {
+    let setup = IssuerSetup::init_at(dir, "day", idp, Some(clock)).for_cluster(cluster);
+    setup.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         for (name, default_claim) in [("username", "preferred_username"), ("groups", "groups")] {
             let claim = profile["claimNames"][default_claim]
@@ -62,25 +62,25 @@ fn issuer_for(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: 
         if let Some(port) = profile.get("redirectPort") {
             client["redirectPort"] = port.clone();
         }
-        if let Some(known) = profile["scopes"].as_str() {
+        if let Some(supported_scopes) = profile["scopes"].as_str() {
             // Extra scopes are harmless if the provider ignores them.
             client["scopes"] = match profile["dropScopes"].as_bool() {
                 Some(true) => json!(SCOPES),
-                _ => json!(known.split(' ').collect::<Vec<_>>()),
+                _ => json!(supported_scopes.split(' ').collect::<Vec<_>>()),
             };
         }
     });
-    prepared.serve_at(Some(clock))
+    setup.serve_at(Some(clock))
 }
 
 /// Simulates a working day. Returns the user's groups at five points in time, and the number of certificates and logins.
 fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> String {
-    let at = |minutes: i64| clock.set(-10 * HOUR + minutes * 60);
-    at(0);
-    let issuer = issuer_for(profile, &dir.join("issuer"), idp, cluster, clock);
+    let set_clock_minutes = |minutes: i64| clock.set(-10 * HOUR + minutes * 60);
+    set_clock_minutes(0);
+    let issuer = start_issuer(profile, &dir.join("issuer"), idp, cluster, clock);
     let alice = Machine::without_desktop(&dir.join("alice"), "alice", idp, Some(clock));
     alice.trust_issuer(&issuer);
-    let mut seen = Vec::new();
+    let mut groups_over_time = Vec::new();
     for (minutes, groups) in [
         (0, json!(["dev", "ops"])),
         (20, json!(["dev", "ops", "night"])),
@@ -89,10 +89,10 @@ fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
         (540, json!(["dev"])),
     ] {
         idp.user("alice", &json!({"groups": groups}));
-        at(minutes);
+        set_clock_minutes(minutes);
         let run = alice.get_credential(&issuer);
         let issued = issuer.audit().pop().filter(|_| run.ok);
-        seen.push(match issued {
+        groups_over_time.push(match issued {
             Some(record) => record["groups"].to_string(),
             None => format!("nothing: {}", run.stderr),
         });
@@ -100,12 +100,12 @@ fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
     let (certificates, logins) = (issuer.issued(), alice.opened_urls().len());
 
     idp.set(&json!({"disabled": ["alice"]}));
-    at(570);
+    set_clock_minutes(570);
     alice
         .get_credential_without_terminal(&issuer)
         .expect_refused(&["a login is needed"]);
     alice.gatepass(&["logout"]).expect_ok();
-    let groups = seen.join(" ").replace('"', "");
+    let groups = groups_over_time.join(" ").replace('"', "");
     format!("{groups}; certificates: {certificates}; logins: {logins}")
 }
 
@@ -123,7 +123,7 @@ fn session_lasts_a_day_at_every_provider() {
     let mut mismatches = Vec::new();
     for (name, profile) in profiles() {
         idp.imitate(&profile);
-        let seen = simulate_day(&profile, &dir.join(&name), &idp, &cluster, &clock);
+        let actual = simulate_day(&profile, &dir.join(&name), &idp, &cluster, &clock);
         let groups = match name.as_str() {
             "google" => "[staff] [staff] [staff] [staff] [staff]",
             // Groups are updated only at login.
@@ -142,8 +142,8 @@ fn session_lasts_a_day_at_every_provider() {
             _ => 1,
         };
         let expected = format!("{groups}; certificates: {certificates}; logins: {logins}");
-        if seen != expected {
-            mismatches.push(format!("{name}: {seen}\nexpected: {expected}\n"));
+        if actual != expected {
+            mismatches.push(format!("{name}: {actual}\nexpected: {expected}\n"));
         }
     }
     assert!(mismatches.is_empty(), "{}", mismatches.concat());
@@ -151,7 +151,7 @@ fn session_lasts_a_day_at_every_provider() {
 
 #[test]
 fn login_without_refresh_token_suggests_setting() {
-    let mut world = world("consent", "parameters", json!({}));
+    let mut world = world_with_client_setting("consent", "parameters", json!({}));
     let alice = world.machine("alice");
     let stderr = login(&alice, &world.issuer);
     for expected in [
@@ -174,7 +174,7 @@ fn login_without_refresh_token_suggests_setting() {
 #[test]
 fn uses_redirect_port_advertised_by_issuer() {
     let port = free_port();
-    let world = world("redirect", "redirectPort", json!(port));
+    let world = world_with_client_setting("redirect", "redirectPort", json!(port));
     world.idp.set(&json!({"redirectPort": port}));
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
 }
@@ -193,17 +193,17 @@ fn rejected_scopes_error_names_config_key() {
 }
 
 #[test]
-fn narrower_login_keeps_groups_at_other_cluster() {
+fn login_with_fewer_scopes_keeps_groups_at_other_cluster() {
     let world = World::new(&DIRS, "shared-session");
-    let other = world
+    let other_issuer = world
         .another_issuer("no-groups", &world.cluster)
         .restart_with(|config| {
             client_config(config)["scopes"] = json!(["openid", "offline_access", "profile"])
         });
     let alice = world.machine("alice");
-    alice.trust_issuer(&other);
-    login(&alice, &other);
-    for (browsers, message) in [
+    alice.trust_issuer(&other_issuer);
+    login(&alice, &other_issuer);
+    for (browser_launches, message) in [
         (
             2,
             "the cluster that needs the `groups` scope requires one more login",
@@ -211,8 +211,8 @@ fn narrower_login_keeps_groups_at_other_cluster() {
         (3, "a login to the other cluster keeps the `groups` scope"),
     ] {
         assert_eq!(groups(&alice.whoami()), ["dev", "ops", "system:authenticated"]);
-        assert_eq!(alice.opened_urls().len(), browsers, "{message}");
-        login(&alice, &other);
+        assert_eq!(alice.opened_urls().len(), browser_launches, "{message}");
+        login(&alice, &other_issuer);
     }
 }
 

@@ -29,10 +29,10 @@ fn check(dir: &Path, change: impl FnOnce(&mut Value)) -> (bool, String) {
     )
 }
 
-/// Checks the configuration as a gateway that uses the kubeconfig `account`, and returns the output.
-fn check_as_gateway(dir: &Path, account: &Path) -> String {
+/// Checks the configuration as a gateway that uses this kubeconfig, and returns the output.
+fn check_as_gateway(dir: &Path, kubeconfig: &Path) -> String {
     let copy = dir.join("account.kubeconfig");
-    fs::copy(account, &copy).expect("the test directory is writable");
+    fs::copy(kubeconfig, &copy).expect("the test directory is writable");
     fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).expect("the test owns the file");
     let (ok, output) = check(dir, |config| {
         config["gateway"] = json!({});
@@ -44,8 +44,8 @@ fn check_as_gateway(dir: &Path, account: &Path) -> String {
 
 /// Asserts that one line of `output` starts with `prefix` and contains all `phrases`.
 #[track_caller]
-fn expect(output: &str, prefix: &str, phrases: &[&str]) {
-    let is_match = |line: &str| line.starts_with(prefix) && phrases.iter().all(|word| line.contains(word));
+fn assert_line(output: &str, prefix: &str, phrases: &[&str]) {
+    let is_match = |line: &str| line.starts_with(prefix) && phrases.iter().all(|phrase| line.contains(phrase));
     assert!(
         output.lines().any(is_match),
         "no {prefix:?} with {phrases:?} in:\n{output}"
@@ -72,19 +72,19 @@ fn online_check_reports_failures_with_fixes() {
     );
 
     let output = check_as_gateway(dir, world.cluster.issuer_kubeconfig());
-    expect(&output, "ok       gateway", &[]);
+    assert_line(&output, "ok       gateway", &[]);
 
     world.idp.set(&json!({"scopes": "openid profile"}));
     let (ok, output) = check(dir, |config| {
         config["listen"]["tls"]["authority"] = "webhook-ca.crt".into()
     });
     assert!(!ok);
-    expect(
+    assert_line(
         &output,
         "FAILED   issuer",
         &["invalid peer certificate", "listen.tls.authority"],
     );
-    expect(
+    assert_line(
         &output,
         "FAILED   login",
         &["invalid_scope", "authentication.jwt[0].clients[0].scopes"],
@@ -93,7 +93,7 @@ fn online_check_reports_failures_with_fixes() {
     world.idp.set(&json!({"scopes": null, "redirectPort": 8000}));
     let (ok, output) = check(dir, |_| {});
     assert!(!ok);
-    expect(
+    assert_line(
         &output,
         "FAILED   login",
         &["authentication.jwt[0].clients[0]", "redirectPort"],
@@ -114,11 +114,11 @@ fn online_check_reports_failures_with_fixes() {
         provider["claimMappings"]["groups"]["claim"] = "group".into();
     });
     assert!(!ok);
-    let client = ["nobody", "clientId"];
-    expect(&output, "FAILED   login", &client);
-    expect(&output, "WARNING  claim group", &["`groups`"]);
-    expect(&output, "WARNING  issuer", &["not running yet"]);
-    expect(&output, "FAILED   API server", &["--client-ca-file"]);
+    let unknown_client_advice = ["nobody", "clientId"];
+    assert_line(&output, "FAILED   login", &unknown_client_advice);
+    assert_line(&output, "WARNING  claim group", &["`groups`"]);
+    assert_line(&output, "WARNING  issuer", &["not running yet"]);
+    assert_line(&output, "FAILED   API server", &["--client-ca-file"]);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn warns_of_unconstrained_impersonation() {
     });
     let dir = world.issuer.dir();
     let output = check_as_gateway(dir, world.cluster.issuer_kubeconfig());
-    expect(&output, "ok       gateway", &[]);
+    assert_line(&output, "ok       gateway", &[]);
     let output = check_as_gateway(dir, &world.cluster.admin_kubeconfig());
-    expect(&output, "WARNING  gateway", &["system:masters", "helm rollback"]);
+    assert_line(&output, "WARNING  gateway", &["system:masters", "helm rollback"]);
 }

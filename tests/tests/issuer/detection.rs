@@ -19,12 +19,12 @@ static DIRS: TestDirs = TestDirs::new("detection");
 
 #[test]
 fn detects_suspicious_certificates_at_first_use() {
-    let world = World::with_webhooks(&DIRS, "suspicious", |prepared| prepared.edit(set_expected_users));
+    let world = World::with_webhooks(&DIRS, "suspicious", |setup| setup.edit(set_expected_users));
     let (cluster, issuer) = (&world.cluster, &world.issuer);
     world.idp.user("alice", &json!({"groups": ["dev"]}));
     let alice = world.machine("alice");
     let user = alice.whoami();
-    let marker = user["groups"]
+    let session_marker = user["groups"]
         .as_array()
         .expect("a list")
         .iter()
@@ -32,36 +32,36 @@ fn detects_suspicious_certificates_at_first_use() {
         .find(|group| group.starts_with("gatepass:session:"))
         .expect("a marker");
     let foreign = "foreign-certificate";
-    let (name, group) = ("unexpected-username", "unexpected-group");
-    for (who, groups, expected) in [
+    let (bad_user, bad_group) = ("unexpected-username", "unexpected-group");
+    for (username, groups, expected) in [
         ("alice", &["dev"][..], &[foreign][..]),
-        ("alice", &["dev", "accounting"], &[foreign, group]),
-        ("mallory", &["dev"], &[foreign, name]),
-        ("system:serviceaccount:kube-system:default", &[], &[foreign, name]),
+        ("alice", &["dev", "accounting"], &[foreign, bad_group]),
+        ("mallory", &["dev"], &[foreign, bad_user]),
+        ("system:serviceaccount:kube-system:default", &[], &[foreign, bad_user]),
         // An audit policy that excluded requests from these system groups would miss the next two certificates.
-        ("alice", &["system:serviceaccounts"], &[foreign, group]),
-        ("alice", &["system:nodes"], &[foreign, group]),
-        ("system:kube-scheduler", &["system:masters"], &[group]),
+        ("alice", &["system:serviceaccounts"], &[foreign, bad_group]),
+        ("alice", &["system:nodes"], &[foreign, bad_group]),
+        ("system:kube-scheduler", &["system:masters"], &[bad_group]),
         (
             "kubernetes-admin",
             &["kubeadm:cluster-admins"],
-            &[foreign, group, name],
+            &[foreign, bad_group, bad_user],
         ),
         // Alice's session marker, with another username or with other groups.
-        ("bob", &["dev", marker], &[foreign]),
-        ("alice", &["ops", marker], &[foreign]),
-        ("alice", &["system:masters", marker], &[foreign, group]),
+        ("bob", &["dev", session_marker], &[foreign]),
+        ("alice", &["ops", session_marker], &[foreign]),
+        ("alice", &["system:masters", session_marker], &[foreign, bad_group]),
         (
             "break-glass:carol",
             &["gatepass:break-glass"],
             &["break-glass-used"],
         ),
     ] {
-        let identity = cluster.sign_for(who, groups);
+        let identity = cluster.sign_for(username, groups);
         let id = credential_id(&identity);
         let client = CertClient::new(identity, cluster);
         client.list_pods();
-        until(&format!("{who} {groups:?} causes the expected findings"), || {
+        until(&format!("{username} {groups:?} causes the expected findings"), || {
             (findings_for(issuer, &id) == expected).then_some(())
         });
         // A finding is reported once, however often the certificate is used.
@@ -74,8 +74,8 @@ fn detects_suspicious_certificates_at_first_use() {
     client.wait_for_status(200, Instant::now());
     let id = credential_id(&client.identity);
     assert_eq!(findings_for(issuer, &id), [""; 0]);
-    let leaked = json!({"target": {"credentialId": id}, "loggedInBefore": "2100-01-01T00:00:00Z"});
-    cluster.revoke("leaked", &leaked);
+    let spec = json!({"target": {"credentialId": id}, "loggedInBefore": "2100-01-01T00:00:00Z"});
+    cluster.revoke("leaked", &spec);
     client.wait_for_status(403, Instant::now());
     until("the revoked credential causes a finding", || {
         (findings_for(issuer, &id) == ["known-bad-credential"]).then_some(())
@@ -100,18 +100,18 @@ fn detects_suspicious_certificates_at_first_use() {
         )
     );
     assert!(
-        !record.to_string().contains(marker),
+        !record.to_string().contains(session_marker),
         "the session marker's HMAC tag must not be logged"
     );
     // No finding is duplicated.
-    let mut all: Vec<_> = records
+    let mut finding_keys: Vec<_> = records
         .iter()
         .map(|record| (record["finding"].to_string(), record["credential_id"].to_string()))
         .collect();
-    let count = all.len();
-    all.sort_unstable();
-    all.dedup();
-    assert_eq!(all.len(), count, "{records:#?}");
+    let count = finding_keys.len();
+    finding_keys.sort_unstable();
+    finding_keys.dedup();
+    assert_eq!(finding_keys.len(), count, "{records:#?}");
     let metrics = issuer.metrics();
     assert!(
         metrics.contains("\ngatepass_findings_total{finding=\"known-bad-credential\"} 1\n"),
@@ -126,10 +126,10 @@ fn detects_suspicious_certificates_at_first_use() {
 #[test]
 fn webhooks_accept_only_apiserver_clients() {
     let client_ca = TestCa::new("API servers of the test");
-    let world = World::with_webhooks(&DIRS, "webhook-clients", |prepared| {
-        let path = prepared.dir.join("own-ca.crt");
+    let world = World::with_webhooks(&DIRS, "webhook-clients", |setup| {
+        let path = setup.dir.join("own-ca.crt");
         std::fs::write(&path, client_ca.pem()).expect("the file is writable");
-        prepared.edit(|config| config["webhooks"]["clients"]["ca"] = json!(path));
+        setup.edit(|config| config["webhooks"]["clients"]["ca"] = json!(path));
     });
     let issuer = &world.issuer;
     let (url, ca) = (
@@ -137,9 +137,9 @@ fn webhooks_accept_only_apiserver_clients() {
         issuer.webhooks_ca(),
     );
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, &world.cluster);
-    let ordinary = world.cluster.sign_for("kube-apiserver", &[]);
+    let signed_by_cluster_ca = world.cluster.sign_for("kube-apiserver", &[]);
     let api_server = client_ca.client("kube-apiserver", "x");
-    let another = client_ca.client("mallory", "x");
+    let mallory = client_ca.client("mallory", "x");
     let events = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": []});
     let review = json!({"kind": "SubjectAccessReview", "apiVersion": "authorization.k8s.io/v1", "spec": {"user": "x"}});
     for (path, body) in [("/v1/audit", &events), ("/v1/authorize", &review)] {
@@ -151,13 +151,13 @@ fn webhooks_accept_only_apiserver_clients() {
         let with_identity =
             |identity: &Identity| Http::with_client_cert(&ca, &identity.certificate, &identity.key);
         assert_eq!(send(&with_identity(&api_server)), Ok(200), "{path}");
-        assert_eq!(send(&with_identity(&another)), Ok(403), "{path}");
+        assert_eq!(send(&with_identity(&mallory)), Ok(403), "{path}");
     }
     // All other clients are rejected during the TLS handshake.
-    let refusal = |identity| alert(&ca, identity, &issuer.webhooks_address());
-    assert_eq!(refusal(Some(&ordinary)), Some(AlertDescription::UnknownCA));
-    assert_eq!(refusal(Some(&alice.identity)), Some(AlertDescription::UnknownCA));
-    assert_eq!(refusal(None), Some(AlertDescription::CertificateRequired));
+    let tls_alert = |identity| alert(&ca, identity, &issuer.webhooks_address());
+    assert_eq!(tls_alert(Some(&signed_by_cluster_ca)), Some(AlertDescription::UnknownCA));
+    assert_eq!(tls_alert(Some(&alice.identity)), Some(AlertDescription::UnknownCA));
+    assert_eq!(tls_alert(None), Some(AlertDescription::CertificateRequired));
 }
 
 /// An attacker with the serving key must not be able to impersonate the webhook, because a forged response could allow any request.

@@ -13,7 +13,7 @@ use e2e::world::World;
 
 static DIRS: TestDirs = TestDirs::new("false_positives");
 
-fn events(issuer: &Issuer) -> u64 {
+fn audit_event_count(issuer: &Issuer) -> u64 {
     let metrics = issuer.metrics();
     let line = metrics
         .lines()
@@ -22,7 +22,7 @@ fn events(issuer: &Issuer) -> u64 {
 }
 
 /// Starts the real kube-controller-manager, with a certificate like the one kubeadm issues.
-fn controller_manager(world: &World) -> ManagedProcess {
+fn start_controller_manager(world: &World) -> ManagedProcess {
     let identity = world.cluster.sign_for("system:kube-controller-manager", &[]);
     let mut command = Command::new(control_plane("kube-controller-manager"));
     command
@@ -36,7 +36,7 @@ fn controller_manager(world: &World) -> ManagedProcess {
 }
 
 /// Two minutes, unless `GATEPASS_TRAFFIC_SECONDS` is set.
-fn duration() -> Duration {
+fn traffic_duration() -> Duration {
     let seconds = env_var("GATEPASS_TRAFFIC_SECONDS").map(|text| {
         let text = text.into_string().expect("GATEPASS_TRAFFIC_SECONDS is a number");
         text.parse().expect("GATEPASS_TRAFFIC_SECONDS is a number")
@@ -47,34 +47,34 @@ fn duration() -> Duration {
 #[test]
 #[ignore = "extended: needs minutes of real time"]
 fn ordinary_traffic_causes_no_findings() {
-    let world = World::with_webhooks(&DIRS, "ordinary", |prepared| prepared.edit(set_expected_users));
+    let world = World::with_webhooks(&DIRS, "ordinary", |setup| setup.edit(set_expected_users));
     let (cluster, issuer) = (&world.cluster, &world.issuer);
     cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, cluster);
-    let signed = |name: &str, groups: &[&str]| CertClient::new(cluster.sign_for(name, groups), cluster);
-    let ordinary = [
+    let client_for = |name: &str, groups: &[&str]| CertClient::new(cluster.sign_for(name, groups), cluster);
+    let requests = [
         (alice, "/api/v1/namespaces/default/pods"),
-        (signed("system:kube-scheduler", &[]), "/api/v1/pods"),
+        (client_for("system:kube-scheduler", &[]), "/api/v1/pods"),
         (
-            signed("system:node:worker-1.example", &["system:nodes"]),
+            client_for("system:node:worker-1.example", &["system:nodes"]),
             "/api/v1/nodes/worker-1.example",
         ),
         (
-            signed("system:kube-proxy", &["system:node-proxier"]),
+            client_for("system:kube-proxy", &["system:node-proxier"]),
             "/api/v1/services",
         ),
     ];
-    let controllers = controller_manager(&world);
-    let begun = Instant::now();
-    let before = events(issuer);
+    let controllers = start_controller_manager(&world);
+    let start = Instant::now();
+    let before = audit_event_count(issuer);
     within(
-        duration() + Duration::from_secs(60),
+        traffic_duration() + Duration::from_secs(60),
         "the traffic has run for the whole duration",
         || {
-            for (client, path) in &ordinary {
+            for (client, path) in &requests {
                 client.get(path);
             }
-            (begun.elapsed() >= duration()).then_some(())
+            (start.elapsed() >= traffic_duration()).then_some(())
         },
     );
     let log =
@@ -87,18 +87,18 @@ fn ordinary_traffic_causes_no_findings() {
     );
     drop(controllers);
     // Once this last request causes a finding, all earlier events have been processed.
-    let mallory = signed("mallory", &["dev"]);
+    let mallory = client_for("mallory", &["dev"]);
     mallory.list_pods();
     let id = credential_id(&mallory.identity);
     until("Mallory's certificate causes two findings", || {
         (findings_for(issuer, &id).len() == 2).then_some(())
     });
-    let others: Vec<_> = findings(issuer)
+    let other_findings: Vec<_> = findings(issuer)
         .into_iter()
         .filter(|record| record["credential_id"] != id)
         .collect();
-    assert!(others.is_empty(), "{others:#?}");
-    let processed = events(issuer) - before;
+    assert!(other_findings.is_empty(), "{other_findings:#?}");
+    let processed = audit_event_count(issuer) - before;
     assert!(
         processed > 1000,
         "too few audit events were processed: {processed}"

@@ -34,12 +34,12 @@ fn session_survives_issuer_outage() {
 
     world.issuer.halt();
     clock.set(0);
-    let begun = Instant::now();
+    let start = Instant::now();
     alice
         .kubectl(&["auth", "whoami"])
         .expect_refused(&[&world.issuer.url, "cannot be reached"]);
     assert!(
-        begun.elapsed() < Duration::from_secs(60),
+        start.elapsed() < Duration::from_secs(60),
         "the command fails promptly"
     );
     world.issuer.resume();
@@ -75,8 +75,8 @@ impl UserPool {
         Self { world, machines }
     }
 
-    /// Runs five rounds, an hour apart, in which all users renew at once while `restart` is called up to `times` times.
-    fn renews_while(&mut self, times: usize, mut restart: impl FnMut(&mut Issuer)) {
+    /// Runs five rounds, an hour apart, in which all users renew at once while `restart` is called up to `max_restarts` times.
+    fn renew_during_restarts(&mut self, max_restarts: usize, mut restart: impl FnMut(&mut Issuer)) {
         for round in 1..=5 {
             let clock = self.world.clock.as_ref().expect("a clock");
             clock.set((round - 8) * HOUR);
@@ -87,21 +87,21 @@ impl UserPool {
                 .collect();
             let issuer = &mut self.world.issuer;
             std::thread::scope(|scope| {
-                let running: Vec<_> = commands
+                let threads: Vec<_> = commands
                     .into_iter()
                     .map(|(machine, mut command)| scope.spawn(move || machine.run(&mut command)))
                     .collect();
-                for _ in 0..times {
-                    if running.iter().all(|one| one.is_finished()) {
+                for _ in 0..max_restarts {
+                    if threads.iter().all(|thread| thread.is_finished()) {
                         break;
                     }
                     restart(issuer);
                 }
-                for one in running {
-                    let printed = one.join().expect("the thread does not panic").expect_ok().json();
+                for thread in threads {
+                    let credential = thread.join().expect("the thread does not panic").expect_ok().json();
                     assert!(
-                        printed["status"]["clientCertificateData"].is_string(),
-                        "{printed}"
+                        credential["status"]["clientCertificateData"].is_string(),
+                        "{credential}"
                     );
                 }
             });
@@ -113,29 +113,29 @@ impl UserPool {
 #[test]
 fn rolling_restart_loses_no_requests() {
     let mut pool = UserPool::new("replicas");
-    let mut other = pool.world.issuer.replica("other");
+    let mut second_replica = pool.world.issuer.replica("other");
     let mut turn = 0;
-    pool.renews_while(usize::MAX, |one| {
+    pool.renew_during_restarts(usize::MAX, |first_replica| {
         if turn % 2 == 0 {
-            one.restart()
+            first_replica.restart()
         } else {
-            other.restart()
+            second_replica.restart()
         }
         turn += 1;
     });
-    let issued = pool.world.issuer.issued() + other.issued();
+    let issued = pool.world.issuer.issued() + second_replica.issued();
     assert!(
         issued >= 60,
         "expected at least 60 certificates, got {issued}; see {}",
         pool.world.dir.display()
     );
-    assert!(other.issued() > 0, "the second replica also issued certificates");
+    assert!(second_replica.issued() > 0, "the second replica also issued certificates");
 }
 
 #[test]
 fn single_replica_restart_loses_no_requests() {
     let mut pool = UserPool::new("single-replica");
-    pool.renews_while(1, Issuer::restart);
+    pool.renew_during_restarts(1, Issuer::restart);
     assert!(
         pool.world.issuer.issued() >= 60,
         "see {}",
@@ -145,16 +145,16 @@ fn single_replica_restart_loses_no_requests() {
 
 /// Reads a pipe to its end in a thread, and returns the buffer that collects the bytes.
 fn drain(mut reader: std::io::PipeReader) -> Arc<Mutex<Vec<u8>>> {
-    let read = Arc::new(Mutex::new(Vec::new()));
-    let keep = Arc::clone(&read);
+    let collected = Arc::new(Mutex::new(Vec::new()));
+    let sink = Arc::clone(&collected);
     std::thread::spawn(move || {
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = reader.read(&mut buffer) {
-            let mut keep = keep.lock().expect("the mutex is not poisoned");
-            keep.extend(&buffer[..count]);
+            let mut sink = sink.lock().expect("the mutex is not poisoned");
+            sink.extend(&buffer[..count]);
         }
     });
-    read
+    collected
 }
 
 #[test]
@@ -162,10 +162,10 @@ fn issues_nothing_while_audit_sink_is_blocked() {
     let dir = DIRS.dir("sink");
     let clock = Clock::new(&dir, -HOUR);
     let idp = Idp::start_at(&dir.join("idp"), Some(&clock));
-    let prepared = IssuerSetup::init_at(&dir.join("issuer"), "sink", &idp, Some(&clock))
+    let setup = IssuerSetup::init_at(&dir.join("issuer"), "sink", &idp, Some(&clock))
         .for_cluster(DIRS.shared_cluster());
     let (mut reader, mut writer) = pipe().expect("a pipe");
-    let issuer = prepared.serve_into(
+    let issuer = setup.serve_into(
         writer.try_clone().expect("a handle can be duplicated").into(),
         Some(&clock),
     );
@@ -184,7 +184,7 @@ fn issues_nothing_while_audit_sink_is_blocked() {
         .write_all(&[b'\n'; PIPE_CAPACITY])
         .expect("the data fits in the pipe buffer");
     clock.set(0);
-    let begun = Instant::now();
+    let start = Instant::now();
     let refused = alice
         .get_credential(&issuer)
         .expect_refused(&[Code::AuditUnavailable.as_str()]);
@@ -194,7 +194,7 @@ fn issues_nothing_while_audit_sink_is_blocked() {
         refused.stdout
     );
     assert!(
-        begun.elapsed() < Duration::from_secs(60),
+        start.elapsed() < Duration::from_secs(60),
         "the command fails promptly"
     );
     // A direct request gets the protocol's error code.
@@ -203,16 +203,16 @@ fn issues_nothing_while_audit_sink_is_blocked() {
         .send(&bob.keys.key, &issuer)
         .expect_refused(&Code::AuditUnavailable);
 
-    let read = drain(reader);
-    let served = until("the audit sink accepts records again", || {
+    let audit_output = drain(reader);
+    let run = until("the audit sink accepts records again", || {
         Some(alice.get_credential(&issuer)).filter(|run| run.ok)
     });
     assert_eq!(alice.opened_urls().len(), 1, "no new login was needed");
-    let printed = served.json();
-    let certificate = printed["status"]["clientCertificateData"].as_str().expect("PEM");
+    let credential = run.json();
+    let certificate = credential["status"]["clientCertificateData"].as_str().expect("PEM");
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("a certificate");
     let id = HEXLOWER.encode(digest(&SHA256, &der).as_ref());
-    let lines = read.lock().expect("the mutex is not poisoned").clone();
+    let lines = audit_output.lock().expect("the mutex is not poisoned").clone();
     let lines = String::from_utf8(lines).expect("text");
     assert!(
         lines
@@ -226,13 +226,13 @@ fn issues_nothing_while_audit_sink_is_blocked() {
 fn blocked_audit_sink_does_not_prevent_shutdown() {
     let dir = DIRS.dir("stuck");
     let idp = Idp::start(&dir.join("idp"));
-    let prepared = IssuerSetup::init(&dir.join("issuer"), "stuck", &idp).for_cluster(DIRS.shared_cluster());
-    prepared.edit(|config| config["limits"]["shutdownTimeout"] = "1s".into());
+    let setup = IssuerSetup::init(&dir.join("issuer"), "stuck", &idp).for_cluster(DIRS.shared_cluster());
+    setup.edit(|config| config["limits"]["shutdownTimeout"] = "1s".into());
     let (_idle_reader, mut writer) = pipe().expect("a pipe");
     writer
         .write_all(&[b'\n'; PIPE_CAPACITY])
         .expect("the data fits in the pipe buffer");
-    let issuer = prepared.serve_into(writer.into(), None);
+    let issuer = setup.serve_into(writer.into(), None);
     let alice = ManualLogin::new(&idp, "alice");
     alice
         .request(&issuer)

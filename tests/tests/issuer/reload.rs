@@ -25,13 +25,13 @@ static DIRS: TestDirs = TestDirs::new("reload");
 
 /// Atomically replaces a file that contains a secret.
 fn replace_file(dir: &Path, name: &str, text: &str) {
-    let new = dir.join(format!("{name}.new"));
-    std::fs::write(&new, text).expect("the test directory is writable");
-    std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o600)).expect("the test owns the file");
-    std::fs::rename(&new, dir.join(name)).expect("a file can be renamed within its directory");
+    let temporary = dir.join(format!("{name}.new"));
+    std::fs::write(&temporary, text).expect("the test directory is writable");
+    std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(0o600)).expect("the test owns the file");
+    std::fs::rename(&temporary, dir.join(name)).expect("a file can be renamed within its directory");
 }
 
-fn is_refused(issuer: &Issuer) -> bool {
+fn is_config_refused(issuer: &Issuer) -> bool {
     let readiness = issuer.readiness();
     assert_eq!(
         (readiness.status, &readiness.json()["ready"]),
@@ -41,9 +41,9 @@ fn is_refused(issuer: &Issuer) -> bool {
     readiness.json()["configuration"]["refused"] == true
 }
 
-fn until_refused(issuer: &Issuer, refused: bool) {
+fn wait_for_config_refused(issuer: &Issuer, refused: bool) {
     until(&format!("readiness reports refused: {refused}"), || {
-        (is_refused(issuer) == refused).then_some(())
+        (is_config_refused(issuer) == refused).then_some(())
     });
 }
 
@@ -64,14 +64,14 @@ fn under_load(issuer: &Issuer, login: &ManualLogin, change: impl FnOnce()) -> us
     let request_count = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         // Dropping the senders stops the threads, even if `change` panics.
-        let _stop_senders = [false, true].map(|fresh| {
+        let _stop_senders = [false, true].map(|use_new_connection| {
             let (stop_sender, stop_receiver) = channel::<()>();
             let request_count = &request_count;
             scope.spawn(move || {
                 while stop_receiver.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout)
                 {
                     let (proof, body) = login.request(issuer).signed(&login.keys.key);
-                    let new_client = fresh.then(|| Http::trusting(&issuer.serving_ca));
+                    let new_client = use_new_connection.then(|| Http::trusting(&issuer.serving_ca));
                     let http = new_client.as_ref().unwrap_or(&issuer.http);
                     post(http, &issuer.url, Some(&proof), body).expect_issued();
                     request_count.fetch_add(1, Ordering::Relaxed);
@@ -85,7 +85,7 @@ fn under_load(issuer: &Issuer, login: &ManualLogin, change: impl FnOnce()) -> us
 }
 
 /// The serving certificate that a new connection gets, as PEM.
-fn served(issuer: &Issuer) -> String {
+fn served_certificate(issuer: &Issuer) -> String {
     let script = "openssl s_client -connect \"$0\" </dev/null 2>/dev/null | openssl x509";
     let out = Command::new("sh")
         .args(["-c", script, &format!("127.0.0.1:{}", issuer.upstream_port())])
@@ -94,7 +94,7 @@ fn served(issuer: &Issuer) -> String {
     String::from_utf8(out.stdout).expect("PEM")
 }
 
-fn same(pem: &str, other: &str) -> bool {
+fn is_same_pem(pem: &str, other: &str) -> bool {
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<String>();
     lines(pem) == lines(other)
 }
@@ -103,22 +103,22 @@ fn same(pem: &str, other: &str) -> bool {
 fn reloads_serving_certificate_under_load() {
     let ca = TestCa::new("serving certificates of the test");
     let (old, new) = (ca.server(), ca.server());
-    let world = World::with_setup(&DIRS, "serving", |prepared| {
-        replace_file(&prepared.dir, "serving-ca.crt", &ca.pem());
-        replace_file(&prepared.dir, "serving.crt", &old.certificate);
-        replace_file(&prepared.dir, "serving.key", &old.key);
+    let world = World::with_setup(&DIRS, "serving", |setup| {
+        replace_file(&setup.dir, "serving-ca.crt", &ca.pem());
+        replace_file(&setup.dir, "serving.crt", &old.certificate);
+        replace_file(&setup.dir, "serving.key", &old.key);
     });
     let issuer = &world.issuer;
-    assert!(same(&served(issuer), &old.certificate));
+    assert!(is_same_pem(&served_certificate(issuer), &old.certificate));
     let login = ManualLogin::new(&world.idp, "alice");
     let request_count = under_load(issuer, &login, || {
         // Replace the certificate first, and the key only after the issuer has seen the mismatch.
         replace_file(issuer.dir(), "serving.crt", &new.certificate);
-        until_refused(issuer, true);
-        assert!(same(&served(issuer), &old.certificate));
+        wait_for_config_refused(issuer, true);
+        assert!(is_same_pem(&served_certificate(issuer), &old.certificate));
         replace_file(issuer.dir(), "serving.key", &new.key);
         until("the new certificate is served", || {
-            same(&served(issuer), &new.certificate).then_some(())
+            is_same_pem(&served_certificate(issuer), &new.certificate).then_some(())
         });
     });
     assert!(request_count > 20, "too few requests: {request_count}");
@@ -127,14 +127,14 @@ fn reloads_serving_certificate_under_load() {
         request_count,
         "every issued certificate was audited"
     );
-    until_refused(issuer, false);
+    wait_for_config_refused(issuer, false);
     let bob = world.machine_without_desktop("bob");
     bob.get_credential(issuer).expect_ok();
 }
 
 fn is_signed_by(machine: &Machine, issuer: &Issuer, ca: &Path) -> bool {
-    let printed = machine.get_credential(issuer).expect_ok().json();
-    let certificate = printed["status"]["clientCertificateData"].as_str();
+    let credential = machine.get_credential(issuer).expect_ok().json();
+    let certificate = credential["status"]["clientCertificateData"].as_str();
     let file = machine.dir.join("printed.crt");
     std::fs::write(&file, certificate.expect("a certificate")).expect("the test directory is writable");
     let verify = Command::new("openssl")
@@ -152,27 +152,27 @@ fn rotates_ca_without_restart() {
         world.machine_without_desktop("bob"),
     );
     assert_eq!(alice.whoami()["username"], "alice");
-    let old = world.dir.join("old-ca.crt");
-    std::fs::copy(world.issuer.dir().join("ca.crt"), &old).expect("init wrote ca.crt");
-    assert!(is_signed_by(&alice, &world.issuer, &old));
+    let old_ca = world.dir.join("old-ca.crt");
+    std::fs::copy(world.issuer.dir().join("ca.crt"), &old_ca).expect("init wrote ca.crt");
+    assert!(is_signed_by(&alice, &world.issuer, &old_ca));
 
     // Follow the documented order: first the API server, then the issuer.
-    let next = IssuerSetup::init(&world.dir.join("next"), "ca-rotation", &world.idp);
-    world.cluster.trust_client_ca(&next.client_ca());
+    let new_setup = IssuerSetup::init(&world.dir.join("next"), "ca-rotation", &world.idp);
+    world.cluster.trust_client_ca(&new_setup.client_ca());
     let login = ManualLogin::new(&world.idp, "alice");
     under_load(&world.issuer, &login, || {
         for name in ["ca.crt", "ca.key"] {
-            let text = std::fs::read_to_string(next.dir.join(name)).expect("`init` wrote the file");
+            let text = std::fs::read_to_string(new_setup.dir.join(name)).expect("`init` wrote the file");
             replace_file(world.issuer.dir(), name, &text);
         }
         reload(&world.issuer, |_| {});
     });
     assert_eq!(bob.whoami()["username"], "bob");
-    assert!(is_signed_by(&bob, &world.issuer, &next.dir.join("ca.crt")));
-    assert!(!is_signed_by(&bob, &world.issuer, &old));
+    assert!(is_signed_by(&bob, &world.issuer, &new_setup.dir.join("ca.crt")));
+    assert!(!is_signed_by(&bob, &world.issuer, &old_ca));
     assert_eq!(alice.whoami()["username"], "alice");
     assert!(
-        is_signed_by(&alice, &world.issuer, &old),
+        is_signed_by(&alice, &world.issuer, &old_ca),
         "Alice keeps her cached certificate"
     );
     assert_eq!(world.issuer.log().matches(r#""message":"listening""#).count(), 1);
@@ -189,7 +189,7 @@ fn invalid_config_is_reported_but_not_applied() {
         config["authentication"]["jwt"][0]["claimMappings"]["groups"]["prefix"] = "new:".into();
         config["certificate"]["ttl"] = "2h".into();
     });
-    until_refused(&world.issuer, true);
+    wait_for_config_refused(&world.issuer, true);
     assert_eq!(
         groups(&alice.whoami()),
         ["dev", "ops", "system:authenticated"],
@@ -200,7 +200,7 @@ fn invalid_config_is_reported_but_not_applied() {
     world
         .issuer
         .edit(|config| config["certificate"]["ttl"] = "10m".into());
-    until_refused(&world.issuer, false);
+    wait_for_config_refused(&world.issuer, false);
     assert_eq!(groups(&bob.whoami()), ["new:dev", "system:authenticated"]);
     let refusals = world.issuer.log().matches("reload failed").count();
     assert_eq!(refusals, 1, "each invalid version is logged once");
@@ -209,8 +209,8 @@ fn invalid_config_is_reported_but_not_applied() {
 #[test]
 fn reload_changes_providers_but_keeps_cached_keys() {
     let World { idp, issuer, dir, .. } = World::new(&DIRS, "providers");
-    let other = Idp::start(&dir.join("other"));
-    let (alice, other_alice) = (ManualLogin::new(&idp, "alice"), ManualLogin::new(&other, "alice"));
+    let other_idp = Idp::start(&dir.join("other"));
+    let (alice, other_alice) = (ManualLogin::new(&idp, "alice"), ManualLogin::new(&other_idp, "alice"));
     let exchange = |login: &ManualLogin| login.request(&issuer).send(&login.keys.key, &issuer);
     exchange(&alice).expect_issued();
     exchange(&other_alice).expect_refused(&Code::UnknownIdp);
@@ -218,8 +218,8 @@ fn reload_changes_providers_but_keeps_cached_keys() {
     reload(&issuer, |config| {
         let providers = config["authentication"]["jwt"].as_array_mut().expect("a list");
         let mut second = providers[0].clone();
-        second["issuer"]["url"] = json!(other.issuer);
-        second["issuer"]["certificateAuthority"] = json!(other.ca);
+        second["issuer"]["url"] = json!(other_idp.issuer);
+        second["issuer"]["certificateAuthority"] = json!(other_idp.ca);
         second["claimMappings"]["username"]["prefix"] = "other:".into();
         second["claimMappings"]["groups"]["prefix"] = "other:".into();
         providers[0]["claimMappings"]["username"]["prefix"] = "first:".into();
@@ -242,14 +242,14 @@ fn reload_changes_providers_but_keeps_cached_keys() {
 }
 
 /// Computes the session marker's tag as the protocol specifies: an HMAC over length-prefixed fields.
-fn tag(key: &str, issued: &Value, cluster: &str, marker: &[&str]) -> String {
+fn session_marker_tag(key: &str, issued: &Value, cluster_id: &str, marker_parts: &[&str]) -> String {
     let key = BASE64.decode(key.trim().as_bytes()).expect("base64");
     let text = |name: &str| issued[name].as_str().expect("a string");
-    let mut fields = vec!["gatepass/marker/v1", cluster, text("username"), text("session")];
-    fields.extend(&marker[3..5]);
-    let mut sorted: Vec<_> = issued["groups"].as_array().expect("a list").iter().collect();
-    sorted.sort_by_key(|group| group.as_str());
-    fields.extend(sorted.iter().map(|group| group.as_str().expect("a string")));
+    let mut fields = vec!["gatepass/marker/v1", cluster_id, text("username"), text("session")];
+    fields.extend(&marker_parts[3..5]);
+    let mut groups: Vec<_> = issued["groups"].as_array().expect("a list").iter().collect();
+    groups.sort_by_key(|group| group.as_str());
+    fields.extend(groups.iter().map(|group| group.as_str().expect("a string")));
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &key));
     for field in fields {
         context.update(
@@ -262,7 +262,7 @@ fn tag(key: &str, issued: &Value, cluster: &str, marker: &[&str]) -> String {
     BASE32_NOPAD.encode(&context.sign().as_ref()[..16]).to_lowercase()
 }
 
-fn marker_of(issued: &Value, dir: &Path) -> String {
+fn session_marker(issued: &Value, dir: &Path) -> String {
     let file = dir.join("marked.crt");
     std::fs::write(&file, issued["certificate"].as_str().expect("PEM")).expect("the directory is writable");
     let out = Command::new("openssl")
@@ -285,26 +285,26 @@ fn marker_of(issued: &Value, dir: &Path) -> String {
 }
 
 #[test]
-fn rotates_marker_keys_as_documented() {
+fn rotates_hmac_keys_as_documented() {
     let World { idp, issuer, dir, .. } = World::new(&DIRS, "marker");
     let login = ManualLogin::new(&idp, "alice");
-    let old = std::fs::read_to_string(issuer.dir().join("marker.key")).expect("`init` wrote the file");
-    let new = BASE64.encode(digest::digest(&digest::SHA256, old.as_bytes()).as_ref());
-    replace_file(issuer.dir(), "marker-2.key", &new);
-    let signed_with = |key: &str| {
+    let old_key = std::fs::read_to_string(issuer.dir().join("marker.key")).expect("`init` wrote the file");
+    let new_key = BASE64.encode(digest::digest(&digest::SHA256, old_key.as_bytes()).as_ref());
+    replace_file(issuer.dir(), "marker-2.key", &new_key);
+    let is_signed_with = |key: &str| {
         let response = login.request(&issuer).send(&login.keys.key, &issuer);
         let issued = response.expect_issued();
-        let marker = marker_of(issued, &dir);
+        let marker = session_marker(issued, &dir);
         let parts: Vec<_> = marker.split(':').collect();
         assert_eq!(parts.len(), 6, "{marker}");
-        parts[5] == tag(key, issued, &issuer.cluster_id, &parts)
+        parts[5] == session_marker_tag(key, issued, &issuer.cluster_id, &parts)
     };
-    assert!(signed_with(&old));
-    let keys = |keys: &[&str]| reload(&issuer, |config| config["marker"]["keys"] = json!(keys));
-    keys(&["marker.key", "marker-2.key"]);
-    assert!(signed_with(&old), "the second key only verifies");
-    keys(&["marker-2.key", "marker.key"]);
-    assert!(signed_with(&new), "the first key signs");
-    keys(&["marker-2.key"]);
-    assert!(signed_with(&new));
+    assert!(is_signed_with(&old_key));
+    let set_keys = |keys: &[&str]| reload(&issuer, |config| config["marker"]["keys"] = json!(keys));
+    set_keys(&["marker.key", "marker-2.key"]);
+    assert!(is_signed_with(&old_key), "the second key only verifies");
+    set_keys(&["marker-2.key", "marker.key"]);
+    assert!(is_signed_with(&new_key), "the first key signs");
+    set_keys(&["marker-2.key"]);
+    assert!(is_signed_with(&new_key));
 }

@@ -31,16 +31,16 @@ fn issuer_command(arguments: &[&str], dir: &std::path::Path) -> Command {
 }
 
 /// A gateway whose CA key is in `service`. The API server trusts no other key of this issuer.
-fn world(name: &'static str, service: &dyn KeyService) -> World {
-    World::with_setup(&DIRS, name, |prepared: &IssuerSetup| {
-        prepared.enable_gateway();
-        prepared.edit(|config| config["signer"] = service.signer());
+fn world_with_signer(name: &'static str, service: &dyn KeyService) -> World {
+    World::with_setup(&DIRS, name, |setup: &IssuerSetup| {
+        setup.enable_gateway();
+        setup.edit(|config| config["signer"] = service.signer());
         for file in ["ca.crt", "ca.key"] {
-            std::fs::remove_file(prepared.dir.join(file)).expect("init created the directory");
+            std::fs::remove_file(setup.dir.join(file)).expect("init created the directory");
         }
         // Retry after a timeout, because moto, the AWS mock, loads its code during the first requests.
-        let printed = until("`ca` prints a certificate", || {
-            let out = issuer_command(&["ca"], &prepared.dir)
+        let ca_pem = until("`ca` prints a certificate", || {
+            let out = issuer_command(&["ca"], &setup.dir)
                 .output()
                 .expect("the program runs");
             assert!(
@@ -50,12 +50,12 @@ fn world(name: &'static str, service: &dyn KeyService) -> World {
             );
             out.status.success().then(|| combined_output(&out))
         });
-        assert!(printed.starts_with("-----BEGIN") && prepared.client_ca().contains(&printed));
+        assert!(ca_pem.starts_with("-----BEGIN") && setup.client_ca().contains(&ca_pem));
     })
 }
 
-/// Asserts that the API server and the gateway accept certificates that the service signs, that its failures do not affect existing
-/// credentials, and that issuance recovers.
+/// Asserts that certificates signed by `service` work at the API server and the gateway. Then injects each fault into the service.
+/// Existing credentials must keep working, and issuance must recover afterwards.
 fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_name: &str) {
     world.cluster.allow_list_pods("dev");
     let (alice, bob) = (world.machine_via_gateway("alice"), world.machine("bob"));
@@ -90,14 +90,14 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
 #[ignore = "extended: needs external signers"]
 fn hsm_signer_recovers_from_faults() {
     let hsm = Pkcs11Token::card(&DIRS.dir("hsm"));
-    assert_recovers_from_faults(&world("with-hsm", &hsm), &hsm, "the issuer's SSH agent");
+    assert_recovers_from_faults(&world_with_signer("with-hsm", &hsm), &hsm, "the issuer's SSH agent");
 }
 
 #[test]
 #[ignore = "extended: needs external signers"]
 fn openbao_signer_recovers_but_rejects_other_key() {
     let vault = Vault::start(&DIRS.dir("vault"), LOCALHOST, DIRS.shared_cluster(), "with-vault");
-    let world = world("with-vault", &vault);
+    let world = world_with_signer("with-vault", &vault);
     assert_recovers_from_faults(&world, &vault, "Vault");
     let alice = world.machine_named("later", "alice");
     vault.shell(
@@ -119,12 +119,12 @@ fn openbao_signer_recovers_but_rejects_other_key() {
             .log()
             .contains("signing key does not match the CA certificate")
     );
-    let start = issuer_command(&["serve"], world.issuer.dir())
+    let serve_output = issuer_command(&["serve"], world.issuer.dir())
         .output()
         .expect("the program runs");
     assert!(
-        combined_output(&start).contains("no longer matches its CA certificate"),
-        "{start:?}"
+        combined_output(&serve_output).contains("no longer matches its CA certificate"),
+        "{serve_output:?}"
     );
 }
 
@@ -132,13 +132,13 @@ fn openbao_signer_recovers_but_rejects_other_key() {
 #[ignore = "extended: needs external signers"]
 fn aws_kms_signer_works_with_each_credential_source() {
     let aws = Aws::start(&DIRS.dir("aws"), LOCALHOST, DIRS.shared_cluster(), "with-aws");
-    let world = world("with-aws", &aws);
+    let world = world_with_signer("with-aws", &aws);
     assert_recovers_from_faults(&world, &aws, "AWS KMS");
 
     world
         .issuer
         .edit(|config| config["signer"]["aws"]["role"] = Value::Null);
-    let check = |variables: &[(&str, &str)], expected: &str| {
+    let assert_check_prints = |variables: &[(&str, &str)], expected: &str| {
         let out = issuer_command(&["check", "--online"], world.issuer.dir())
             .envs(variables.to_vec())
             .output();
@@ -152,7 +152,7 @@ fn aws_kms_signer_works_with_each_credential_source() {
         (secret, "AWS KMS returned a valid signature"),
         ("wrong", "SignatureDoesNotMatch"),
     ] {
-        check(
+        assert_check_prints(
             &[
                 ("AWS_ACCESS_KEY_ID", id),
                 ("AWS_SECRET_ACCESS_KEY", secret),
@@ -161,7 +161,7 @@ fn aws_kms_signer_works_with_each_credential_source() {
             expected,
         );
     }
-    check(&[], "signer.aws has no `role`");
+    assert_check_prints(&[], "signer.aws has no `role`");
 
     // A mock of the EKS Pod Identity Agent.
     let listener = runtime()
@@ -177,7 +177,7 @@ fn aws_kms_signer_works_with_each_credential_source() {
     });
     runtime().spawn(axum::serve(listener, agent).into_future());
     write_atomically(&world.issuer.dir().join("token"), "pod-token\n");
-    check(
+    assert_check_prints(
         &[
             ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url),
             ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "token"),
@@ -206,9 +206,9 @@ fn signers_handle_concurrent_requests() {
     );
     let worlds = [
         World::behind_gateway(&DIRS, "by-file"),
-        world("by-agent", &hsm),
-        world("by-vault", &vault),
-        world("by-aws", &aws),
+        world_with_signer("by-agent", &hsm),
+        world_with_signer("by-vault", &vault),
+        world_with_signer("by-aws", &aws),
     ];
     let send_requests = |login: &ManualLogin, issuer: &Issuer| {
         for _ in 0..REQUESTS_PER_CLIENT {

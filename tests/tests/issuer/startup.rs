@@ -68,7 +68,7 @@ fn dual_stack_listener_records_plain_ipv4_address() {
 }
 
 /// An X.509 version 1 certificate, which OpenSSL 3.0 creates by default.
-fn old_certificate() -> Identity {
+fn x509_v1_identity() -> Identity {
     let key = openssl(
         &[
             "genpkey",
@@ -114,8 +114,8 @@ fn init_sets_up_cluster_safely() {
         "{output}"
     );
     assert!(!dir.join("refused").exists(), "no files are left behind");
-    let old = old_certificate();
-    let refused = init("refused", &cluster.kubeconfig_for(&old));
+    let v1_identity = x509_v1_identity();
+    let refused = init("refused", &cluster.kubeconfig_for(&v1_identity));
     let output = String::from_utf8_lossy(&refused.stderr);
     assert!(
         output.contains(".kubeconfig: the client certificate is X.509 version 1"),
@@ -138,14 +138,14 @@ fn init_sets_up_cluster_safely() {
         ] {
             assert!(output.contains(expected), "{expected} is missing: {output}");
         }
-        let account = dir.join(name).join("issuer.kubeconfig");
-        let may = |args: &[&str]| cluster.kubectl(&account, args).status.success();
-        assert!(may(&["get", "revocations"]), "{name}");
-        assert!(!may(&["get", "secrets", "--all-namespaces"]), "{name}");
+        let kubeconfig = dir.join(name).join("issuer.kubeconfig");
+        let is_allowed = |args: &[&str]| cluster.kubectl(&kubeconfig, args).status.success();
+        assert!(is_allowed(&["get", "revocations"]), "{name}");
+        assert!(!is_allowed(&["get", "secrets", "--all-namespaces"]), "{name}");
     }
     // Running `init` for direct mode does not remove the gateway's permissions.
-    let gateway = dir.join("gateway/issuer.kubeconfig");
-    let whoami = cluster.kubectl(&gateway, &["auth", "whoami", "--as=alice"]);
+    let gateway_kubeconfig = dir.join("gateway/issuer.kubeconfig");
+    let whoami = cluster.kubectl(&gateway_kubeconfig, &["auth", "whoami", "--as=alice"]);
     assert!(whoami.status.success(), "{whoami:?}");
     let read = |name: &str| fs::read_to_string(dir.join("first").join(name)).expect("`init` wrote the file");
     let server = format!(

@@ -17,9 +17,9 @@ fn page_report(machine: &Machine) -> String {
         let report = fs::read_to_string(machine.dir.join("browser.out")).ok()?;
         report.ends_with("}\n").then_some(report)
     });
-    let last = report.lines().last().expect("a line for each page");
-    assert!(last.contains(r#""problems":[]"#), "{last}");
-    last.to_owned()
+    let last_line = report.lines().last().expect("a line for each page");
+    assert!(last_line.contains(r#""problems":[]"#), "{last_line}");
+    last_line.to_owned()
 }
 
 #[test]
@@ -59,15 +59,15 @@ fn landing_page_shows_setup_command_without_hash() {
         page_report(&alice)
     };
     let page = open(&world.issuer.url, "page");
-    let line = format!("kubectl gatepass setup {}", world.issuer.url);
-    assert!(page.contains(&line) && page.contains("Download it"), "{page}");
+    let setup_command = format!("kubectl gatepass setup {}", world.issuer.url);
+    assert!(page.contains(&setup_command) && page.contains("Download it"), "{page}");
     // Start this replica last, because the load balancer may then route the issuer's URL to it.
-    let private = world.issuer.replica_with("private", |config| {
+    let private_ca_replica = world.issuer.replica_with("private", |config| {
         config["listen"]["tls"]["authority"] = "serving-ca.crt".into();
     });
-    let page = open(&private.upstream, "private");
+    let page = open(&private_ca_replica.upstream, "private");
     assert!(
-        page.contains("platform team sent you") && !page.contains(&line),
+        page.contains("platform team sent you") && !page.contains(&setup_command),
         "{page}"
     );
 }
@@ -83,9 +83,9 @@ fn explicit_login_works_in_chromium() {
         Browser::Chromium,
         None,
     );
-    let shots = world.dir.join("logged-in");
+    let screenshots = world.dir.join("logged-in");
     alice.configure(|config| {
-        config["browserCommand"] = json!([alice.dir.join("bin/browser"), "--shots", shots]);
+        config["browserCommand"] = json!([alice.dir.join("bin/browser"), "--shots", screenshots]);
     });
     let ca = world.issuer.serving_ca_file().display().to_string();
     let login = alice

@@ -14,7 +14,7 @@ const TEN_MINUTES: i64 = 600;
 
 /// Starts an issuer and an identity provider that use the real time, with certificates created an hour ago. The provider's cookies get
 /// a longer lifetime than usual, because a browser whose clock is ahead would otherwise drop them early.
-fn world(name: &'static str) -> World {
+fn start_world(name: &'static str) -> World {
     let world = World::at(&DIRS, name, -3600);
     world.clock.as_ref().expect("a fake clock is set up").set(0);
     world.idp.set(&json!({"ttl": {"Interaction": 7200}}));
@@ -22,7 +22,7 @@ fn world(name: &'static str) -> World {
 }
 
 /// Alice's machine, whose clock is off by `offset` seconds.
-fn alice(world: &World, browser: Browser, offset: i64) -> (Machine, Clock) {
+fn skewed_machine(world: &World, browser: Browser, offset: i64) -> (Machine, Clock) {
     let dir = world.dir.join("alice");
     std::fs::create_dir_all(&dir).expect("the scratch directory is writable");
     let clock = Clock::new(&dir, offset);
@@ -33,12 +33,12 @@ fn alice(world: &World, browser: Browser, offset: i64) -> (Machine, Clock) {
 
 /// Runs the plugin as kubectl does, and returns the certificate and stderr. Asserts that the credential expires in the near future
 /// according to the client's clock, which is off by `offset` seconds.
-fn credential(world: &World, alice: &Machine, offset: i64) -> (Value, String) {
+fn get_checked_credential(world: &World, alice: &Machine, offset: i64) -> (Value, String) {
     let before = unix_time() + offset;
     let run = alice.get_credential(&world.issuer).expect_ok();
     let status = run.json()["status"].clone();
     let expiry = status["expirationTimestamp"].as_str().expect("a time");
-    let expiry = seconds(alice, expiry);
+    let expiry = unix_seconds(alice, expiry);
     assert!(
         expiry > before,
         "the expiry must be in the future by the local clock: {expiry}, {before}"
@@ -51,20 +51,20 @@ fn credential(world: &World, alice: &Machine, offset: i64) -> (Value, String) {
 }
 
 /// Converts an RFC 3339 time to Unix seconds.
-fn seconds(alice: &Machine, time: &str) -> i64 {
+fn unix_seconds(alice: &Machine, time: &str) -> i64 {
     let date = alice
         .run(alice.command("date").args(["--date", time, "+%s"]))
         .expect_ok();
     date.stdout.trim().parse().expect("a number")
 }
 
-fn assert_works_with_skew(name: &'static str, offset: i64, expected: &str) {
-    let world = world(name);
-    let (alice, clock) = alice(&world, Browser::Fast, offset);
+fn assert_works_with_skew(name: &'static str, offset: i64, direction: &str) {
+    let world = start_world(name);
+    let (alice, clock) = skewed_machine(&world, Browser::Fast, offset);
     let run = alice.kubectl(&["auth", "whoami", "-o", "json"]).expect_ok();
     assert_eq!(run.json()["status"]["userInfo"]["username"], "alice");
-    assert!(reports_skew(&run.stderr, expected), "{}", run.stderr);
-    let (first, stderr) = credential(&world, &alice, offset);
+    assert!(reports_skew(&run.stderr, direction), "{}", run.stderr);
+    let (first_certificate, stderr) = get_checked_credential(&world, &alice, offset);
     assert_eq!(stderr, "", "the skew is reported only once");
     assert_eq!(
         alice
@@ -76,17 +76,17 @@ fn assert_works_with_skew(name: &'static str, offset: i64, expected: &str) {
     assert_eq!(world.issuer.issued(), 1, "the certificate is reused");
 
     // Correct the clock, skew it in the other direction, and correct it again.
-    for (offset, expected) in [
+    for (offset, direction) in [
         (0, ""),
         (-offset, if offset > 0 { "behind" } else { "ahead of" }),
         (0, ""),
     ] {
         clock.set(offset);
         alice.forget_credential();
-        let (renewed, stderr) = credential(&world, &alice, offset);
-        assert_ne!(renewed, first);
+        let (renewed, stderr) = get_checked_credential(&world, &alice, offset);
+        assert_ne!(renewed, first_certificate);
         if offset != 0 {
-            assert!(reports_skew(&stderr, expected), "{stderr}");
+            assert!(reports_skew(&stderr, direction), "{stderr}");
         }
         assert_eq!(alice.whoami()["username"], "alice");
     }
@@ -118,15 +118,15 @@ fn works_with_clock_ten_minutes_behind() {
 
 #[test]
 fn clock_jump_never_revives_expired_credential() {
-    let world = world("clock-jump");
-    let (alice, clock) = alice(&world, Browser::Fast, 0);
-    let mut last = credential(&world, &alice, 0).0;
+    let world = start_world("clock-jump");
+    let (alice, clock) = skewed_machine(&world, Browser::Fast, 0);
+    let mut previous = get_checked_credential(&world, &alice, 0).0;
     for offset in [TEN_MINUTES, 0, -TEN_MINUTES, TEN_MINUTES, -TEN_MINUTES, 0] {
         clock.set(offset);
         // After a clock jump, the plugin cannot tell whether the cached credential is valid, so it gets a new one.
-        let (now, _) = credential(&world, &alice, offset);
-        assert_ne!(now, last, "{offset}");
-        last = now;
+        let (current, _) = get_checked_credential(&world, &alice, offset);
+        assert_ne!(current, previous, "{offset}");
+        previous = current;
     }
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(
@@ -139,21 +139,21 @@ fn clock_jump_never_revives_expired_credential() {
 #[test]
 fn login_survives_clock_jump() {
     for (name, offset) in [("login-ahead", TEN_MINUTES), ("login-behind", -TEN_MINUTES)] {
-        let world = world(name);
-        let (alice, clock) = alice(&world, Browser::Idle, 0);
+        let world = start_world(name);
+        let (alice, clock) = skewed_machine(&world, Browser::Idle, 0);
         let kubectl = alice.start_kubectl(&["auth", "whoami"]);
-        let page = until("the browser is opened", || alice.opened_urls().pop());
+        let login_url = until("the browser is opened", || alice.opened_urls().pop());
         clock.set(offset);
-        alice.finish_login(&page);
+        alice.finish_login(&login_url);
         let run = kubectl.finish(&alice).expect_ok();
         assert!(
             reports_skew(&run.stderr, if offset > 0 { "ahead of" } else { "behind" }),
             "{}",
             run.stderr
         );
-        credential(&world, &alice, offset);
+        get_checked_credential(&world, &alice, offset);
         clock.set(0);
-        credential(&world, &alice, 0);
+        get_checked_credential(&world, &alice, 0);
         assert_eq!(
             (alice.opened_urls().len(), world.idp.stats().logins()),
             (1, 1),
@@ -164,8 +164,8 @@ fn login_survives_clock_jump() {
 
 #[test]
 fn tls_validity_error_shows_local_time() {
-    let world = world("certificate");
-    let (alice, clock) = alice(&world, Browser::Fast, 0);
+    let world = start_world("certificate");
+    let (alice, clock) = skewed_machine(&world, Browser::Fast, 0);
     for (offset, expected) in [
         (-7200, "is valid from 20"),
         (11 * 366 * 86400, "is valid until 20"),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("first_login");
 
 /// Computes an ID as the issuer does: the first 16 bytes of the SHA-256 hash of the length-prefixed fields, in Base32.
-fn id(fields: &[&str]) -> String {
+fn hashed_id(fields: &[&str]) -> String {
     let mut bytes = Vec::new();
     for field in fields {
         bytes.extend(
@@ -30,8 +30,8 @@ fn id(fields: &[&str]) -> String {
 
 /// The output of `openssl x509 -outform der | sha256sum` for the certificate that the plugin prints.
 fn credential_id_by_openssl(machine: &Machine, issuer: &Issuer) -> String {
-    let printed = machine.get_credential(issuer).expect_ok().json();
-    let certificate = printed["status"]["clientCertificateData"]
+    let credential = machine.get_credential(issuer).expect_ok().json();
+    let certificate = credential["status"]["clientCertificateData"]
         .as_str()
         .expect("a certificate");
     let file = machine.dir.join("printed.crt");
@@ -55,35 +55,35 @@ fn first_command_logs_in_with_mapped_identity() {
     assert_eq!(world.idp.stats().logins(), 1, "the user logged in once");
     assert_eq!(world.issuer.issued(), 1, "one certificate was issued");
     assert_eq!(user["username"], "alice");
-    assert_eq!(user["uid"], id(&[&world.idp.issuer, "alice"]));
+    assert_eq!(user["uid"], hashed_id(&[&world.idp.issuer, "alice"]));
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
-    let all = user["groups"]
+    let all_groups = user["groups"]
         .as_array()
         .expect("a list")
         .iter()
         .filter_map(Value::as_str);
-    let markers: Vec<_> = all.filter(|group| group.starts_with("gatepass:")).collect();
-    assert_eq!(markers.len(), 1, "{markers:?}");
-    let marker: Vec<_> = markers[0].split(':').collect();
-    assert_eq!(marker.len(), 6, "{marker:?}");
-    assert_eq!(marker[1], "session");
+    let session_markers: Vec<_> = all_groups.filter(|group| group.starts_with("gatepass:")).collect();
+    assert_eq!(session_markers.len(), 1, "{session_markers:?}");
+    let marker_parts: Vec<_> = session_markers[0].split(':').collect();
+    assert_eq!(marker_parts.len(), 6, "{marker_parts:?}");
+    assert_eq!(marker_parts[1], "session");
     assert!(
-        marker[2].starts_with(&format!("{}-", id(&[&world.idp.issuer, "alice"]))),
-        "{marker:?}"
+        marker_parts[2].starts_with(&format!("{}-", hashed_id(&[&world.idp.issuer, "alice"]))),
+        "{marker_parts:?}"
     );
 
-    let openssl = credential_id_by_openssl(&alice, &world.issuer);
-    assert_eq!(openssl.len(), 64);
+    let fingerprint = credential_id_by_openssl(&alice, &world.issuer);
+    assert_eq!(fingerprint.len(), 64);
     assert_eq!(
         user["extra"],
-        json!({"authentication.kubernetes.io/credential-id": [format!("X509SHA256={openssl}")]})
+        json!({"authentication.kubernetes.io/credential-id": [format!("X509SHA256={fingerprint}")]})
     );
     let status = alice.gatepass(&["status", "-o", "json"]).expect_ok().stdout;
-    assert!(status.contains(&format!("\"X509SHA256={openssl}\"")), "{status}");
+    assert!(status.contains(&format!("\"X509SHA256={fingerprint}\"")), "{status}");
     let record = world.issuer.audit().pop().expect("an audit record");
     assert_eq!(
         record["credentialId"],
-        format!("X509SHA256={openssl}"),
+        format!("X509SHA256={fingerprint}"),
         "{record}"
     );
 }

@@ -27,7 +27,7 @@ fn headless_machine(world: &World, user: &'static str) -> Machine {
     machine
 }
 
-fn login(world: &World, machine: &Machine) -> Terminal {
+fn start_login(world: &World, machine: &Machine) -> Terminal {
     Terminal::start(
         machine
             .command("kubectl-gatepass")
@@ -47,24 +47,24 @@ fn line_after(terminal: &mut Terminal, expected: &str) -> String {
 }
 
 /// Logs in with a browser on another device, and returns the redirect URL, which that browser cannot open.
-fn redirect_url(machine: &Machine, page: &str) -> String {
+fn log_in_on_other_device(machine: &Machine, login_url: &str) -> String {
     let mut browser_command = machine.command("simulated-user");
     machine
-        .run(browser_command.args(["--no-deliver", page]))
+        .run(browser_command.args(["--no-deliver", login_url]))
         .expect_ok();
-    let out = fs::read_to_string(machine.dir.join("browser.out")).expect("the browser wrote its report");
-    let last: Value = serde_json::from_str(out.lines().last().expect("a line")).expect("JSON");
-    last["final"].as_str().expect("a URL").to_owned()
+    let report = fs::read_to_string(machine.dir.join("browser.out")).expect("the browser wrote its report");
+    let last_page: Value = serde_json::from_str(report.lines().last().expect("a line")).expect("JSON");
+    last_page["final"].as_str().expect("a URL").to_owned()
 }
 
 #[test]
 fn accepts_only_redirect_url_of_own_login() {
     let world = World::new(&DIRS, "paste");
     let (alice, bob) = (headless_machine(&world, "alice"), headless_machine(&world, "bob"));
-    let mut bobs_login = login(&world, &bob);
-    let bobs_url = redirect_url(&bob, &line_after(&mut bobs_login, URL_PROMPT));
-    let mut login = login(&world, &alice);
-    let own_url = redirect_url(&alice, &line_after(&mut login, URL_PROMPT));
+    let mut bobs_login = start_login(&world, &bob);
+    let bobs_url = log_in_on_other_device(&bob, &line_after(&mut bobs_login, URL_PROMPT));
+    let mut login = start_login(&world, &alice);
+    let own_url = log_in_on_other_device(&alice, &line_after(&mut login, URL_PROMPT));
     for (pasted, problem) in [
         ("yes", "not the redirect URL of this login"),
         (&bobs_url, "belongs to another login"),
@@ -84,26 +84,26 @@ fn accepts_only_redirect_url_of_own_login() {
     );
     // Paste the URL with angle brackets and a line break, as an email client would format it.
     login.type_line(&format!("<{}>", own_url.replace("&state", "\n  &state")));
-    let shown = login.finish().expect_ok().output;
-    assert!(shown.contains("logged in as alice"), "{shown}");
+    let output = login.finish().expect_ok().output;
+    assert!(output.contains("logged in as alice"), "{output}");
     assert_eq!(alice.whoami()["username"], "alice");
 
-    let mut device = alice.command("kubectl-gatepass");
-    let device = device.args(["login", &world.issuer.url, "--flow", "device"]);
+    let mut device_login = alice.command("kubectl-gatepass");
+    let device_login = device_login.args(["login", &world.issuer.url, "--flow", "device"]);
     alice
-        .run(device)
+        .run(device_login)
         .expect_refused(&["does not offer this login flow"]);
 }
 
 #[test]
 fn paste_works_if_browser_is_idle_or_port_is_taken() {
     let port = free_port();
-    let world = World::with_setup(&DIRS, "paste-fallback", |prepared| {
-        prepared.edit(|config| client_config(config)["redirectPort"] = json!(port));
+    let world = World::with_setup(&DIRS, "paste-fallback", |setup| {
+        setup.edit(|config| client_config(config)["redirectPort"] = json!(port));
     });
     let alice = world.machine_with("alice", Browser::Idle);
     let finish_by_pasting = |mut login: Terminal, expected: &str| {
-        let redirect_url = redirect_url(&alice, &line_after(&mut login, expected));
+        let redirect_url = log_in_on_other_device(&alice, &line_after(&mut login, expected));
         login.type_line(&redirect_url);
         login.finish().expect_ok();
     };
@@ -113,7 +113,7 @@ fn paste_works_if_browser_is_idle_or_port_is_taken() {
 
     let _other_program =
         TcpListener::bind(("127.0.0.1", port)).expect("the finished login released the port");
-    finish_by_pasting(login(&world, &alice), URL_PROMPT);
+    finish_by_pasting(start_login(&world, &alice), URL_PROMPT);
     assert_eq!(
         alice.opened_urls().len(),
         1,
@@ -133,14 +133,14 @@ fn shell_completion_never_starts_login() {
         let mut kubectl = alice.command("kubectl");
         alice.run(kubectl.args(args).env("BROWSER", &browser))
     };
-    for word in ["__complete", "__completeNoDesc"] {
-        let tab = [word, "get", "pods", ""];
-        without_terminal(&tab);
+    for subcommand in ["__complete", "__completeNoDesc"] {
+        let completion_args = [subcommand, "get", "pods", ""];
+        without_terminal(&completion_args);
         let mut kubectl = alice.command("kubectl");
-        let shown = Terminal::start(kubectl.args(tab).env("BROWSER", &browser))
+        let output = Terminal::start(kubectl.args(completion_args).env("BROWSER", &browser))
             .finish()
             .output;
-        assert!(!shown.contains(&world.idp.issuer), "{shown}");
+        assert!(!output.contains(&world.idp.issuer), "{output}");
     }
     assert!(alice.opened_urls().is_empty());
     without_terminal(&["auth", "whoami"]).expect_ok();
@@ -148,7 +148,7 @@ fn shell_completion_never_starts_login() {
 }
 
 /// Starts an interactive shell on the machine.
-fn shell(machine: &Machine) -> Terminal {
+fn start_shell(machine: &Machine) -> Terminal {
     let mut shell = machine.command("sh");
     Terminal::start(shell.env("PS1", PROMPT).env("ENV", ""))
 }
@@ -157,10 +157,10 @@ fn shell(machine: &Machine) -> Terminal {
 fn pasted_trailing_lines_do_not_reach_shell() {
     let world = World::new(&DIRS, "trailing-lines");
     let alice = headless_machine(&world, "alice");
-    let mut shell = shell(&alice);
+    let mut shell = start_shell(&alice);
     shell.wait_for(PROMPT);
     shell.type_line(&format!("kubectl-gatepass login {}", world.issuer.url));
-    let redirect_url = redirect_url(&alice, &line_after(&mut shell, URL_PROMPT));
+    let redirect_url = log_in_on_other_device(&alice, &line_after(&mut shell, URL_PROMPT));
     let commands: String = (0..9).map(|number| format!("touch stolen-{number}\n")).collect();
     shell.press(&format!("{redirect_url}\n{commands}"));
     shell.wait_for("logged in as alice");
@@ -175,13 +175,13 @@ fn background_kubectl_does_not_prompt() {
     let world = World::new(&DIRS, "background");
     let alice = headless_machine(&world, "alice");
     alice.trust_issuer(&world.issuer);
-    let mut shell = shell(&alice);
+    let mut shell = start_shell(&alice);
     shell.wait_for(PROMPT);
     shell.type_line("set -m; kubectl auth whoami & wait; echo ov''er");
-    let shown = shell.wait_for("over");
+    let output = shell.wait_for("over");
     assert!(
-        shown.contains("kubectl gatepass login") && !shown.contains(URL_PROMPT),
-        "{shown}"
+        output.contains("kubectl gatepass login") && !output.contains(URL_PROMPT),
+        "{output}"
     );
 }
 
@@ -190,19 +190,19 @@ fn login_completes_through_forwarded_port() {
     let world = World::new(&DIRS, "forwarded");
     let alice = headless_machine(&world, "alice");
     let kubectl = alice.start_kubectl(&["auth", "whoami"]);
-    let page = until("the login URL is printed", || {
+    let login_url = until("the login URL is printed", || {
         let stderr = kubectl.stderr();
-        let (_, page) = stderr.split_once(URL_PROMPT)?;
-        Some(page.trim().split_once('\n')?.0.to_owned())
+        let (_, login_url) = stderr.split_once(URL_PROMPT)?;
+        Some(login_url.trim().split_once('\n')?.0.to_owned())
     });
-    alice.finish_login(&page);
+    alice.finish_login(&login_url);
     kubectl.finish(&alice).expect_ok();
 }
 
 /// A world whose issuer also offers the device flow.
-fn with_device_flow(name: &'static str) -> World {
-    let world = World::with_setup(&DIRS, name, |prepared| {
-        prepared.edit(|config| client_config(config)["flows"] = json!(["browser", "device"]));
+fn world_with_device_flow(name: &'static str) -> World {
+    let world = World::with_setup(&DIRS, name, |setup| {
+        setup.edit(|config| client_config(config)["flows"] = json!(["browser", "device"]));
     });
     world
         .idp
@@ -211,9 +211,9 @@ fn with_device_flow(name: &'static str) -> World {
 }
 
 /// Starts a device flow login and enters the user code in a browser. `user_options` are options for the simulated user.
-fn type_code(world: &World, machine: &Machine, user_options: &[&str]) -> Terminal {
-    let mut login = login(world, machine);
-    let (page, code) = (
+fn enter_user_code(world: &World, machine: &Machine, user_options: &[&str]) -> Terminal {
+    let mut login = start_login(world, machine);
+    let (login_url, code) = (
         line_after(&mut login, "  open "),
         line_after(&mut login, "  and type "),
     );
@@ -221,14 +221,14 @@ fn type_code(world: &World, machine: &Machine, user_options: &[&str]) -> Termina
     machine.run(
         browser_command
             .args(user_options)
-            .arg(format!("{page}?user_code={code}")),
+            .arg(format!("{login_url}?user_code={code}")),
     );
     login
 }
 
 #[test]
 fn device_flow_creates_renewable_session() {
-    let world = with_device_flow("device");
+    let world = world_with_device_flow("device");
     let slow_down = json!({
         "status": 400, "headers": {"content-type": "application/json"}, "body": r#"{"error": "slow_down"}"#,
     });
@@ -236,14 +236,14 @@ fn device_flow_creates_renewable_session() {
         .idp
         .set(&json!({"fail": {"/token": slow_down}, "failTimes": {"/token": 1}}));
     let alice = headless_machine(&world, "alice");
-    let shown = type_code(&world, &alice, &[]).finish().expect_ok().output;
+    let output = enter_user_code(&world, &alice, &[]).finish().expect_ok().output;
     assert!(
-        shown.contains("logged in as alice") && shown.contains('█'),
-        "{shown}"
+        output.contains("logged in as alice") && output.contains('█'),
+        "{output}"
     );
     assert!(
-        shown.matches(" s left").count() > 3,
-        "the remaining time is updated: {shown}"
+        output.matches(" s left").count() > 3,
+        "the remaining time is updated: {output}"
     );
     let polls = world.idp.stats().requests("/token");
     assert_eq!(polls, 2, "polling pauses for six seconds after slow_down");
@@ -262,35 +262,35 @@ fn device_flow_creates_renewable_session() {
 
 #[test]
 fn device_flow_rejects_denied_or_unsafe_login() {
-    let world = with_device_flow("refused");
+    let world = world_with_device_flow("refused");
     let alice = headless_machine(&world, "alice");
-    let refused = type_code(&world, &alice, &["--deny"]).finish();
+    let refused = enter_user_code(&world, &alice, &["--deny"]).finish();
     assert!(
         refused.output.contains("refused: access_denied"),
         "{}",
         refused.output
     );
     // `verification_uri_complete` must be checked too, because the QR code sends the user's phone to it.
-    let complete = "Log in: https://other.example.com/device?user_code=X";
-    for elsewhere in [
+    let complete_uri = "Log in: https://other.example.com/device?user_code=X";
+    for patch in [
         json!({"verification_uri": "https://other.example.com/device"}),
-        json!({"verification_uri_complete": complete}),
+        json!({"verification_uri_complete": complete_uri}),
     ] {
         world
             .idp
-            .set(&json!({"patch": {"device_authorization": elsewhere}}));
-        let foreign = login(&world, &alice).finish();
+            .set(&json!({"patch": {"device_authorization": patch}}));
+        let rejected = start_login(&world, &alice).finish();
         assert!(
-            foreign.output.contains("not an https URL on its own host")
-                && !foreign.output.contains("and type"),
+            rejected.output.contains("not an https URL on its own host")
+                && !rejected.output.contains("and type"),
             "{}",
-            foreign.output
+            rejected.output
         );
     }
     world
         .idp
         .set(&json!({"deviceNonce": false, "patch": {"device_authorization": {"interval": 1}}}));
-    let unbound = type_code(&world, &alice, &[]).finish();
+    let unbound = enter_user_code(&world, &alice, &[]).finish();
     for expected in [
         "no usable device flow",
         "lacks the nonce",
@@ -308,18 +308,18 @@ fn device_flow_rejects_denied_or_unsafe_login() {
 
 #[test]
 fn device_flow_reports_timeout_or_invalid_scope() {
-    let world = with_device_flow("timeout");
+    let world = world_with_device_flow("timeout");
     let alice = headless_machine(&world, "alice");
     // The login also times out if the user declines and the provider does not report the denial.
     world
         .idp
         .set(&json!({"patch": {"device_authorization": {"interval": 1, "expires_in": 2}}}));
-    let timed_out = login(&world, &alice).finish();
+    let timed_out = start_login(&world, &alice).finish();
     let expected = "the login timed out after 2 s";
     assert!(timed_out.output.contains(expected), "{}", timed_out.output);
 
     world.idp.set(&json!({"scopes": "openid offline_access profile"}));
-    let refused = login(&world, &alice).finish();
+    let refused = start_login(&world, &alice).finish();
     for expected in [
         "refused the scopes openid offline_access profile groups: invalid_scope",
         "authentication.jwt[].clients[].scopes",

@@ -17,25 +17,25 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const WHOAMI: [&str; 2] = ["auth", "whoami"];
 
 /// Presses Ctrl-C, and asserts that the command exits because of the signal and not because of a timeout.
-fn interrupt(machine: &Machine, mut started: RunningCommand) {
+fn interrupt(machine: &Machine, mut command: RunningCommand) {
     assert!(
-        started.exit_status().is_none(),
+        command.exit_status().is_none(),
         "the command exited before Ctrl-C: {}",
-        started.stderr()
+        command.stderr()
     );
-    started.press("\x03");
+    command.press("\x03");
     let status = within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
-        started.exit_status()
+        command.exit_status()
     });
-    let run = started.finish(machine);
+    let run = command.finish(machine);
     assert_eq!(status.code(), Some(130), "{run:?}");
     within(EXIT_TIMEOUT, "the plugin has exited", || {
-        plugins(machine).is_empty().then_some(())
+        plugin_pids(machine).is_empty().then_some(())
     });
 }
 
 /// The IDs of the plugin's processes on this machine.
-fn plugins(machine: &Machine) -> Vec<String> {
+fn plugin_pids(machine: &Machine) -> Vec<String> {
     let home = format!("HOME={}\0", machine.dir.join("home").display());
     let read = |process: &str, file: &str| fs::read(format!("/proc/{process}/{file}")).unwrap_or_default();
     let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
@@ -47,9 +47,9 @@ fn plugins(machine: &Machine) -> Vec<String> {
 }
 
 /// Waits until a plugin process has a thread with this name. The plugin runs each blocking call in a named thread.
-fn until_thread(machine: &Machine, name: &str) {
+fn wait_for_thread(machine: &Machine, name: &str) {
     until(&format!("the plugin has a thread named {name}"), || {
-        plugins(machine).iter().find_map(|process| {
+        plugin_pids(machine).iter().find_map(|process| {
             let threads = fs::read_dir(format!("/proc/{process}/task")).ok()?.flatten();
             threads
                 .filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok())
@@ -59,37 +59,37 @@ fn until_thread(machine: &Machine, name: &str) {
 }
 
 /// Asserts that the next command acquires the lock promptly and succeeds.
-fn next_call_works(machine: &Machine, browsers: usize) {
-    let began = Instant::now();
+fn assert_next_command_works(machine: &Machine, browser_launches: usize) {
+    let started_at = Instant::now();
     assert_eq!(machine.whoami()["username"], "alice");
-    assert!(began.elapsed() < EXIT_TIMEOUT, "{:?}", began.elapsed());
-    assert_eq!(machine.opened_urls().len(), browsers);
+    assert!(started_at.elapsed() < EXIT_TIMEOUT, "{:?}", started_at.elapsed());
+    assert_eq!(machine.opened_urls().len(), browser_launches);
 }
 
 #[test]
 fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     let world = World::new(&DIRS, "browser");
     let alice = world.machine_with("alice", Browser::Idle);
-    let browsers = |count| {
+    let wait_for_browser_launches = |count| {
         until("the browser is opened", || {
             (alice.opened_urls().len() == count).then_some(())
         })
     };
 
     let mut first = alice.start_kubectl(&WHOAMI);
-    browsers(1);
+    wait_for_browser_launches(1);
     let second = alice.start_kubectl(&WHOAMI);
     until("the second kubectl waits for the first login", || {
         second.stderr().contains("waiting for the login").then_some(())
     });
-    let pressed = {
+    let status = {
         let mut second = second;
         second.press("\x03");
         within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
             second.exit_status()
         })
     };
-    assert_eq!(pressed.code(), Some(130));
+    assert_eq!(status.code(), Some(130));
     assert!(
         first.exit_status().is_none(),
         "the login must continue: {}",
@@ -98,20 +98,20 @@ fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     interrupt(&alice, first);
 
     // The lock was released, so both explicit and implicit logins start immediately and can complete.
-    let typed = alice.start("kubectl-gatepass", &["login", &world.issuer.url]);
-    browsers(2);
-    interrupt(&alice, typed);
+    let explicit_login = alice.start("kubectl-gatepass", &["login", &world.issuer.url]);
+    wait_for_browser_launches(2);
+    interrupt(&alice, explicit_login);
     let third = alice.start_kubectl(&WHOAMI);
-    browsers(3);
+    wait_for_browser_launches(3);
     alice.finish_login(&alice.opened_urls()[2]);
     third.finish(&alice).expect_ok();
-    next_call_works(&alice, 3);
+    assert_next_command_works(&alice, 3);
 }
 
 #[test]
 fn ctrl_c_cancels_paste_and_device_flows() {
-    let world = World::with_setup(&DIRS, "no-browser", |prepared| {
-        prepared.edit(|config| client_config(config)["flows"] = json!(["browser", "device"]));
+    let world = World::with_setup(&DIRS, "no-browser", |setup| {
+        setup.edit(|config| client_config(config)["flows"] = json!(["browser", "device"]));
     });
     let alice = world.machine("alice");
     for (flow, prompt) in [("paste", "press Enter"), ("device", "waiting for you")] {
@@ -122,7 +122,7 @@ fn ctrl_c_cancels_paste_and_device_flows() {
         });
         interrupt(&alice, login);
     }
-    next_call_works(&alice, 1);
+    assert_next_command_works(&alice, 1);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn ctrl_c_cancels_request_to_hanging_provider() {
         world.idp.set(&json!({"fail": {}}));
     }
     // The first attempt opened no browser. The second received an authorization code but never redeemed it.
-    next_call_works(&alice, 2);
+    assert_next_command_works(&alice, 2);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
         (world.idp.stats().requests("/token") > before).then_some(())
     });
     let mut second = alice.start_kubectl(&WHOAMI);
-    until_thread(&alice, "lock");
+    wait_for_thread(&alice, "lock");
     second.press("\x03");
     let status = within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
         second.exit_status()
@@ -189,7 +189,7 @@ fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
     );
     interrupt(&alice, first);
     world.idp.set(&json!({"fail": {}}));
-    next_call_works(&alice, 1);
+    assert_next_command_works(&alice, 1);
 }
 
 #[test]
@@ -198,14 +198,14 @@ fn ctrl_c_cancels_request_to_hanging_issuer() {
     let alice = world.machine_with("alice", Browser::Idle);
     // An unexpected login would never complete, so make it time out early.
     alice.configure(|config| config["loginTimeout"] = json!("30s"));
-    let interrupt_while_hung = |start: &dyn Fn() -> RunningCommand| {
+    let interrupt_while_hung = |start_command: &dyn Fn() -> RunningCommand| {
         let before = world.issuer.connections();
         world.issuer.signal("STOP");
-        let started = start();
+        let command = start_command();
         until("the request has arrived", || {
             (world.issuer.connections() > before).then_some(())
         });
-        interrupt(&alice, started);
+        interrupt(&alice, command);
         world.issuer.signal("CONT");
     };
     interrupt_while_hung(&|| alice.start_kubectl(&WHOAMI));
@@ -216,11 +216,11 @@ fn ctrl_c_cancels_request_to_hanging_issuer() {
 
     // The issuer hangs on the certificate request. The session is already stored.
     let kubectl = alice.start_kubectl(&WHOAMI);
-    let page = until("the browser is opened", || alice.opened_urls().pop());
+    let login_url = until("the browser is opened", || alice.opened_urls().pop());
     let before = world.issuer.connections();
     world.issuer.signal("STOP");
     let mut browser = alice.command("simulated-user");
-    let mut browser = browser.arg(&page).spawn().expect("the browser starts");
+    let mut browser = browser.arg(&login_url).spawn().expect("the browser starts");
     until("the request has arrived", || {
         (world.issuer.connections() > before).then_some(())
     });
@@ -229,11 +229,11 @@ fn ctrl_c_cancels_request_to_hanging_issuer() {
     browser
         .wait()
         .expect("the browser exits when its connection closes");
-    next_call_works(&alice, 1);
+    assert_next_command_works(&alice, 1);
     // The issuer hangs during a renewal.
     alice.forget_credential();
     interrupt_while_hung(&|| alice.start_kubectl(&WHOAMI));
-    next_call_works(&alice, 1);
+    assert_next_command_works(&alice, 1);
 }
 
 #[test]
@@ -244,10 +244,10 @@ fn ctrl_c_cancels_call_to_hanging_keyring() {
     alice.forget_credential();
     alice.signal_keyring("STOP");
     let kubectl = alice.start_kubectl(&WHOAMI);
-    until_thread(&alice, "keyring");
+    wait_for_thread(&alice, "keyring");
     interrupt(&alice, kubectl);
     alice.signal_keyring("CONT");
-    next_call_works(&alice, 1);
+    assert_next_command_works(&alice, 1);
 }
 
 #[test]
@@ -272,11 +272,11 @@ fn ctrl_c_at_trust_prompt_pins_nothing() {
     let mut kubectl = start_until_prompt();
     kubectl.press("yes\n");
     kubectl.finish(&alice).expect_ok();
-    next_call_works(&alice, 1);
+    assert_next_command_works(&alice, 1);
 }
 
 /// Starts the plugin as kubectl does, so that the test can kill it.
-fn start(machine: &Machine, world: &World) -> Child {
+fn start_plugin(machine: &Machine, world: &World) -> Child {
     let mut command: Command = machine.get_credential_command(&world.issuer);
     let command = command.stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().expect("the plugin starts")
@@ -289,41 +289,41 @@ fn kill(mut child: Child) {
 
 /// Kills the plugin at evenly spaced points of a renewal, which refreshes the ID token, requests a certificate and stores both.
 /// Returns the number of browser launches.
-fn killed_while_renewing(name: &'static str, store: &str, rotate: bool) -> usize {
+fn kill_during_renewals(name: &'static str, store: &str, rotate_refresh_tokens: bool) -> usize {
     const KILLS: u32 = 12;
     let world = World::at(&DIRS, name, -6 * 3600);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
-    world.idp.set(&json!({"rotate": rotate}));
+    world.idp.set(&json!({"rotate": rotate_refresh_tokens}));
     let alice = world.machine("alice");
     alice.configure(|config| config["store"] = json!(store));
     alice.get_credential(&world.issuer).expect_ok();
     // Each step expires both the credential and the ID token, so a renewal needs a token refresh and a certificate request.
-    let mut ago = -6 * 3600;
-    let mut renewal_is_due = || {
-        ago += 700;
-        clock.set(ago);
+    let mut offset = -6 * 3600;
+    let mut make_renewal_due = || {
+        offset += 700;
+        clock.set(offset);
     };
-    renewal_is_due();
-    let began = Instant::now();
+    make_renewal_due();
+    let started_at = Instant::now();
     alice.get_credential(&world.issuer).expect_ok();
-    let duration = began.elapsed();
+    let duration = started_at.elapsed();
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().refreshes()),
         (1, 1),
         "the timed call was a renewal, not a login"
     );
-    for moment in 1..=KILLS {
-        renewal_is_due();
-        let mut child = start(&alice, &world);
-        let began = Instant::now();
+    for step in 1..=KILLS {
+        make_renewal_due();
+        let mut child = start_plugin(&alice, &world);
+        let started_at = Instant::now();
         until("it is time to kill the plugin", || {
             let exited = child.try_wait().expect("waitpid succeeds").is_some();
-            (exited || began.elapsed() >= duration * moment / KILLS).then_some(())
+            (exited || started_at.elapsed() >= duration * step / KILLS).then_some(())
         });
         kill(child);
-        let next = Instant::now();
+        let next_started_at = Instant::now();
         alice.get_credential(&world.issuer).expect_ok();
-        assert!(next.elapsed() < EXIT_TIMEOUT, "{:?}", next.elapsed());
+        assert!(next_started_at.elapsed() < EXIT_TIMEOUT, "{:?}", next_started_at.elapsed());
         // The new credential is cached, so the next call does not contact the issuer.
         let connections = world.issuer.connections();
         alice.get_credential(&world.issuer).expect_ok();
@@ -340,7 +340,7 @@ fn sigkill_during_renewal_keeps_session() {
         ("killed-kernel", "kernel"),
     ] {
         assert_eq!(
-            killed_while_renewing(name, store, false),
+            kill_during_renewals(name, store, false),
             1,
             "{store}: no second login"
         );
@@ -351,8 +351,8 @@ fn sigkill_during_renewal_keeps_session() {
 /// token, the session is lost and the next command logs in again.
 #[test]
 fn sigkill_during_token_rotation_costs_at_most_one_login() {
-    let browsers = killed_while_renewing("killed-rotating", "keyring", true);
-    assert!(browsers <= 13, "each kill causes at most one login: {browsers}");
+    let browser_launches = kill_during_renewals("killed-rotating", "keyring", true);
+    assert!(browser_launches <= 13, "each kill causes at most one login: {browser_launches}");
 }
 
 #[test]
@@ -361,22 +361,22 @@ fn sigkill_during_login_loses_only_the_current_step() {
     let alice = world.machine_with("alice", Browser::Idle);
     // An unexpected login would never complete, so make it time out early.
     alice.configure(|config| config["loginTimeout"] = json!("30s"));
-    let opened = |count| {
+    let wait_for_login_url = |index| {
         until("the browser is opened", || {
-            alice.opened_urls().get(count).cloned()
+            alice.opened_urls().get(index).cloned()
         })
     };
 
-    let login = start(&alice, &world);
-    opened(0);
+    let login = start_plugin(&alice, &world);
+    wait_for_login_url(0);
     kill(login);
     // Kill the plugin while it redeems the authorization code.
     world.idp.set(&json!({"fail": {"/token": "hang"}}));
-    let login = start(&alice, &world);
-    let page = opened(1);
+    let login = start_plugin(&alice, &world);
+    let login_url = wait_for_login_url(1);
     let mut browser = alice
         .command("simulated-user")
-        .arg(&page)
+        .arg(&login_url)
         .spawn()
         .expect("the browser starts");
     until("the request has arrived", || {
@@ -388,13 +388,13 @@ fn sigkill_during_login_loses_only_the_current_step() {
         .expect("the browser exits when its connection closes");
     world.idp.set(&json!({"fail": {}}));
     // Kill the plugin while it requests the certificate.
-    let login = start(&alice, &world);
-    let page = opened(2);
+    let login = start_plugin(&alice, &world);
+    let login_url = wait_for_login_url(2);
     let before = world.issuer.connections();
     world.issuer.signal("STOP");
     let mut browser = alice
         .command("simulated-user")
-        .arg(&page)
+        .arg(&login_url)
         .spawn()
         .expect("the browser starts");
     until("the request has arrived", || {
@@ -406,5 +406,5 @@ fn sigkill_during_login_loses_only_the_current_step() {
         .expect("the browser exits when its connection closes");
     world.issuer.signal("CONT");
     // The third login stored its session before the plugin was killed, so the next command needs no login.
-    next_call_works(&alice, 3);
+    assert_next_command_works(&alice, 3);
 }

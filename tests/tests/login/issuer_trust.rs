@@ -33,9 +33,9 @@ impl Fixture {
     }
 }
 
-fn login(alice: &Machine, issuer: &Issuer, more: &[&str]) -> e2e::client::machine::CommandOutput {
+fn login(alice: &Machine, issuer: &Issuer, extra_args: &[&str]) -> e2e::client::machine::CommandOutput {
     let ca = issuer.serving_ca_file().display().to_string();
-    alice.gatepass(&[&["login", &issuer.url, "--issuer-ca", &ca], more].concat())
+    alice.gatepass(&[&["login", &issuer.url, "--issuer-ca", &ca], extra_args].concat())
 }
 
 #[test]
@@ -47,27 +47,27 @@ fn changed_cluster_id_requires_interactive_setup() {
         config["cluster"]["apiServer"] = json!({"url": "https://api.example.com"});
     });
     let idp_ca = fixture.idp.ca_file.display().to_string();
-    for more in [
+    for extra_args in [
         &[][..],
         &["--idp-ca", &idp_ca],
         &["--profile", "work"],
         &["--replaces", "https://localhost:1"],
     ] {
-        login(&fixture.alice, &fixture.issuer, more)
+        login(&fixture.alice, &fixture.issuer, extra_args)
             .expect_refused(&["another-cluster", "kubectl gatepass setup …"]);
         assert_eq!(
             (fixture.pins(), fixture.idp.stats().logins()),
             (pinned.clone(), logins),
-            "{more:?}"
+            "{extra_args:?}"
         );
     }
     let mut setup = fixture.alice.command("kubectl-gatepass");
     setup.args(["setup", &fixture.issuer.url]);
-    let mut script = fixture.alice.command("kubectl-gatepass");
-    script.args(["setup", &fixture.issuer.url, "--yes"]);
+    let mut unattended_setup = fixture.alice.command("kubectl-gatepass");
+    unattended_setup.args(["setup", &fixture.issuer.url, "--yes"]);
     fixture
         .alice
-        .run(&mut script)
+        .run(&mut unattended_setup)
         .expect_refused(&["another-cluster"]);
     assert_eq!(fixture.pins(), pinned);
     let finished = Terminal::start(&setup).answer_prompts(&[("Trust this issuer", Input::Line("yes"))]);
@@ -97,9 +97,9 @@ fn reports_changed_scopes_once() {
             "{}",
             second.stderr
         );
-        let page =
+        let login_url =
             Url::parse(&fixture.alice.opened_urls().pop().expect("a browser was opened")).expect("a URL");
-        let requested = page
+        let requested = login_url
             .query_pairs()
             .find(|(name, _)| name == "scope")
             .expect("scopes")
@@ -111,12 +111,12 @@ fn reports_changed_scopes_once() {
 #[test]
 fn moved_issuer_requires_replaces_flag() {
     let fixture = Fixture::new("moved");
-    let prepared = IssuerSetup::init(&fixture.alice.dir.join("moved"), "moved", &fixture.idp)
+    let setup = IssuerSetup::init(&fixture.alice.dir.join("moved"), "moved", &fixture.idp)
         .for_cluster(DIRS.shared_cluster());
-    prepared.edit(|config| config["cluster"]["id"] = json!(fixture.issuer.cluster_id));
-    let moved = prepared.serve();
-    for more in [&[][..], &["--replaces", "https://localhost:1"]] {
-        login(&fixture.alice, &moved, more).expect_refused(&["--replaces"]);
+    setup.edit(|config| config["cluster"]["id"] = json!(fixture.issuer.cluster_id));
+    let moved = setup.serve();
+    for extra_args in [&[][..], &["--replaces", "https://localhost:1"]] {
+        login(&fixture.alice, &moved, extra_args).expect_refused(&["--replaces"]);
     }
     login(&fixture.alice, &moved, &["--replaces", &fixture.issuer.url]).expect_ok();
     let issuers = fixture.pins()["issuers"].as_array().cloned().expect("a list");

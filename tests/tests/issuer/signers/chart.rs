@@ -26,7 +26,7 @@ const CHECK: &str =
 /// and for one made with `ca.key`.
 fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     let keys = release.keys();
-    let copy = |file: &str| {
+    let stolen_file = |file: &str| {
         String::from_utf8(
             BASE64
                 .decode(keys[file].as_str().expect("a file").as_bytes())
@@ -36,7 +36,7 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     };
     let (url, ca) = (
         format!("https://{}:{}", node_address(), release.port),
-        copy("serving-ca.crt"),
+        stolen_file("serving-ca.crt"),
     );
     let cluster_info = Http::trusting(&ca).send(
         "GET",
@@ -50,7 +50,7 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
         config["cluster"]["id"] = cluster_info.expect("a response").json()["clusterId"].take()
     });
     for file in ["ca.crt", "ca.key", "marker.key"] {
-        write_secret(&attacker.dir.join(file), &copy(file));
+        write_secret(&attacker.dir.join(file), &stolen_file(file));
     }
     let (attacker, login, key) = (
         attacker.serve(),
@@ -80,8 +80,8 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     })
 }
 
-/// The Helm option that sets `signer` to these values, without the file paths, which the chart provides.
-fn values(name: &'static str, mut signer: Value) -> String {
+/// The Helm flag that sets `signer` to these values, without the file paths, which the chart provides.
+fn signer_values_flag(name: &'static str, mut signer: Value) -> String {
     for section in signer.as_object_mut().expect("a section").values_mut() {
         section
             .as_object_mut()
@@ -116,12 +116,12 @@ fn external_signer_makes_stolen_secret_useless() {
         release.node,
         "moving",
     );
-    let option = values("vault-values", vault.signer());
-    let switch = code_blocks("docs/keys.md", "sh")[1]
-        .replace("--values signer.yaml", &option)
+    let flags = signer_values_flag("vault-values", vault.signer());
+    let switch_script = code_blocks("docs/keys.md", "sh")[1]
+        .replace("--values signer.yaml", &flags)
         .replace("--namespace gatepass", "--namespace moving");
     let clients = GoClient::start(&kim, &["10"]);
-    release.shell(&switch);
+    release.shell(&switch_script);
     // During the rollout, newly issued gateway tokens must be valid at both old and new replicas.
     until("the rollout completes", || {
         kim.forget_credential();
@@ -134,17 +134,17 @@ fn external_signer_makes_stolen_secret_useless() {
     wait_for_new_pods(&release);
     clients.expect_no_failure();
 
-    let upgrade = |option: &str, attacker_name| {
-        release.helm("upgrade", option);
+    let upgrade = |flags: &str, attacker_name| {
+        release.helm("upgrade", flags);
         wait_for_new_pods(&release);
         assert_eq!(attacker_statuses(&release, attacker_name), [401; 2]);
         kim.forget_credential();
         assert_eq!(kim.whoami()["username"], "kim");
     };
-    let long_ago = "--set signer.switchedAt=$(date -u -d '16 minutes ago' +%FT%TZ)";
-    upgrade(&format!("{option} {long_ago}"), "attacker-vault");
+    let switched_long_ago = "--set signer.switchedAt=$(date -u -d '16 minutes ago' +%FT%TZ)";
+    upgrade(&format!("{flags} {switched_long_ago}"), "attacker-vault");
     let aws = Aws::start(&DIRS.dir("aws-for-pods"), &host_address(), release.node, "moving");
-    upgrade(&values("aws-values", aws.signer()), "attacker-aws");
+    upgrade(&signer_values_flag("aws-values", aws.signer()), "attacker-aws");
     assert_eq!(kim.opened_urls().len(), 1);
 }
 
@@ -183,7 +183,7 @@ fn agent_sidecar_recovers_without_restart() {
         "volumes": [{"name": "hsm", "persistentVolumeClaim": {"claimName": "hsm"}}], "volumeMounts": [{"name": "hsm", "mountPath": "/hsm"}],
     });
     release.kubectl("create secret generic hsm-pin --from-literal=pin=000000");
-    release.helm("install", &values("agent-values", json!({"agent": agent})));
+    release.helm("install", &signer_values_flag("agent-values", json!({"agent": agent})));
     let log = until("the agent fails to unlock the PKCS#11 token", || {
         Some(release.kubectl("logs deploy/gatepass -c agent || true"))
             .filter(|log| log.contains("Failed to unlock the PKCS#11 token"))
