@@ -67,8 +67,8 @@ impl Fleet<'_> {
         task: impl Task<T>,
     ) -> Result<Results<T>, Error> {
         ancestor::refuse_descendant()?;
-        let file = ConfigFile::read(&self.paths.config_file())?;
-        let settings = Settings::for_user(&TargetArgs::default(), self.env, file)?;
+        let config_file = ConfigFile::read(&self.paths.config_file())?;
+        let settings = Settings::for_user(&TargetArgs::default(), self.env, config_file)?;
         logging::start(settings.log_level());
         let services = Services {
             paths: &self.paths,
@@ -81,27 +81,27 @@ impl Fleet<'_> {
         let opens_browser = settings.file.browser_without_terminal.unwrap_or(true) && settings.has_browser;
         let terminal = Terminal::for_kubectl(io::stdin().is_terminal(), opens_browser);
         block_on(with_signing_queue(async {
-            let all: Vec<_> = contexts.iter().collect();
-            let mut rows = self.run_once(&all, services, &task).await?;
-            let waiting =
+            let all_contexts: Vec<_> = contexts.iter().collect();
+            let mut rows = self.run_in_contexts(&all_contexts, services, &task).await?;
+            let retry_indexes =
                 (0..rows.len()).filter(|&index| rows[index].reply.outcome == Outcome::LoginRequired);
-            let waiting: Vec<_> = waiting.collect();
-            if waiting.is_empty() || !terminal.can_log_in() {
+            let retry_indexes: Vec<_> = retry_indexes.collect();
+            if retry_indexes.is_empty() || !terminal.can_log_in() {
                 return Ok(Results { rows, skipped });
             }
-            let again: Vec<_> = waiting.iter().map(|&index| all[index]).collect();
-            let with_prompts = Services {
+            let retry_contexts: Vec<_> = retry_indexes.iter().map(|&index| all_contexts[index]).collect();
+            let interactive_services = Services {
                 ui: &terminal,
                 ..services
             };
             // Retry the contexts even after an error: the login may have stored a session before the issuer refused to issue a certificate.
-            if let Err(error) = log_in(&again, with_prompts).await {
+            if let Err(error) = log_in(&retry_contexts, interactive_services).await {
                 self.ui
                     .say(&format!("kubectl-gatepass: {}", with_hint(&error, error.hint())));
             }
-            for (index, row) in waiting
+            for (index, row) in retry_indexes
                 .into_iter()
-                .zip(self.run_once(&again, services, &task).await?)
+                .zip(self.run_in_contexts(&retry_contexts, services, &task).await?)
             {
                 rows[index] = row;
             }
@@ -109,7 +109,7 @@ impl Fleet<'_> {
         }))?
     }
 
-    async fn run_once<T>(
+    async fn run_in_contexts<T>(
         &self,
         contexts: &[&Context],
         services: Services<'_>,

@@ -46,18 +46,18 @@ pub fn get_credential(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let caller = Caller {
-        info: env.var("KUBERNETES_EXEC_INFO"),
+        exec_info: env.var("KUBERNETES_EXEC_INFO"),
         paths,
         clock,
     };
-    let read = || {
+    let read_inputs = || {
         ancestor::refuse_descendant_fast(paths)?;
-        let info = ExecInfo::parse(caller.info, io::stdin().is_terminal())?;
+        let info = ExecInfo::parse(caller.exec_info, io::stdin().is_terminal())?;
         let file = ConfigFile::read(&paths.config_file())?;
-        let (recipient, settings) = resolve(command, env, &info, file)?;
+        let (recipient, settings) = resolve_recipient_and_settings(command, env, &info, file)?;
         Ok((info, recipient, settings))
     };
-    let (info, recipient, settings) = read().map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
+    let (info, recipient, settings) = read_inputs().map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
     let entry = Entry::Credential {
         issuer: settings.issuer.as_ref().map_or("", IssuerUrl::as_str),
         profile: &settings.profile,
@@ -72,12 +72,12 @@ pub fn get_credential(
         logging::start(settings.log_level());
         exec_credential(&info, recipient, &settings, &caller, &terminal)
     };
-    let result = result.map_err(|error| caller.report_once(&entry, error))?;
-    info.write(out, &result).map_err(Error::Output)
+    let credential = result.map_err(|error| caller.report_once(&entry, error))?;
+    info.write(out, &credential).map_err(Error::Output)
 }
 
 /// Determines the recipient of the credential, and the settings for obtaining it.
-fn resolve(
+fn resolve_recipient_and_settings(
     command: &GetCredentialArgs,
     env: &Environment,
     info: &ExecInfo,
@@ -111,7 +111,7 @@ fn exec_credential(
 ) -> Result<ExecCredential, Error> {
     let (paths, clock) = (caller.paths, caller.clock);
     let store = settings.store(paths);
-    let standard_credential = || {
+    let normal_credential = || {
         let ctx = AuthContext {
             settings,
             issuer: settings.issuer()?,
@@ -142,21 +142,21 @@ fn exec_credential(
         clock,
         ui,
     };
-    with_emergency_session(&request, recipient, standard_credential)
+    emergency_credential_or(&request, recipient, normal_credential)
         .map_err(|error| request.add_break_glass_hint(error))
 }
 
-/// Returns the credential of the cluster's emergency session if one is open, and calls `standard` otherwise.
-fn with_emergency_session(
+/// Returns the credential of the cluster's emergency session if one is open, and calls `normal_credential` otherwise.
+fn emergency_credential_or(
     request: &CredentialRequest<'_>,
     recipient: Recipient,
-    standard: impl FnOnce() -> Result<ExecCredential, Error>,
+    normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
 ) -> Result<ExecCredential, Error> {
     let sessions = EmergencySessionStore::new(request.paths).find(request.clock.now());
     match recipient.server {
-        _ if sessions.is_empty() => standard(),
-        ServerKind::Gateway => request.respond_at_gateway(&sessions, standard),
-        ServerKind::Api | ServerKind::Unknown => request.respond(sessions, standard),
+        _ if sessions.is_empty() => normal_credential(),
+        ServerKind::Gateway => request.respond_at_gateway(&sessions, normal_credential),
+        ServerKind::Api | ServerKind::Unknown => request.respond(sessions, normal_credential),
     }
 }
 
@@ -169,7 +169,7 @@ const UNKNOWN_ENTRY: Entry<'_> = Entry::Credential {
 /// The calling process. client-go runs a failing plugin five times per command, and only the first run prints the error.
 struct Caller<'a> {
     /// The value of `KUBERNETES_EXEC_INFO`. `None` if the user ran the command directly, in which case every run prints its error.
-    info: Option<&'a str>,
+    exec_info: Option<&'a str>,
     paths: &'a Paths,
     clock: &'a dyn Clock,
 }
@@ -178,7 +178,7 @@ impl Caller<'_> {
     /// Identifies the calling process (kubectl, Helm, k9s) and its request. Returns `None` if every error should be printed.
     fn id(&self) -> Option<String> {
         Some(sha256_base64url(
-            format!("{} {}", parent_pid(), self.info?).as_bytes(),
+            format!("{} {}", parent_pid(), self.exec_info?).as_bytes(),
         ))
     }
 
@@ -228,9 +228,9 @@ mod tests {
         fs::write(paths.config_file(), "store: file").unwrap();
         let (now, store) = (SystemClock.now(), Store::files(paths.state_dir()));
         let (certificate, key) = certificate_and_key(now);
-        let signed = session_at(&certificate, now, time::Duration::ZERO);
+        let session = session_at(&certificate, now, time::Duration::ZERO);
         EmergencySessionStore::new(&paths)
-            .open(&signed, &key, Ok(&store))
+            .open(&session, &key, Ok(&store))
             .unwrap();
         let request_credential = |cluster: Value| {
             let info = json!({
@@ -243,9 +243,9 @@ mod tests {
             Ok::<Value, Error>(serde_json::from_slice(&out).unwrap())
         };
         for cluster in [
-            json!({"server": "s", "config": {"issuer": signed.issuer}}),
-            json!({"server": signed.issuer, "config": {"issuer": signed.issuer}}),
-            json!({"server": "s", "config": null, "certificate-authority-data": BASE64.encode(signed.server_ca.as_bytes())}),
+            json!({"server": "s", "config": {"issuer": session.issuer}}),
+            json!({"server": session.issuer, "config": {"issuer": session.issuer}}),
+            json!({"server": "s", "config": null, "certificate-authority-data": BASE64.encode(session.server_ca.as_bytes())}),
         ] {
             let status = &request_credential(cluster).unwrap()["status"];
             assert_eq!(status["clientCertificateData"], certificate.as_str());
@@ -253,8 +253,8 @@ mod tests {
         }
         let other = json!({"server": "s", "config": {"issuer": "https://other.example.com"}});
         let gateway = json!({"server": other["config"]["issuer"], "config": other["config"]});
-        for not_served in [other, gateway] {
-            assert!(matches!(request_credential(not_served), Err(Error::Trust(_))));
+        for other_cluster in [other, gateway] {
+            assert!(matches!(request_credential(other_cluster), Err(Error::Trust(_))));
         }
     }
 

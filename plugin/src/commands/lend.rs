@@ -40,12 +40,12 @@ impl CommandError for MissingScope {
 }
 
 impl DelegationArgs {
-    /// Builds the delegation request for the issuer. `by` names the recipient, and `until` is the expiry time by the local clock.
-    pub(crate) fn to_request(&self, by: &str, until: OffsetDateTime, trusted: &TrustedIssuer) -> Loan {
+    /// Builds the delegation request for the issuer. `recipient` is a display name, and `until` is the expiry time by the local clock.
+    pub(crate) fn to_request(&self, recipient: &str, until: OffsetDateTime, trusted: &TrustedIssuer) -> Loan {
         /// The issuer rejects longer names.
         const MAX_NAME_BYTES: usize = 64;
         Loan {
-            by: by[..by.floor_char_boundary(MAX_NAME_BYTES)].to_owned(),
+            by: recipient[..recipient.floor_char_boundary(MAX_NAME_BYTES)].to_owned(),
             until: until.saturating_add(trusted.clock_offset()).unix_timestamp(),
             namespaces: self.namespace.clone(),
         }
@@ -72,14 +72,14 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
     let program = program
         .map(|(program, arguments)| Program::find(program, arguments, env))
         .transpose()?;
-    let by = program.as_ref().map_or("a folder".into(), Program::name);
+    let recipient = program.as_ref().map_or("a folder".into(), Program::name);
     let until = gateway
         .context
         .clock
         .now()
         .saturating_add(command.delegation.time);
     let (request, key) = (
-        command.delegation.to_request(&by, until, &gateway.issuer),
+        command.delegation.to_request(&recipient, until, &gateway.issuer),
         CredentialKey::generate()?,
     );
     let issued = gateway.issue_token(&key, Scope::Delegated(&request)).await?;
@@ -102,28 +102,28 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
         until,
     };
     delegation.announce(program.is_some());
-    let session = issued.session.clone();
-    let renewing = delegation.keep_fresh(issued);
+    let session_id = issued.session.clone();
+    let renewal_loop = delegation.renew_until_expiry(issued);
     let outcome = match program {
         Some(program) => {
-            let _running = ancestor::register(gateway.context.paths);
-            let renewing = async {
-                if let Err(error) = renewing.await {
+            let _lend_lock = ancestor::register(gateway.context.paths);
+            let renewal_loop = async {
+                if let Err(error) = renewal_loop.await {
                     gateway.context.say(&format!(
                         "the delegated credential can no longer be renewed: {error}"
                     ));
                 }
             };
             program
-                .run(&delegation.credential_dir, &mut signals, renewing)
+                .run(&delegation.credential_dir, &mut signals, renewal_loop)
                 .await
         }
         None => tokio::select! {
-            renewed = renewing => renewed,
+            result = renewal_loop => result,
             _ = signals.next() => Ok(()),
         },
     };
-    gateway.revoke(&session).await;
+    gateway.revoke(&session_id).await;
     outcome
 }
 
@@ -133,16 +133,16 @@ impl Delegation<'_> {
             [] => String::new(),
             names => format!(" in {}", names.join(", ")),
         };
-        let (by, time) = (&self.request.by, time_of_day(self.until));
+        let (recipient, end_time) = (&self.request.by, time_of_day(self.until));
         let (cluster, credential_dir) = (
             Escaped(&self.gateway.issuer.cluster_name),
             self.credential_dir.path().display(),
         );
         self.gateway.context.say(&match has_program {
-            true => format!("{by} has read-only access{scope} ({cluster}) as you until {time}, or until it exits. It cannot read Secrets \
+            true => format!("{recipient} has read-only access{scope} ({cluster}) as you until {end_time}, or until it exits. It cannot read Secrets \
              or open shells"),
             false => format!(
-                "anyone who can read {credential_dir} has read-only access{scope} ({cluster}) as you until {time}, or until you press \
+                "anyone who can read {credential_dir} has read-only access{scope} ({cluster}) as you until {end_time}, or until you press \
                  Ctrl-C. They cannot read Secrets or open shells. To use it in a container:\n  \
                  docker run --user $(id -u) -v {credential_dir}:/k8s:ro -w /k8s -e KUBECONFIG=/k8s/config …"
             ),
@@ -150,21 +150,21 @@ impl Delegation<'_> {
     }
 
     /// Renews the token until the delegation expires. Retries during outages, and fails once the session is no longer valid.
-    async fn keep_fresh(&self, mut current: CertificateResponse) -> Result<(), Error> {
+    async fn renew_until_expiry(&self, mut current: CertificateResponse) -> Result<(), Error> {
         let ctx = &self.gateway.context;
-        let left = |end: OffsetDateTime| end - ctx.clock.now();
+        let time_until = |expiry: OffsetDateTime| expiry - ctx.clock.now();
         let mut is_failing = false;
-        while let Ok(end) = self.gateway.local_time(&current.not_after)
-            && end < self.until.truncate_to_second()
+        while let Ok(expiry) = self.gateway.local_time(&current.not_after)
+            && expiry < self.until.truncate_to_second()
         {
             // Renew early, because client-go keeps using a token for a minute after reading it.
-            sleep(ctx.clock, RETRY_INTERVAL.max(left(end) / 2)).await;
-            if !left(self.until).is_positive() {
+            sleep(ctx.clock, RETRY_INTERVAL.max(time_until(expiry) / 2)).await;
+            if !time_until(self.until).is_positive() {
                 return Ok(());
             }
             match self.renew(&current).await {
-                Ok(new) => (current, is_failing) = (new, false),
-                Err(error) if is_final(&error) => return Err(error),
+                Ok(renewed) => (current, is_failing) = (renewed, false),
+                Err(error) if is_permanent(&error) => return Err(error),
                 Err(_) if is_failing => {}
                 Err(error) => {
                     is_failing = true;
@@ -174,7 +174,7 @@ impl Delegation<'_> {
                 }
             }
         }
-        sleep(ctx.clock, left(self.until)).await;
+        sleep(ctx.clock, time_until(self.until)).await;
         Ok(())
     }
 
@@ -189,7 +189,7 @@ impl Delegation<'_> {
 }
 
 /// Whether a renewal error is permanent, so that a retry cannot succeed.
-fn is_final(error: &Error) -> bool {
+fn is_permanent(error: &Error) -> bool {
     match error {
         Error::SessionEnded(_) | Error::RejectedAfterLogin(_) => true,
         Error::Issuer(error) => error.is_permanent(),

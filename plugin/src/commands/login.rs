@@ -28,7 +28,7 @@ pub fn login(
 ) -> Result<(), Error> {
     let issuer = match &settings.issuer {
         Some(issuer) => issuer.clone(),
-        None => known_issuer(paths)?,
+        None => default_issuer(paths)?,
     };
     let ctx = AuthContext {
         settings,
@@ -39,16 +39,16 @@ pub fn login(
         ui,
         cluster_ca: None,
     };
-    let (credential, renews, backend) = block_on(async {
+    let (credential, can_renew, backend) = block_on(async {
         let trusted = login::trust_for_login(&ctx, args).await?;
-        let load = || stored_session(ctx.store, &ctx.session_entry(&trusted), clock.now());
-        let before = load().map(|(session, _)| session);
+        let load_session = || stored_session(ctx.store, &ctx.session_entry(&trusted), clock.now());
+        let old_session = load_session().map(|(session, _)| session);
         let _login_lock = lock_login(&ctx, &trusted, Some(args)).await?;
         // If another command logged in while this one waited for the lock, reuse that session instead of prompting again.
-        let has_logged_in = before
+        let has_concurrent_login = old_session
             .as_ref()
-            .is_ok_and(|before| before.as_ref().map(Session::fingerprint) != session_id(&ctx, &trusted));
-        let credential = if has_logged_in
+            .is_ok_and(|old_session| old_session.as_ref().map(Session::fingerprint) != session_id(&ctx, &trusted));
+        let credential = if has_concurrent_login
             && args.idp_ca.is_none()
             && let Ok(Renewal::Credential(credential)) = renewal::renew(&ctx, &trusted, None).await
         {
@@ -57,16 +57,16 @@ pub fn login(
             log_in(&ctx, &trusted, args, None).await?
         };
         let refresh_failed =
-            matches!(before, Ok(Some(before)) if before.cannot_refresh.as_deref() == Some(NO_ID_TOKEN));
-        let (session, backend) = load().unwrap_or_default();
-        let renews = !refresh_failed && session.is_some_and(|session| session.can_refresh());
-        Ok::<_, Error>((credential, renews, backend))
+            matches!(old_session, Ok(Some(old_session)) if old_session.cannot_refresh.as_deref() == Some(NO_ID_TOKEN));
+        let (session, backend) = load_session().unwrap_or_default();
+        let can_renew = !refresh_failed && session.is_some_and(|session| session.can_refresh());
+        Ok::<_, Error>((credential, can_renew, backend))
     })??;
     let groups = match credential.groups.as_slice() {
         [] => "no groups".to_owned(),
         groups => format!("groups: {}", groups.join(", ")),
     };
-    let validity = match settings.workload.is_some() || renews {
+    let validity = match settings.workload.is_some() || can_renew {
         true => format!("renews automatically until {}", credential.session_end),
         false => format!(
             "is valid for at least {} s, after which you must log in again",
@@ -87,21 +87,21 @@ pub fn login(
 }
 
 /// The default issuer: the only trusted one, or else the one in kubectl's current context.
-fn known_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
-    let known = TrustedIssuersFile::new(paths.state_dir()).all()?;
-    let url = match known.as_slice() {
+fn default_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
+    let issuers = TrustedIssuersFile::new(paths.state_dir()).all()?;
+    let url = match issuers.as_slice() {
         [] => return Err(SettingsError::NoIssuer.into()),
-        [one] => &one.url,
-        several => {
-            let current = block_on(Config::current())?
+        [only_issuer] => &only_issuer.url,
+        candidates => {
+            let current_issuer = block_on(Config::current())?
                 .ok()
                 .and_then(|config| config.only_issuer());
-            let here =
-                |trusted: &&TrustedIssuer| current.as_deref().is_some_and(|url| same_url(url, &trusted.url));
-            match several.iter().find(here) {
+            let is_current =
+                |trusted: &&TrustedIssuer| current_issuer.as_deref().is_some_and(|url| same_url(url, &trusted.url));
+            match candidates.iter().find(is_current) {
                 Some(trusted) => &trusted.url,
                 None => {
-                    let urls = several.iter().map(|trusted| trusted.url.clone());
+                    let urls = candidates.iter().map(|trusted| trusted.url.clone());
                     return Err(Error::AmbiguousIssuer(urls.collect()));
                 }
             }

@@ -28,17 +28,17 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The steps of a logout that failed. All other steps succeeded.
 #[derive(Debug, Default, thiserror::Error)]
-#[error("{}", steps.join("\nkubectl-gatepass: "))]
+#[error("{}", messages.join("\nkubectl-gatepass: "))]
 pub struct LogoutError {
-    steps: Vec<String>,
+    messages: Vec<String>,
     /// Each hint appears once, even if several steps share it.
     hints: BTreeSet<String>,
 }
 
 impl LogoutError {
-    fn add(&mut self, what: String, next: impl Into<String>) {
-        self.steps.push(what);
-        self.hints.insert(next.into());
+    fn add(&mut self, message: String, hint: impl Into<String>) {
+        self.messages.push(message);
+        self.hints.insert(hint.into());
     }
 }
 
@@ -59,41 +59,41 @@ pub async fn logout(
     ui: &dyn Ui,
 ) -> Result<(), Error> {
     let store = settings.store(paths)?;
-    let trusted = TrustedIssuersFile::new(paths.state_dir());
-    let issuers = trusted.all()?;
+    let issuers_file = TrustedIssuersFile::new(paths.state_dir());
+    let issuers = issuers_file.all()?;
     let mut failures = LogoutError::default();
-    let mut chosen = choose_sessions(command, settings, &issuers)?;
+    let mut selected_sessions = choose_sessions(command, settings, &issuers)?;
     if command.all {
-        // Also list the keyring's sessions, because the trusted issuers file does not cover the session of an issuer that was replaced.
+        // Also list the keyring's sessions, because the trusted issuers file no longer lists an issuer that was replaced.
         match store.sessions() {
-            Ok(stored) => chosen.extend(stored),
+            Ok(stored) => selected_sessions.extend(stored),
             Err(error) => failures.add(
                 format!("cannot list the sessions in the keyring: {error}"),
                 format!("{}; then log out again", error.hint()),
             ),
         }
     }
-    if chosen.is_empty() && failures.steps.is_empty() {
+    if selected_sessions.is_empty() && failures.messages.is_empty() {
         ui.say("kubectl-gatepass: you are not logged in");
     }
     let mut ctx = LogoutContext {
         settings,
         store: &store,
         issuers: &issuers,
-        issuers_file: trusted,
+        issuers_file,
         clock,
         ui,
         locks: Locks::new(store.metadata_dir().join("locks")),
         failures,
     };
-    for session in chosen {
-        if let Err(error) = ctx.end(&session).await {
-            let next = error.hint().unwrap_or_else(|| "log out again".into());
-            let what = format!("not logged out at {}: {error}", describe_session(&session));
-            ctx.failures.add(what, next);
+    for session in selected_sessions {
+        if let Err(error) = ctx.end_session(&session).await {
+            let hint = error.hint().unwrap_or_else(|| "log out again".into());
+            let message = format!("not logged out at {}: {error}", describe_session(&session));
+            ctx.failures.add(message, hint);
         }
     }
-    match ctx.failures.steps.is_empty() {
+    match ctx.failures.messages.is_empty() {
         true => Ok(()),
         false => Err(ctx.failures.into()),
     }
@@ -120,50 +120,51 @@ struct LogoutContext<'a> {
 }
 
 impl LogoutContext<'_> {
-    async fn end(&mut self, name: &SessionName) -> Result<(), Error> {
+    async fn end_session(&mut self, name: &SessionName) -> Result<(), Error> {
         let entry = name.entry();
         // Without these locks, a concurrent login or renewal could write the session back after it is deleted, or rotate the refresh
         // token while it is being revoked.
-        let login = self.locks.acquire(&entry, LockKind::Login, LOCK_TIMEOUT).await;
-        if login.is_err() {
+        let login_lock = self.locks.acquire(&entry, LockKind::Login, LOCK_TIMEOUT).await;
+        if login_lock.is_err() {
             // Continue without the lock, so that an abandoned login cannot prevent the logout.
             self.ui.say(
                 "kubectl-gatepass: another command is still waiting for a login; completing that login would start a new session",
             );
         }
-        let _refresh = self
+        let _refresh_lock = self
             .locks
             .acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT)
             .await?;
-        let served = self.issuers.iter().filter(|trusted| {
+        // The Gatepass issuers that use this session's identity provider and client ID.
+        let matching_issuers = self.issuers.iter().filter(|trusted| {
             let idp = &trusted.identity_provider;
             idp.issuer == name.idp && idp.client_id == name.client_id
         });
-        let served: Vec<_> = served.collect();
+        let matching_issuers: Vec<_> = matching_issuers.collect();
         Attempts::new(&self.store.metadata_dir(), self.clock.now()).record_session_ended(&entry);
         // Revoke at the issuers first, which cuts off cluster access for a stolen copy of the session, and then at the identity
         // provider. Delete local state last, because both steps need the stored key and token.
         let stored_items = self.store.all(&entry);
         let sessions = stored_items.iter().flatten();
         let sessions: Vec<_> = sessions
-            .filter_map(|found| Session::read_ignoring_age(&found.secret))
+            .filter_map(|item| Session::read_ignoring_age(&item.secret))
             .collect();
-        let mut done =
+        let mut message_suffix =
             " on this machine; the stored session was unreadable, so its refresh token was not revoked";
         for session in &sessions {
-            issuers::revoke_everywhere(self, session, &served, &name.profile).await;
-            done = self.revoke(name, &served, session).await;
+            issuers::revoke_everywhere(self, session, &matching_issuers, &name.profile).await;
+            message_suffix = self.revoke_refresh_token(name, &matching_issuers, session).await;
         }
         // Delete the credentials before the session, so that the user can log out again if the keyring fails in between.
-        let credentials = served
+        let deletions = matching_issuers
             .iter()
             .map(|trusted| self.store.delete(&trusted.credential_entry(&name.profile)));
-        let errors: Vec<_> = credentials.filter_map(Result::err).collect();
+        let errors: Vec<_> = deletions.filter_map(Result::err).collect();
         // Keep a session that the keyring cannot read right now, so that the next logout can still revoke its token.
         let deleted = stored_items.and_then(|_| self.store.delete(&entry));
-        let is_login_noted = served.iter().any(|trusted| {
-            let login = trusted.shown.get(&name.profile);
-            login.is_some_and(|login| !login.is_empty())
+        let is_login_noted = matching_issuers.iter().any(|trusted| {
+            let fingerprint = trusted.shown.get(&name.profile);
+            fingerprint.is_some_and(|fingerprint| !fingerprint.is_empty())
         });
         let deleted = match errors.into_iter().next().map_or(deleted, Err) {
             Err(error) if error.is_unavailable() && !is_login_noted => Ok(false),
@@ -171,20 +172,20 @@ impl LogoutContext<'_> {
         };
         match deleted {
             Ok(deleted) => {
-                let ended: Vec<_> = sessions.iter().map(Session::fingerprint).collect();
-                for trusted in &served {
+                let fingerprints: Vec<_> = sessions.iter().map(Session::fingerprint).collect();
+                for trusted in &matching_issuers {
                     // Ignore a failure. Its only effect is that a later logout may wrongly report a session in the desktop keyring.
                     let _ = self
                         .issuers_file
-                        .update(&trusted.url, |trusted| trusted.forget_logins(&name.profile, &ended));
+                        .update(&trusted.url, |trusted| trusted.forget_logins(&name.profile, &fingerprints));
                 }
-                let (what, done) = match deleted {
-                    true => ("logged out at", done),
+                let (message_prefix, message_suffix) = match deleted {
+                    true => ("logged out at", message_suffix),
                     false => ("there was no session at", ""),
                 };
-                let clusters: Vec<_> = served.iter().map(|served| served.cluster_name.as_str()).collect();
+                let clusters: Vec<_> = matching_issuers.iter().map(|trusted| trusted.cluster_name.as_str()).collect();
                 self.ui.say(&format!(
-                    "kubectl-gatepass: {what} {}{done}; clusters: {}",
+                    "kubectl-gatepass: {message_prefix} {}{message_suffix}; clusters: {}",
                     describe_session(name),
                     Escaped(clusters.join(", "))
                 ));
@@ -208,10 +209,10 @@ impl LogoutContext<'_> {
     }
 
     /// Revokes the refresh token. Returns the rest of the "logged out at …" message.
-    async fn revoke(
+    async fn revoke_refresh_token(
         &mut self,
         name: &SessionName,
-        served: &[&TrustedIssuer],
+        matching_issuers: &[&TrustedIssuer],
         session: &Session,
     ) -> &'static str {
         let Some(token) = &session.refresh_token else {
@@ -222,16 +223,16 @@ impl LogoutContext<'_> {
              until it expires";
         };
         // Several issuers may use this identity provider. Prefer one that pins the provider's CA.
-        let pinned = served.iter().map(|trusted| &trusted.identity_provider);
+        let pinned = matching_issuers.iter().map(|trusted| &trusted.identity_provider);
         let idp = pinned
             .max_by_key(|pinned| pinned.certificate_authority.is_some())
             .cloned()
             .unwrap_or_else(|| PinnedIdp::unpinned(&name.idp, &name.client_id));
-        let revoked = async {
+        let revocation = async {
             let ca = idp.ca_for_session(session.idp_ca.as_ref(), self.settings)?;
             Ok::<_, Error>(oidc::revoke(&idp, self.settings.trust(ca.as_deref()), endpoint, token).await?)
         };
-        match revoked.await {
+        match revocation.await {
             Ok(()) => "; its refresh token was revoked",
             Err(error) => {
                 self.failures.add(
@@ -252,7 +253,7 @@ fn choose_sessions(
     settings: &Settings,
     issuers: &[TrustedIssuer],
 ) -> Result<BTreeSet<SessionName>, Error> {
-    let of = |trusted: &TrustedIssuer, profile: &str| SessionName {
+    let session_name = |trusted: &TrustedIssuer, profile: &str| SessionName {
         idp: trusted.identity_provider.issuer.clone(),
         client_id: trusted.identity_provider.client_id.clone(),
         profile: profile.into(),
@@ -260,24 +261,24 @@ fn choose_sessions(
     if command.all {
         let all = issuers.iter().flat_map(|trusted| {
             let profiles = trusted.profiles();
-            profiles.map(move |profile| of(trusted, profile))
+            profiles.map(move |profile| session_name(trusted, profile))
         });
         return Ok(all.collect());
     }
     let profile = settings.profile.as_str();
     if let Some(url) = &settings.issuer {
         return match issuers.iter().find(|trusted| trusted.url == url.as_str()) {
-            Some(trusted) => Ok([of(trusted, profile)].into()),
+            Some(trusted) => Ok([session_name(trusted, profile)].into()),
             None => Err(Error::NotLoggedOut(url.clone())),
         };
     }
-    let here = issuers
+    let used_issuers = issuers
         .iter()
         .filter(|trusted| trusted.shown.contains_key(profile));
-    let sessions: BTreeSet<_> = here.clone().map(|trusted| of(trusted, profile)).collect();
+    let sessions: BTreeSet<_> = used_issuers.clone().map(|trusted| session_name(trusted, profile)).collect();
     if sessions.len() > 1 {
         return Err(Error::AmbiguousSession(
-            here.map(|trusted| trusted.url.clone()).collect(),
+            used_issuers.map(|trusted| trusted.url.clone()).collect(),
         ));
     }
     Ok(sessions)

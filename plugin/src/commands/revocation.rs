@@ -86,10 +86,10 @@ pub fn revoke(
     let targets = targets(&command.target)?;
     let revocations = targets
         .iter()
-        .map(|target| revocation(command, target, clock.now()))
+        .map(|target| build_revocation(command, target, clock.now()))
         .collect::<Result<Vec<_>, _>>()?;
     // Pass a file instead of standard input, because kubectl needs the terminal if the operator must log in first.
-    let file = write(&json!({"apiVersion": "v1", "kind": "List", "items": revocations}))?;
+    let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": revocations}))?;
     let mut create = kubectl(&command.connection, &["create", "--validate=strict", "-f"]);
     create.arg(file.path());
     let output = match command.dry_run {
@@ -100,7 +100,7 @@ pub fn revoke(
         false => command.output.as_deref(),
     };
     create.args(output.map(|output| format!("--output={output}")));
-    run(&mut create)?;
+    run_kubectl(&mut create)?;
     if command.dry_run {
         return Ok(());
     }
@@ -108,23 +108,23 @@ pub fn revoke(
         .iter()
         .map(|revocation| revocation.metadata.name.as_str())
         .collect();
-    let wait = ["wait", "--for=condition=Accepted", "--timeout=10s", RESOURCE];
+    let wait_args = ["wait", "--for=condition=Accepted", "--timeout=10s", RESOURCE];
     let warning_filter = format!(r#".status.conditions[?(@.reason!="{CHECKED}")]"#);
-    let warning =
+    let output_flag =
         format!("--output=jsonpath={{range {warning_filter}}}{{.reason}}: {{.message}}{{\"\\n\"}}{{end}}");
-    let mut wait = kubectl(&command.connection, &wait);
-    let Ok(warning) = run(wait.arg(warning).args(&names).stdout(Stdio::piped())) else {
+    let mut wait = kubectl(&command.connection, &wait_args);
+    let Ok(warning) = run_kubectl(wait.arg(output_flag).args(&names).stdout(Stdio::piped())) else {
         return Err(RevocationError::Unconfirmed(names.join(" ")).into());
     };
-    let undo = format!("kubectl gatepass unrevoke {}", names.join(" "));
+    let undo_command = format!("kubectl gatepass unrevoke {}", names.join(" "));
     if command.output.is_none() {
         writeln!(
             out,
-            "The revocation is in effect. To undo it: {undo}\n\
+            "The revocation is in effect. To undo it: {undo_command}\n\
              {}\n\
              Open watches and shells are closed. (In direct mode, open watches continue for up to an hour, and exec and port-forward \
              connections continue until the client closes them.)",
-            later_logins(&targets, command.block),
+            new_logins_note(&targets, command.block),
         )
         .map_err(Error::Output)?;
     }
@@ -135,16 +135,17 @@ pub fn revoke(
         .next()
         .and_then(|warning| warning.split_once(": "))
     {
-        let next = match reason {
-            UNKNOWN_NAME => format!("\n  next: if the name is wrong, revoke the right one; then: {undo}"),
+        let hint = match reason {
+            UNKNOWN_NAME => format!("\n  next: if the name is wrong, revoke the right one; then: {undo_command}"),
             _ => String::new(),
         };
-        ui.say(&format!("WARNING: {warning}{next}"));
+        ui.say(&format!("WARNING: {warning}{hint}"));
     }
     Ok(())
 }
 
-pub fn later_logins(targets: &[Target], block: bool) -> &'static str {
+/// Tells the operator whether the target can still log in or get a certificate, and how to prevent that.
+pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
     match targets.last() {
         _ if block => "New logins are blocked.",
         Some(Target::Session(_)) => {
@@ -162,17 +163,17 @@ pub fn later_logins(targets: &[Target], block: bool) -> &'static str {
 /// Deletes the named revocations, or all revocations of one target.
 pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
     let names = match command.names.as_slice() {
-        [] => names_of(&targets(&command.target)?, &command.connection)?,
+        [] => find_revocation_names(&targets(&command.target)?, &command.connection)?,
         names => names.to_vec(),
     };
     let mut delete = kubectl(&command.connection, &["delete", RESOURCE, "--"]);
-    run(delete.args(names))?;
+    run_kubectl(delete.args(names))?;
     Ok(())
 }
 
-fn names_of(targets: &[Target], connection: &ConnectionArgs) -> Result<Vec<String>, RevocationError> {
+fn find_revocation_names(targets: &[Target], connection: &ConnectionArgs) -> Result<Vec<String>, RevocationError> {
     let mut list = kubectl(connection, &["get", RESOURCE, "--output=json"]);
-    let list = run(list.stdout(Stdio::piped()))?;
+    let list = run_kubectl(list.stdout(Stdio::piped()))?;
     let list: Value = serde_json::from_slice(&list).unwrap_or_default();
     let targets: Vec<_> = targets.iter().map(|target| json!(target)).collect();
     let items = list["items"].as_array().into_iter().flatten();
@@ -189,7 +190,7 @@ fn names_of(targets: &[Target], connection: &ConnectionArgs) -> Result<Vec<Strin
 /// Lists the revocations.
 pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
     let output = format!("--output={}", command.output);
-    run(&mut kubectl(&command.connection, &["get", RESOURCE, &output]))?;
+    run_kubectl(&mut kubectl(&command.connection, &["get", RESOURCE, &output]))?;
     Ok(())
 }
 
@@ -209,7 +210,7 @@ pub fn targets(args: &RevocationTargetArgs) -> Result<Vec<Target>, RevocationErr
     Ok(target.into_iter().collect())
 }
 
-pub fn revocation(command: &RevokeArgs, target: &Target, now: OffsetDateTime) -> Result<Revocation, Error> {
+pub fn build_revocation(command: &RevokeArgs, target: &Target, now: OffsetDateTime) -> Result<Revocation, Error> {
     // Without `--for`, session and certificate revocations get no expiry time. The issuer already enforces the session's own expiry, and a
     // certificate may come from another CA and be valid for years.
     let lifetime = match target {
@@ -218,22 +219,22 @@ pub fn revocation(command: &RevokeArgs, target: &Target, now: OffsetDateTime) ->
             command.duration.or(Some(DEFAULT_DURATION))
         }
     };
-    let end = lifetime.map(|lifetime| now.saturating_add(lifetime).truncate_to_second());
+    let expiry = lifetime.map(|lifetime| now.saturating_add(lifetime).truncate_to_second());
     let spec = RevocationSpec {
         target: target.clone(),
         // If this is unset, the issuer uses the object's creation time, which comes from the API server's clock.
         logged_in_before: None,
         block_issuance: command.block,
         reason: command.reason.clone(),
-        expires_at: end.and_then(|end| end.format(&Rfc3339).ok()),
+        expires_at: expiry.and_then(|expiry| expiry.format(&Rfc3339).ok()),
     };
     let random: [u8; 5] = random(&SystemRandom::new())?;
     let name = format!("{}-{}", target.kind(), BASE32_NOPAD.encode(&random)).to_lowercase();
     Ok(Revocation::new(name, spec))
 }
 
-fn write(document: &Value) -> Result<tempfile::NamedTempFile, RevocationError> {
-    let failed = |source| RevocationError::File {
+fn write_temp_file(document: &Value) -> Result<tempfile::NamedTempFile, RevocationError> {
+    let file_error = |source| RevocationError::File {
         path: std::env::temp_dir(),
         source,
     };
@@ -241,8 +242,8 @@ fn write(document: &Value) -> Result<tempfile::NamedTempFile, RevocationError> {
         .prefix("revocation-")
         .suffix(".json")
         .tempfile()
-        .map_err(failed)?;
-    write!(file, "{document}").map_err(failed)?;
+        .map_err(file_error)?;
+    write!(file, "{document}").map_err(file_error)?;
     Ok(file)
 }
 
@@ -256,22 +257,22 @@ pub fn kubectl(connection: &ConnectionArgs, args: &[&str]) -> Command {
 impl ConnectionArgs {
     /// The flags for kubectl. Each flag is a single `--name=value` argument, so that kubectl cannot parse a value as another flag.
     fn flags(&self) -> Vec<String> {
-        let single = [
+        let options = [
             ("context", &self.context),
             ("kubeconfig", &self.kubeconfig),
             ("as", &self.impersonate),
         ];
-        let single = single
+        let options = options
             .into_iter()
             .filter_map(|(name, value)| Some((name, value.as_ref()?)));
         let groups = self.impersonate_groups.iter().map(|group| ("as-group", group));
-        let all = single.chain(groups);
-        all.map(|(name, value)| format!("--{name}={value}")).collect()
+        let flags = options.chain(groups);
+        flags.map(|(name, value)| format!("--{name}={value}")).collect()
     }
 }
 
 /// Runs kubectl on this terminal, so that the operator sees its messages and can log in. Returns its output if `stdout` is a pipe.
-fn run(kubectl: &mut Command) -> Result<Vec<u8>, RevocationError> {
+fn run_kubectl(kubectl: &mut Command) -> Result<Vec<u8>, RevocationError> {
     let child = kubectl.spawn().map_err(RevocationError::NoKubectl)?;
     let output = child.wait_with_output().map_err(RevocationError::NoKubectl)?;
     match output.status.success() {
@@ -292,16 +293,16 @@ mod tests {
     fn spec_from_args(args: &[&str]) -> Option<RevocationSpec> {
         let args = ["kubectl-gatepass", "revoke"].iter().chain(args);
         let Revoke(command) = Cli::try_parse_from(args).ok()?.command else {
-            panic!("another command")
+            panic!("not a revoke command")
         };
         let target = targets(&command.target).unwrap().pop().unwrap();
-        let revocation = revocation(&command, &target, datetime!(2026-11-22 00:00:00.5 UTC)).unwrap();
+        let revocation = build_revocation(&command, &target, datetime!(2026-11-22 00:00:00.5 UTC)).unwrap();
         Some(revocation.spec)
     }
 
     #[test]
     fn expiry_depends_on_target_or_for_flag() {
-        for (args, target, end) in [
+        for (args, target, expiry) in [
             (
                 &["--user=alice"][..],
                 json!({"user": "alice"}),
@@ -333,7 +334,7 @@ mod tests {
             let spec = spec_from_args(args).unwrap();
             assert_eq!(
                 (json!(spec.target), spec.expires_at.as_deref()),
-                (target, end),
+                (target, expiry),
                 "{args:?}"
             );
             assert!(!spec.block_issuance && spec.logged_in_before.is_none());

@@ -26,7 +26,7 @@ use crate::{
     error::Error,
     text::escape::{self, Escaped},
 };
-use entries::{Names, context, entries, server_settings};
+use entries::{Names, context_entry, entries, server_settings};
 use kubeconfig::{Kubeconfig, kuberc, merge};
 
 pub use error::SetupError;
@@ -39,10 +39,10 @@ pub async fn setup(
     env: &Environment,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let before = ctx.trusted_issuers().find(ctx.issuer)?;
-    let pinned_ca = before
+    let old_pins = ctx.trusted_issuers().find(ctx.issuer)?;
+    let pinned_ca = old_pins
         .as_ref()
-        .and_then(|before| before.certificate_authority.clone());
+        .and_then(|old_pins| old_pins.certificate_authority.clone());
     let issuer_ca = match &command.ca_hash {
         Some(hash) => {
             let ca = ca::fetch_by_hash(ctx.issuer, hash).await?;
@@ -51,14 +51,14 @@ pub async fn setup(
         None if command.system_ca => None,
         None => ctx.settings.issuer_ca.clone().or(pinned_ca.clone()),
     };
-    let is_pinned = issuer_ca.is_some() && issuer_ca == pinned_ca;
+    let uses_pinned_ca = issuer_ca.is_some() && issuer_ca == pinned_ca;
     let login_args = LoginArgs {
         idp: command.idp.clone(),
         ..LoginArgs::default()
     };
-    let proposed = proxy::propose_pins(ctx, issuer_ca, &login_args, before.as_ref()).await;
-    let (trusted, discovery) = proposed.map_err(|error| match error {
-        Error::Issuer(IssuerError::Unreachable(url, source)) if source.is_unknown_ca() => match is_pinned {
+    let proposed_pins = proxy::propose_pins(ctx, issuer_ca, &login_args, old_pins.as_ref()).await;
+    let (trusted, discovery) = proposed_pins.map_err(|error| match error {
+        Error::Issuer(IssuerError::Unreachable(url, source)) if source.is_unknown_ca() => match uses_pinned_ca {
             true => SetupError::CaChanged(url).into(),
             false => SetupError::UnknownCa(url).into(),
         },
@@ -77,45 +77,45 @@ pub async fn setup(
     };
     let program = exec_command::command(env).await;
     let mut entries = entries(&names, &server, &trusted, &discovery, &program);
-    let others = kubeconfig
+    let other_contexts = kubeconfig
         .contexts_with_shared_user(&name)
         .filter(|other| *other != name);
-    let contexts = once(name.as_str()).chain(others);
-    entries["contexts"] = contexts.map(|name| context(name, &names)).collect();
+    let contexts = once(name.as_str()).chain(other_contexts);
+    entries["contexts"] = contexts.map(|name| context_entry(name, &names)).collect();
     let is_current = command.switch || kubeconfig.current_context().is_none_or(|current| current == name);
     if is_current {
         entries["current-context"] = name.as_str().into();
     }
-    if let Some(old) = &command.from_kubelogin {
-        entries["contexts"][0]["context"]["namespace"] = kubeconfig.context(old)?["namespace"].clone();
+    if let Some(kubelogin_context) = &command.from_kubelogin {
+        entries["contexts"][0]["context"]["namespace"] = kubeconfig.context(kubelogin_context)?["namespace"].clone();
     }
     kubeconfig.merge(&entries);
     let kuberc = kuberc(env, &program)?;
     let files = kubeconfig.files.iter().chain([&kuberc]);
-    let changed: Vec<_> = files.filter(|file| file.is_changed()).collect();
+    let changed_files: Vec<_> = files.filter(|file| file.is_changed()).collect();
 
     login::show_pins(ctx, "the issuer", &trusted);
-    if let Some(before) = &before {
-        const ONLY_IF: &str = "continue only if your platform team announced this change";
-        if let Err(change) = trusted_issuers::check_pins(before, ctx.issuer, info) {
+    if let Some(old_pins) = &old_pins {
+        const CAUTION: &str = "continue only if your platform team announced this change";
+        if let Err(change) = trusted_issuers::check_pins(old_pins, ctx.issuer, info) {
             // Fail with `--yes`, so that a script cannot silently trust a different cluster in place of the old one.
             if command.yes {
                 return Err(change.into());
             }
-            ctx.say(&format!("WARNING: {change}; {ONLY_IF}"));
+            ctx.say(&format!("WARNING: {change}; {CAUTION}"));
         }
-        if before.certificate_authority != trusted.certificate_authority {
+        if old_pins.certificate_authority != trusted.certificate_authority {
             ctx.say(&format!(
-                "WARNING: the issuer's CA differs from the one that you trusted before; {ONLY_IF}"
+                "WARNING: the issuer's CA differs from the one that you trusted before; {CAUTION}"
             ));
         }
-        if before.identity_provider.certificate_authority != trusted.identity_provider.certificate_authority {
+        if old_pins.identity_provider.certificate_authority != trusted.identity_provider.certificate_authority {
             ctx.say(&format!(
-                "WARNING: the identity provider's CA differs from the one that you trusted before; {ONLY_IF}"
+                "WARNING: the identity provider's CA differs from the one that you trusted before; {CAUTION}"
             ));
         }
     }
-    let paths: Vec<_> = changed.iter().map(|file| escape::path(&file.path)).collect();
+    let paths: Vec<_> = changed_files.iter().map(|file| escape::path(&file.path)).collect();
     ctx.say(&format!(
         "kubeconfig entry\n  context            {name}\n  API server         {}\n  credentials        from {program}\n  \
          files to write     {}",
@@ -136,8 +136,8 @@ pub async fn setup(
         return out.write_all(text.as_bytes()).map_err(Error::Output);
     }
 
-    let is_trusted = before.as_ref() == Some(&trusted);
-    if !(command.yes || is_trusted && changed.is_empty()) {
+    let is_already_trusted = old_pins.as_ref() == Some(&trusted);
+    if !(command.yes || is_already_trusted && changed_files.is_empty()) {
         if !ctx.ui.interactive() {
             return Err(SetupError::NoTerminal.into());
         }
@@ -145,12 +145,12 @@ pub async fn setup(
             return Err(SetupError::Declined.into());
         }
     }
-    let prepared = changed.iter().map(|file| file.prepare());
-    let prepared: Vec<_> = prepared.collect::<Result<_, _>>()?;
-    if !is_trusted {
+    let prepared_files = changed_files.iter().map(|file| file.prepare());
+    let prepared_files: Vec<_> = prepared_files.collect::<Result<_, _>>()?;
+    if !is_already_trusted {
         ctx.trusted_issuers().save(trusted, ctx.issuer, None)?;
     }
-    for file in prepared {
+    for file in prepared_files {
         file.write()?;
     }
     discard_unusable_credential(ctx, &discovery);
@@ -173,7 +173,8 @@ fn discard_unusable_credential(ctx: &AuthContext<'_>, discovery: &Discovery) {
             .credential()
             .is_some_and(|cached| cached.bearer_token.is_none())
     {
-        let _renewed_within_minutes = ctx.store.delete(&ctx.credential_entry());
+        // Ignore a failure, because the credential is renewed within minutes anyway.
+        let _ = ctx.store.delete(&ctx.credential_entry());
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Report<'a> {
 }
 
 /// The parts of an issuer's discovery response that other checks use.
-struct Response<'a> {
+struct IssuerResponse<'a> {
     issuer: &'a TrustedIssuer,
     /// The issuer's clock minus the local clock.
     offset: Duration,
@@ -57,7 +57,7 @@ pub(super) async fn check<'a>(
     }
     let issuers = trusted
         .iter()
-        .map(|trusted| issuer(trusted, settings, store, clock));
+        .map(|trusted| check_issuer(trusted, settings, store, clock));
     // One line for each identity provider, even if several clusters share it.
     let idps: BTreeMap<_, _> = trusted
         .iter()
@@ -72,7 +72,7 @@ pub(super) async fn check<'a>(
             Provider::discover(idp, settings.trust(ca.as_deref())).await?;
             Ok(CheckResult::ok("idp", format!("{} is reachable", idp.issuer)))
         };
-        line("idp", &idp.issuer, discover).await
+        run_probe("idp", &idp.issuer, discover).await
     });
     let (issuers, idps) = tokio::join!(join_all(issuers), join_all(idps));
     let (mut lines, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
@@ -80,7 +80,7 @@ pub(super) async fn check<'a>(
         .iter()
         .flatten()
         .map(|response| (response.issuer.url.as_str(), response.offset));
-    lines.push(clock_line(&offsets.collect::<Vec<_>>()));
+    lines.push(check_clock(&offsets.collect::<Vec<_>>()));
     lines.extend(idps);
     let gateways = responses.into_iter().flatten();
     let gateways = gateways.filter_map(|response| Some((response.issuer, response.gateway?)));
@@ -90,12 +90,12 @@ pub(super) async fn check<'a>(
     }
 }
 
-async fn issuer<'a>(
+async fn check_issuer<'a>(
     trusted: &'a TrustedIssuer,
     settings: &Settings,
     store: Option<&Store>,
     clock: &dyn Clock,
-) -> (CheckResult, Option<Response<'a>>) {
+) -> (CheckResult, Option<IssuerResponse<'a>>) {
     let url = trusted.url.as_str();
     let mut response = None;
     let probe = async {
@@ -113,17 +113,17 @@ async fn issuer<'a>(
             ));
         }
         let (discovery, offset) = discovered?;
-        response = Some(Response {
+        response = Some(IssuerResponse {
             issuer: trusted,
             offset,
             gateway: discovery.gateway,
         });
         let scopes = &trusted_issuers::check_pins(trusted, &parsed, &discovery.cluster)?.scopes;
         let sessions = sessions(trusted, store, clock.now());
-        let outdated = sessions
+        let outdated_session = sessions
             .into_iter()
             .find_map(|(profile, session)| Some((profile, session.missing_scopes(scopes)?)));
-        Ok(match outdated {
+        Ok(match outdated_session {
             Some((profile, missing)) => CheckResult::warning(
                 "issuer",
                 format!("{url} requires OIDC scopes that your last login did not request: {missing}"),
@@ -138,12 +138,12 @@ async fn issuer<'a>(
             }
         })
     };
-    let line = line("issuer", url, probe).await;
+    let line = run_probe("issuer", url, probe).await;
     (line, response)
 }
 
 /// Runs `probe` with a timeout, and converts an error into a failed result.
-async fn line(
+async fn run_probe(
     check: &'static str,
     server: &str,
     probe: impl Future<Output = Result<CheckResult, Error>>,
@@ -160,10 +160,10 @@ async fn line(
 }
 
 /// Compares the local clock with the issuer clock that differs least from it, because an issuer's clock may also be wrong.
-fn clock_line(offsets: &[(&str, Duration)]) -> CheckResult {
+fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
     const CHECK: &str = "clock";
-    let best = offsets.iter().min_by_key(|(_, offset)| offset.abs());
-    let Some((url, offset)) = best else {
+    let closest = offsets.iter().min_by_key(|(_, offset)| offset.abs());
+    let Some((url, offset)) = closest else {
         return CheckResult::unknown(
             CHECK,
             "no issuer responded, so there is no clock to compare with",
@@ -189,18 +189,18 @@ mod tests {
 
     #[test]
     fn compares_clock_with_closest_issuer() {
-        let line = |offsets: &[i64]| {
+        let check_offsets = |offsets: &[i64]| {
             let offsets: Vec<_> = offsets
                 .iter()
                 .map(|seconds| ("https://i", Duration::seconds(*seconds)))
                 .collect();
-            clock_line(&offsets)
+            check_clock(&offsets)
         };
-        assert_eq!(line(&[]).state, CheckStatus::Unknown);
-        assert_eq!(line(&[3600, -30]).state, CheckStatus::Ok);
-        let behind = line(&[3600]);
+        assert_eq!(check_offsets(&[]).state, CheckStatus::Unknown);
+        assert_eq!(check_offsets(&[3600, -30]).state, CheckStatus::Ok);
+        let behind = check_offsets(&[3600]);
         assert_eq!(behind.state, CheckStatus::Warning);
         assert!(behind.message.contains("3600 s behind"), "{}", behind.message);
-        assert!(line(&[-31]).message.contains("31 s ahead of"));
+        assert!(check_offsets(&[-31]).message.contains("31 s ahead of"));
     }
 }

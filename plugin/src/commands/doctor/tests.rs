@@ -26,7 +26,7 @@ fn discovery_response() -> (u16, Value) {
 }
 
 /// Trusts an issuer and its identity provider, and returns settings that select the issuer.
-fn trust(paths: &Paths, issuer: &FakeServer, idp: &FakeServer) -> Settings {
+fn trust_issuer(paths: &Paths, issuer: &FakeServer, idp: &FakeServer) -> Settings {
     let settings = settings_for(&issuer.url);
     let trusted = json!({
         "url": issuer.url, "certificateAuthority": issuer.ca, "clusterId": "c", "clusterName": "prod",
@@ -101,9 +101,9 @@ fn reports_changed_issuer_or_provider_outage() {
         fake_server(vec![discovery_response()]),
         fake_server(vec![(503, Value::Null)]),
     );
-    let settings = trust(&paths, &issuer, &idp);
-    let known = TrustedIssuersFile::new(paths.state_dir()).all().unwrap();
-    let lines = block_on(issuers::check(&known, &settings, None, &SystemClock))
+    let settings = trust_issuer(&paths, &issuer, &idp);
+    let trusted = TrustedIssuersFile::new(paths.state_dir()).all().unwrap();
+    let lines = block_on(issuers::check(&trusted, &settings, None, &SystemClock))
         .unwrap()
         .lines;
     let [issuer, clock, idp] = &lines[..] else {

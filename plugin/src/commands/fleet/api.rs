@@ -68,9 +68,9 @@ impl ApiError {
     }
 }
 
-/// The API path of the Revocation collection, with `rest` appended.
-pub(super) fn revocations_path(rest: &str) -> String {
-    format!("/apis/{API_VERSION}/{PLURAL}{rest}")
+/// The API path of the Revocation collection, with `suffix` appended.
+pub(super) fn revocations_path(suffix: &str) -> String {
+    format!("/apis/{API_VERSION}/{PLURAL}{suffix}")
 }
 
 impl Api {
@@ -137,7 +137,7 @@ impl Api {
                 .body(body.to_string());
         }
         let response = request.send().await.map_err(HttpError::from)?;
-        let (code, sudo_roles) = (response.status(), sudo_roles(response.headers()));
+        let (code, sudo_roles) = (response.status(), parse_sudo_roles(response.headers()));
         let body = http::read_at_most(response, MAX_RESPONSE_BYTES).await?;
         if code.is_success() {
             return Ok(body);
@@ -154,7 +154,7 @@ impl Api {
 
 /// Parses the roles from the `Warning` header in which the gateway suggests `sudo`. Every gateway version uses the format `… kubectl
 /// gatepass sudo [--role A|B] --reason …`.
-fn sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
+fn parse_sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
     let mut warnings = headers
         .get_all(WARNING)
         .iter()
@@ -181,7 +181,7 @@ pub(super) mod tests {
     use crate::tests::fake_issuer::{FakeServer, fake_server};
 
     /// Starts a fake server that sends these responses in order, and returns it with a client.
-    pub(in super::super) fn api(responses: Vec<(u16, Value)>) -> (Api, FakeServer) {
+    pub(in super::super) fn fake_api(responses: Vec<(u16, Value)>) -> (Api, FakeServer) {
         let fake = fake_server(responses);
         let server = Server {
             url: fake.url.parse().unwrap(),
@@ -201,7 +201,7 @@ pub(super) mod tests {
 
     #[tokio::test]
     async fn retries_outage_but_not_denial() {
-        let (api, _fake) = api(vec![
+        let (api, _fake) = fake_api(vec![
             (503, Value::Null),
             (403, json!({"message": "no"})),
             (200, json!({})),
@@ -212,7 +212,7 @@ pub(super) mod tests {
 
     #[test]
     fn finds_offered_sudo_roles() {
-        let roles = |warning: &str| sudo_roles(&HeaderMap::from_iter([(WARNING, warning.parse().unwrap())]));
+        let roles = |warning: &str| parse_sudo_roles(&HeaderMap::from_iter([(WARNING, warning.parse().unwrap())]));
         assert_eq!(roles("299 - \"deprecated\""), None);
         assert_eq!(
             roles("299 - \"kubectl gatepass sudo --reason WHY\""),

@@ -53,13 +53,13 @@ enum SelectionError {
 
 impl CommandError for SelectionError {
     fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::UnknownContext(_) => "list the contexts: kubectl config get-contexts",
             Self::NoMatch => {
                 "list a fleet's contexts and labels: kubectl gatepass setup --fleet SOURCE --dry-run"
             }
         };
-        Some(next.into())
+        Some(hint.into())
     }
 
     fn is_usage_error(&self) -> bool {
@@ -73,7 +73,7 @@ pub(super) fn select(
     selection: &SelectionArgs,
     connection: &ConnectionArgs,
     env: &Environment,
-    file: &ConfigFile,
+    config_file: &ConfigFile,
     services: Services<'_>,
 ) -> Result<(Vec<Context>, Vec<String>), Error> {
     let kubeconfig = Kubeconfig::read(connection.kubeconfig.as_ref().map(Path::new), env)?;
@@ -89,19 +89,19 @@ pub(super) fn select(
     let mut contexts: Vec<_> = contexts.collect();
     contexts.sort_by_key(|(name, ..)| *name);
 
-    let exists = |wanted: &str| contexts.iter().any(|(name, ..)| *name == wanted);
+    let exists = |context_name: &str| contexts.iter().any(|(name, ..)| *name == context_name);
     // A context's name may itself contain a comma.
-    let named = selection.contexts.iter().flat_map(|list| match exists(list) {
+    let requested_names = selection.contexts.iter().flat_map(|list| match exists(list) {
         true => vec![list.as_str()],
         false => list.split(',').collect(),
     });
-    let named: Vec<_> = named.collect();
-    if let Some(unknown) = named.iter().find(|name| !exists(name)) {
+    let requested_names: Vec<_> = requested_names.collect();
+    if let Some(unknown) = requested_names.iter().find(|name| !exists(name)) {
         return Err(SelectionError::UnknownContext((*unknown).into()).into());
     }
     let (mut selected, mut unlabelled) = (Vec::new(), Vec::new());
     for &(name, context, user) in &contexts {
-        if !named.is_empty() && !named.contains(&name) {
+        if !requested_names.is_empty() && !requested_names.contains(&name) {
             continue;
         }
         let labels = labels(context);
@@ -113,23 +113,23 @@ pub(super) fn select(
             unlabelled.extend(labels.is_empty().then_some(name));
             continue;
         }
-        let target = || {
+        let build_target = || {
             let mut cluster = kubeconfig.cluster(context["cluster"].as_str().unwrap_or_default())?;
-            let server = server(&mut cluster, user, connection)?;
-            let invocation = Invocation::new(&user["exec"], &cluster, env, file.clone())?;
+            let server = read_server(&mut cluster, user, connection)?;
+            let invocation = Invocation::new(&user["exec"], &cluster, env, config_file.clone())?;
             Ok::<_, Error>(Target {
                 emergency_credential: invocation.emergency_credential(services),
                 invocation,
                 server,
             })
         };
-        match target() {
+        match build_target() {
             // Skip a break-glass-only context unless the user named it, because it has no credential without an emergency session.
             Ok(Target {
                 invocation,
                 emergency_credential: None,
                 ..
-            }) if invocation.settings.issuer.is_none() && named.is_empty() => {}
+            }) if invocation.settings.issuer.is_none() && requested_names.is_empty() => {}
             target => selected.push(Context {
                 name: name.into(),
                 target,
@@ -153,22 +153,22 @@ pub(super) fn select(
 }
 
 /// Reads the settings of a cluster entry, and inlines its CA. `insecure-skip-tls-verify` is ignored.
-fn server(cluster: &mut Value, user: &Value, connection: &ConnectionArgs) -> Result<Server, SettingsError> {
+fn read_server(cluster: &mut Value, user: &Value, connection: &ConnectionArgs) -> Result<Server, SettingsError> {
     let invalid = |name: &str| SettingsError::InvalidValue {
         name: format!("{name} in the kubeconfig"),
         problem: "it is missing or malformed".into(),
     };
-    let text = |cluster: &Value, key: &str| {
+    let string_field = |cluster: &Value, key: &str| {
         cluster[key]
             .as_str()
             .filter(|text| !text.is_empty())
             .map(str::to_owned)
     };
-    let url = text(cluster, "server").and_then(|url| server_url(&url));
+    let url = string_field(cluster, "server").and_then(|url| server_url(&url));
     let url = url.ok_or_else(|| invalid("server"))?;
     let ca = match (
-        text(cluster, "certificate-authority-data"),
-        text(cluster, "certificate-authority"),
+        string_field(cluster, "certificate-authority-data"),
+        string_field(cluster, "certificate-authority"),
     ) {
         (Some(data), _) => {
             let data: String = data.split_whitespace().collect();
@@ -185,20 +185,20 @@ fn server(cluster: &mut Value, user: &Value, connection: &ConnectionArgs) -> Res
     Ok(Server {
         url,
         ca,
-        tls_server_name: text(cluster, "tls-server-name"),
-        proxy: text(cluster, "proxy-url"),
-        headers: impersonation(user, connection)
+        tls_server_name: string_field(cluster, "tls-server-name"),
+        proxy: string_field(cluster, "proxy-url"),
+        headers: impersonation_headers(user, connection)
             .ok_or_else(|| invalid("the user or group to impersonate"))?,
     })
 }
 
 /// The impersonation headers for a kubeconfig user entry. As in kubectl, `--as` and `--as-group` override the entry's values.
-fn impersonation(user: &Value, connection: &ConnectionArgs) -> Option<HeaderMap> {
+fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<HeaderMap> {
     let groups = match connection.impersonate_groups.as_slice() {
         [] => Vec::deserialize(&user["as-groups"]).unwrap_or_default(),
         groups => groups.to_vec(),
     };
-    let single = [
+    let user_headers = [
         (
             "impersonate-user",
             connection.impersonate.as_deref().or(user["as"].as_str()),
@@ -209,7 +209,7 @@ fn impersonation(user: &Value, connection: &ConnectionArgs) -> Option<HeaderMap>
         .iter()
         .map(|group: &String| ("impersonate-group", Some(group.as_str())));
     let mut headers = HeaderMap::new();
-    for (name, value) in single.into_iter().chain(groups) {
+    for (name, value) in user_headers.into_iter().chain(groups) {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
             headers.append(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
         }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{
     Fleet,
     api::{Api, revocations_path},
-    receipt::{CommandLine, Outcome, Receipt, Reply, Row, failure_table, output_format},
+    receipt::{CommandLine, Outcome, Receipt, Reply, Row, print_failures, output_format},
 };
 use crate::{
     cli::{RevocationsArgs, WhoArgs},
@@ -48,7 +48,7 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
         results,
     );
     receipt.print(fleet.ui, out, |rows, out| {
-        let lines = items(rows, |listed| &listed.revocations).map(|(cluster, item)| {
+        let lines = items_by_cluster(rows, |listed| &listed.revocations).map(|(cluster, item)| {
             let text = |pointer| match item.pointer(pointer) {
                 Some(Value::String(text)) => text.clone(),
                 other => other.map(Value::to_string).unwrap_or_default(),
@@ -75,7 +75,7 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
             "REASON",
         ];
         table(head, lines, out)?;
-        failure_table(rows, out)
+        print_failures(rows, out)
     })
 }
 
@@ -86,13 +86,13 @@ pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result
                 "only a gateway can list active users, but this context connects directly to the API server";
             return Ok(Reply::failure(Outcome::Failed, message.into(), None));
         }
-        let people: People = api.get(path::PEOPLE).await?;
-        let missing = people.missing.join("; ");
-        let mut reply = Reply::new(Outcome::Listed, people);
-        if !missing.is_empty() {
+        let active_users: People = api.get(path::PEOPLE).await?;
+        let missing_replicas = active_users.missing.join("; ");
+        let mut reply = Reply::new(Outcome::Listed, active_users);
+        if !missing_replicas.is_empty() {
             reply.outcome = Outcome::Incomplete;
             reply.message = Some(format!(
-                "a gateway replica did not respond, so its users are not listed: {missing}"
+                "a gateway replica did not respond, so its users are not listed: {missing_replicas}"
             ));
         }
         Ok(reply)
@@ -103,23 +103,23 @@ pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result
         command.output,
         results,
     );
-    receipt.print(fleet.ui, out, people_tables)
+    receipt.print(fleet.ui, out, print_user_tables)
 }
 
-fn people_tables(rows: &[Row<People>], out: &mut impl Write) -> io::Result<()> {
-    let sessions = items(rows, |people| &people.sessions).map(|(cluster, session)| {
-        let (open, session) = (session.open_in_words(), session.clone());
+fn print_user_tables(rows: &[Row<People>], out: &mut impl Write) -> io::Result<()> {
+    let sessions = items_by_cluster(rows, |users| &users.sessions).map(|(cluster, session)| {
+        let (open_requests, session) = (session.open_in_words(), session.clone());
         [
             cluster,
             session.user,
             session.by,
             session.since,
             session.from.join(","),
-            open,
+            open_requests,
         ]
     });
     table(["CLUSTER", "USER", "BY", "SINCE", "FROM", "OPEN"], sessions, out)?;
-    let refused = items(rows, |people| &people.refused).map(|(cluster, refused)| {
+    let refused = items_by_cluster(rows, |users| &users.refused).map(|(cluster, refused)| {
         let refused = refused.clone();
         [cluster, refused.user, refused.time, refused.from, refused.why]
     });
@@ -128,11 +128,11 @@ fn people_tables(rows: &[Row<People>], out: &mut impl Write) -> io::Result<()> {
         writeln!(out)?;
         table(["CLUSTER", "REFUSED", "WHEN", "FROM", "WHY"], refused, out)?;
     }
-    failure_table(rows, out)
+    print_failures(rows, out)
 }
 
 /// The items of all clusters, each with its cluster's name.
-fn items<'a, T, I: 'a>(rows: &'a [Row<T>], list: fn(&T) -> &Vec<I>) -> impl Iterator<Item = (String, &'a I)> {
+fn items_by_cluster<'a, T, I: 'a>(rows: &'a [Row<T>], list: fn(&T) -> &Vec<I>) -> impl Iterator<Item = (String, &'a I)> {
     rows.iter().flat_map(move |row| {
         let items = row.reply.details.iter().flat_map(list);
         items.map(|item| (row.cluster.clone(), item))

@@ -190,7 +190,7 @@ pub(super) struct Results<T> {
 }
 
 /// Prints one line for each cluster.
-pub(super) fn outcome_table<'a, T: 'a>(
+pub(super) fn print_outcomes<'a, T: 'a>(
     rows: impl IntoIterator<Item = &'a Row<T>>,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -207,13 +207,13 @@ pub(super) fn outcome_table<'a, T: 'a>(
 }
 
 /// Prints a table of the clusters that failed, if any. It follows the output of a list command, which is incomplete for those clusters.
-pub(super) fn failure_table<T>(rows: &[Row<T>], out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print_failures<T>(rows: &[Row<T>], out: &mut impl Write) -> io::Result<()> {
     let mut failed = rows
         .iter()
         .filter(|row| !row.reply.outcome.is_success())
         .peekable();
     match failed.peek() {
-        Some(_) => writeln!(out).and_then(|()| outcome_table(failed, out)),
+        Some(_) => writeln!(out).and_then(|()| print_outcomes(failed, out)),
         None => Ok(()),
     }
 }
@@ -270,13 +270,13 @@ impl CommandLine {
 
     /// Wraps this command in `kubectl gatepass sudo` for a single context.
     fn with_sudo(&self, context: &str, roles: &[String], connection: &ConnectionArgs) -> String {
-        let is_choice = !roles.is_empty();
+        let needs_role = !roles.is_empty();
         let sudo = Self::new("sudo")
             .option("context", Some(context))
-            .option("role", is_choice.then_some("ROLE"));
-        let mut before = String::new();
-        if is_choice {
-            before += &format!(
+            .option("role", needs_role.then_some("ROLE"));
+        let mut prefix = String::new();
+        if needs_role {
+            prefix += &format!(
                 "replace ROLE with one of {}, and run: ",
                 Escaped(roles.join(", "))
             );
@@ -284,16 +284,16 @@ impl CommandLine {
         // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name may refer to a different cluster in the
         // default kubeconfig.
         if let Some(path) = &connection.kubeconfig {
-            before += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
+            prefix += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
         }
-        format!("{before}{} --reason WHY -- {}", sudo.0, self.0)
+        format!("{prefix}{} --reason WHY -- {}", sudo.0, self.0)
     }
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReceiptError {
     #[error("with several contexts, --output must be json or yaml")]
-    Format,
+    UnsupportedFormat,
     #[error("the command did not succeed in {failed} of {total} clusters")]
     Incomplete {
         failed: usize,
@@ -305,13 +305,13 @@ pub(super) enum ReceiptError {
 impl CommandError for ReceiptError {
     fn hint(&self) -> Option<String> {
         match self {
-            Self::Format => None,
+            Self::UnsupportedFormat => None,
             Self::Incomplete { retry, .. } => Some(format!("retry those clusters: {retry}")),
         }
     }
 
     fn is_usage_error(&self) -> bool {
-        matches!(self, Self::Format)
+        matches!(self, Self::UnsupportedFormat)
     }
 }
 
@@ -319,7 +319,7 @@ impl CommandError for ReceiptError {
 pub(super) fn output_format(flag: Option<&str>) -> Result<OutputFormat, ReceiptError> {
     match flag {
         None | Some("wide") => Ok(OutputFormat::Text),
-        Some(name) => OutputFormat::from_str(name, false).map_err(|_| ReceiptError::Format),
+        Some(name) => OutputFormat::from_str(name, false).map_err(|_| ReceiptError::UnsupportedFormat),
     }
 }
 
@@ -369,22 +369,22 @@ impl<T: Serialize> Receipt<T> {
         }
     }
 
-    /// Prints the receipt, using `text` for the text format. Fails unless the command succeeded in every cluster.
+    /// Prints the receipt, using `print_text` for the text format. Fails unless the command succeeded in every cluster.
     pub(super) fn print<W: Write>(
         &self,
         ui: &dyn Ui,
         out: &mut W,
-        text: impl FnOnce(&[Row<T>], &mut W) -> io::Result<()>,
+        print_text: impl FnOnce(&[Row<T>], &mut W) -> io::Result<()>,
     ) -> Result<(), Error> {
-        print(self.output, self, out, |out| text(&self.clusters, out))?;
-        let mut steps = BTreeMap::<_, Vec<_>>::new();
+        print(self.output, self, out, |out| print_text(&self.clusters, out))?;
+        let mut clusters_by_hint = BTreeMap::<_, Vec<_>>::new();
         for row in &self.clusters {
-            if let Some(next) = &row.reply.next {
-                steps.entry(next).or_default().push(row.cluster.as_str());
+            if let Some(hint) = &row.reply.next {
+                clusters_by_hint.entry(hint).or_default().push(row.cluster.as_str());
             }
         }
-        for (next, clusters) in steps {
-            ui.say(&format!("next, for {}: {next}", Escaped(clusters.join(", "))));
+        for (hint, clusters) in clusters_by_hint {
+            ui.say(&format!("next, for {}: {hint}", Escaped(clusters.join(", "))));
         }
         let Some(retry) = self.retry.clone() else {
             return Ok(());
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_retry_and_sudo_commands() {
+    fn includes_retry_and_sudo_commands() {
         let receipt = receipt(vec![
             ("a", Reply::new(Outcome::Revoked, ())),
             ("b", denied(Some(Vec::new()))),

@@ -12,11 +12,11 @@ use super::{
     Fleet,
     api::{Api, ApiError, revocations_path},
     list::List,
-    receipt::{CommandLine, Outcome, Receipt, Reply, outcome_table, output_format},
+    receipt::{CommandLine, Outcome, Receipt, Reply, print_outcomes, output_format},
 };
 use crate::{
     cli::{OutputFormat, RevocationTargetArgs, RevokeArgs, UnrevokeArgs},
-    commands::revocation::{later_logins, revocation, targets},
+    commands::revocation::{build_revocation, new_logins_note, targets},
     error::Error,
 };
 
@@ -28,7 +28,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The revocations that were created or deleted in one cluster.
 #[derive(Serialize)]
-struct Affected {
+struct AffectedRevocations {
     revocations: Vec<String>,
     /// The issuer's reason for a warning, such as `UnknownName`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,12 +41,12 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     let targets = targets(&command.target)?;
     let revocations = targets
         .iter()
-        .map(|target| revocation(command, target, fleet.clock.now()));
+        .map(|target| build_revocation(command, target, fleet.clock.now()));
     let revocations: Vec<_> = revocations.collect::<Result<_, _>>()?;
     let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         create(api, &revocations, command.dry_run, CONFIRMATION_TIMEOUT).await
     })?;
-    let line = with_target(CommandLine::new("revoke"), &command.target)
+    let command_line = with_target_flags(CommandLine::new("revoke"), &command.target)
         .flag("block", command.block)
         .option(
             "for",
@@ -56,8 +56,8 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         )
         .option("reason", command.reason.as_ref())
         .flag("dry-run", command.dry_run);
-    let receipt = Receipt::new(line, &command.connection, output, results);
-    let printed = receipt.print(fleet.ui, out, |rows, out| outcome_table(rows, out));
+    let receipt = Receipt::new(command_line, &command.connection, output, results);
+    let print_result = receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out));
 
     let revoked = receipt
         .clusters
@@ -71,13 +71,13 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
             .ui
             .say("WARNING: no cluster has recently issued a certificate with this name; check the name's spelling and prefix");
     }
-    if printed.is_ok() && !command.dry_run && output == OutputFormat::Text {
-        let later = later_logins(&targets, command.block);
+    if print_result.is_ok() && !command.dry_run && output == OutputFormat::Text {
+        let login_note = new_logins_note(&targets, command.block);
         fleet.ui.say(&format!(
-            "The revocation is in effect in every cluster above. {later}"
+            "The revocation is in effect in every cluster above. {login_note}"
         ));
     }
-    printed
+    print_result
 }
 
 async fn create(
@@ -85,7 +85,7 @@ async fn create(
     revocations: &[Revocation],
     is_dry_run: bool,
     timeout: Duration,
-) -> Result<Reply<Affected>, ApiError> {
+) -> Result<Reply<AffectedRevocations>, ApiError> {
     let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
     let path = revocations_path(&format!("?fieldValidation=Strict{dry_run}"));
     for revocation in revocations {
@@ -99,7 +99,7 @@ async fn create(
     let names = revocations
         .iter()
         .map(|revocation| revocation.metadata.name.clone());
-    let mut affected = Affected {
+    let mut affected = AffectedRevocations {
         revocations: names.collect(),
         warning: None,
     };
@@ -137,8 +137,8 @@ async fn confirmation(api: &Api, revocation: &Revocation, deadline: Instant) -> 
     let mut interval = MIN_POLL_INTERVAL;
     loop {
         let stored: Value = api.get(&path).await.map_err(|error| error.to_string())?;
-        let blocks = stored["spec"]["blockIssuance"] == true;
-        if stored["spec"]["target"] != json!(spec.target) || blocks != spec.block_issuance {
+        let blocks_issuance = stored["spec"]["blockIssuance"] == true;
+        if stored["spec"]["target"] != json!(spec.target) || blocks_issuance != spec.block_issuance {
             return Err("the cluster has a different revocation with the same name".into());
         }
         let mut conditions = stored["status"]["conditions"].as_array().into_iter().flatten();
@@ -184,13 +184,13 @@ pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write)
             .ui
             .say("WARNING: nothing was deleted, because no cluster has a matching revocation");
     }
-    let line = with_target(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
+    let command_line = with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
     let output = command.output.unwrap_or(OutputFormat::Text);
-    Receipt::new(line, &command.connection, output, results)
-        .print(fleet.ui, out, |rows, out| outcome_table(rows, out))
+    Receipt::new(command_line, &command.connection, output, results)
+        .print(fleet.ui, out, |rows, out| print_outcomes(rows, out))
 }
 
-async fn delete(api: &Api, matches: impl Fn(&String, &Value) -> bool) -> Result<Reply<Affected>, ApiError> {
+async fn delete(api: &Api, matches: impl Fn(&String, &Value) -> bool) -> Result<Reply<AffectedRevocations>, ApiError> {
     let List { items } = api.get(&revocations_path("")).await?;
     let mut revocations = Vec::new();
     for item in &items {
@@ -213,10 +213,10 @@ async fn delete(api: &Api, matches: impl Fn(&String, &Value) -> bool) -> Result<
         Outcome::Unrevoked
     };
     let warning = None;
-    Ok(Reply::new(outcome, Affected { revocations, warning }))
+    Ok(Reply::new(outcome, AffectedRevocations { revocations, warning }))
 }
 
-fn with_target(line: CommandLine, target: &RevocationTargetArgs) -> CommandLine {
+fn with_target_flags(line: CommandLine, target: &RevocationTargetArgs) -> CommandLine {
     line.option("user", target.user.as_ref())
         .option("subject", target.subject.as_ref())
         .option("subject-issuer", target.subject_issuer.as_ref())
@@ -235,9 +235,9 @@ mod tests {
     use gatepass_api::revocation::{RevocationSpec, Target};
 
     use super::*;
-    use crate::commands::fleet::api::tests::api;
+    use crate::commands::fleet::api::tests::fake_api;
 
-    fn stored(user: &str, status: Option<&str>) -> (u16, Value) {
+    fn get_response(user: &str, status: Option<&str>) -> (u16, Value) {
         let conditions =
             status.map(|status| [json!({"type": "Accepted", "status": status, "reason": CHECKED})]);
         (
@@ -246,7 +246,7 @@ mod tests {
         )
     }
 
-    async fn outcome(responses: Vec<(u16, Value)>, timeout: Duration) -> Outcome {
+    async fn revoke_outcome(responses: Vec<(u16, Value)>, timeout: Duration) -> Outcome {
         let spec = RevocationSpec {
             target: Target::User("alice".into()),
             logged_in_before: None,
@@ -254,24 +254,24 @@ mod tests {
             reason: None,
             expires_at: None,
         };
-        let (api, _fake) = api(responses);
+        let (api, _fake) = fake_api(responses);
         let reply = create(&api, &[Revocation::new("r".into(), spec)], false, timeout).await;
         reply.unwrap_or_else(Reply::from).outcome
     }
 
     #[tokio::test]
     async fn revoked_only_after_issuer_confirms() {
-        let (created, exists) = ((201, json!({})), (409, json!({})));
-        let (pending, accepted) = (stored("alice", None), stored("alice", Some("True")));
+        let (created, conflict) = ((201, json!({})), (409, json!({})));
+        let (pending, accepted) = (get_response("alice", None), get_response("alice", Some("True")));
         for (responses, expected) in [
             (
                 vec![created.clone(), pending.clone(), accepted.clone()],
                 Outcome::Revoked,
             ),
-            (vec![exists.clone(), accepted], Outcome::Revoked),
-            (vec![exists, stored("bob", Some("True"))], Outcome::Unconfirmed),
+            (vec![conflict.clone(), accepted], Outcome::Revoked),
+            (vec![conflict, get_response("bob", Some("True"))], Outcome::Unconfirmed),
             (
-                vec![created.clone(), stored("alice", Some("False"))],
+                vec![created.clone(), get_response("alice", Some("False"))],
                 Outcome::Unconfirmed,
             ),
             (vec![created.clone(), (401, json!({}))], Outcome::Unconfirmed),
@@ -279,28 +279,28 @@ mod tests {
             (vec![(422, json!({}))], Outcome::Failed),
         ] {
             assert_eq!(
-                outcome(responses.clone(), Duration::from_secs(180)).await,
+                revoke_outcome(responses.clone(), Duration::from_secs(180)).await,
                 expected,
                 "{responses:?}"
             );
         }
         assert_eq!(
-            outcome(vec![created, pending], Duration::ZERO).await,
+            revoke_outcome(vec![created, pending], Duration::ZERO).await,
             Outcome::Unconfirmed
         );
     }
 
     #[tokio::test]
     async fn unenforced_revocation_is_unconfirmed() {
-        let mut unenforced = stored("alice", Some("True"));
+        let mut unenforced = get_response("alice", Some("True"));
         unenforced.1["status"]["conditions"][0]["reason"] = NOT_ASKED.into();
         let responses = vec![(201, json!({})), unenforced];
-        assert_eq!(outcome(responses, Duration::ZERO).await, Outcome::Unconfirmed);
+        assert_eq!(revoke_outcome(responses, Duration::ZERO).await, Outcome::Unconfirmed);
     }
 
     #[tokio::test]
     async fn malformed_list_is_not_reported_as_empty() {
-        let (api, _fake) = api(vec![(200, json!({"hello": "world"}))]);
+        let (api, _fake) = fake_api(vec![(200, json!({"hello": "world"}))]);
         assert!(matches!(
             delete(&api, |_, _| true).await,
             Err(ApiError::Malformed(_))

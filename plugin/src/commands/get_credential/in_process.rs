@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{
     obtain::{obtain, unexpired_credential},
     recipient::Recipient,
-    resolve, with_emergency_session,
+    resolve_recipient_and_settings, emergency_credential_or,
 };
 use crate::{
     auth::{batch::Batch, context::AuthContext, credential::Credential},
@@ -44,8 +44,8 @@ impl Invocation {
     /// `exec` is the `exec` section of the kubeconfig's user entry, and must run this plugin. `cluster` has the settings of the cluster
     /// entry, with its CA inline. Both are untrusted, and are subject to the same restrictions as when kubectl runs the plugin.
     pub fn new(exec: &Value, cluster: &Value, env: &Environment, file: ConfigFile) -> Result<Self, Error> {
-        let list = |key: &str| exec[key].as_array().into_iter().flatten();
-        let args = list("args")
+        let exec_array = |key: &str| exec[key].as_array().into_iter().flatten();
+        let args = exec_array("args")
             .filter_map(Value::as_str)
             .skip_while(|arg| *arg == "gatepass");
         let command = parse_get_credential(&args.map(OsString::from).collect::<Vec<_>>());
@@ -53,7 +53,7 @@ impl Invocation {
             name: "exec.args of the context's user in the kubeconfig".into(),
             problem: "these are not valid arguments for get-credential".into(),
         })?;
-        let variables = list("env").filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
+        let variables = exec_array("env").filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
         let variables =
             variables.filter(|(name, _)| name.starts_with("GATEPASS_") || *name == GATEWAY_VARIABLE);
         let mut cluster = cluster.clone();
@@ -65,7 +65,7 @@ impl Invocation {
         let mut info = ExecInfo::parse(Some(&request.to_string()), false)?;
         // Like client-go, the caller sends both a certificate and a token.
         info.is_client_go = true;
-        let (recipient, settings) = resolve(&command, &env.with(variables), &info, file)?;
+        let (recipient, settings) = resolve_recipient_and_settings(&command, &env.with(variables), &info, file)?;
         Ok(Self {
             settings,
             info,
@@ -91,7 +91,7 @@ impl Invocation {
             clock: services.clock,
             ui: services.ui,
         };
-        with_emergency_session(&request, self.recipient, || Err(Error::AlreadyReported)).ok()
+        emergency_credential_or(&request, self.recipient, || Err(Error::AlreadyReported)).ok()
     }
 
     pub fn auth_context<'a>(&'a self, services: Services<'a>) -> Result<AuthContext<'a>, SettingsError> {

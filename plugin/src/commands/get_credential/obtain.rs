@@ -27,8 +27,8 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
     }
     let trusted = login::ensure_trusted(ctx).await?;
     let started = ctx.clock.now();
-    let held = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
-    if held.is_none() {
+    let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
+    if issue_lock.is_none() {
         // Another process is renewing the credential. Use the cached one, which is still valid.
         if let Some(cached) = cached {
             return Ok(cached);
@@ -39,17 +39,17 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
             return outcome;
         }
     }
-    let before = login::session_id(ctx, &trusted);
-    let error = match renew(ctx, &trusted, held).await {
+    let old_fingerprint = login::session_id(ctx, &trusted);
+    let error = match renew(ctx, &trusted, issue_lock).await {
         Ok(Renewal::Credential(credential)) => return Ok(*credential),
-        Ok(Renewal::LoginNeeded(why)) => ctx.login_required(why),
+        Ok(Renewal::LoginNeeded(reason)) => ctx.login_required(reason),
         Err(error) => error,
     };
     // Do not start a login while the cached credential is still valid.
     if let Some(cached) = fall_back_to_cached(ctx, &trusted, &error) {
         return Ok(cached);
     }
-    let why = match error {
+    let login_reason = match error {
         // In CI, report the missing workload token, because a hint about the keyring or a browser would be misleading.
         Error::LoginRequired { .. } | Error::Store(_) if ctx.settings.in_ci && !ctx.ui.interactive() => {
             return Err(WorkloadError::NoToken.into());
@@ -59,7 +59,7 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
         Error::Store(error) if ctx.ui.interactive() => error.to_string(),
         error => return Err(error),
     };
-    login::log_in_once(ctx, &trusted, &why, before).await
+    login::log_in_once(ctx, &trusted, &login_reason, old_fingerprint).await
 }
 
 /// The stored credential, if it is still valid.
@@ -78,9 +78,9 @@ fn fall_back_to_cached(ctx: &AuthContext<'_>, trusted: &TrustedIssuer, error: &E
     // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the credential expires. Write only while
     // holding both locks: a renewal holds the `Issue` lock, and a logout or login holds the `Refresh` lock while it deletes the credential.
     let locks = ctx.locks();
-    let issue = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
-    let refresh = locks.try_acquire(&ctx.session_entry(trusted), LockKind::Refresh);
-    if issue.is_some() && refresh.is_some() && ctx.credential()?.credential_id == cached.credential_id {
+    let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
+    let refresh_lock = locks.try_acquire(&ctx.session_entry(trusted), LockKind::Refresh);
+    if issue_lock.is_some() && refresh_lock.is_some() && ctx.credential()?.credential_id == cached.credential_id {
         let postponed = cached.clone().postponed(ctx.clock.now());
         ctx.save_credential(&postponed.obtained_for(ctx.cluster_ca, None));
     }

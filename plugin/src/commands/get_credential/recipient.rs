@@ -36,19 +36,19 @@ pub(super) enum BearerTokenError {
 
 impl CommandError for BearerTokenError {
     fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::NotIssued => {
                 "remove --credential token from the kubeconfig; or ask your platform team to set gateway.bearerTokens, then run: kubectl \
                  gatepass login"
             }
             Self::NotGateway => "remove --credential token from the kubeconfig",
         };
-        Some(next.into())
+        Some(hint.into())
     }
 }
 
 impl Recipient {
-    /// Whether the recipient connects to a gateway and is not client-go. Many such client libraries run the plugin only once.
+    /// Whether the user entry has `--gateway` and the recipient is not client-go. Many such client libraries run the plugin only once.
     pub(super) fn is_library(self) -> bool {
         self.declares_gateway && !self.is_client_go
     }
@@ -105,7 +105,7 @@ mod tests {
     const MODES: [BearerTokens; 3] = [BearerTokens::Off, BearerTokens::WhenNeeded, BearerTokens::Always];
 
     /// Returns a credential that has been renewed once.
-    fn renewed(gateway: Option<Authentication>) -> Credential {
+    fn renewed_credential(gateway: Option<Authentication>) -> Credential {
         let issue = |certificate: &str| {
             let response = CertificateResponse {
                 certificate: certificate.into(),
@@ -124,12 +124,12 @@ mod tests {
         Credential::read(&credential.write()).unwrap()
     }
 
-    fn under(mode: BearerTokens) -> Credential {
-        renewed(Some(Authentication::new(true, mode)))
+    fn credential_for_mode(mode: BearerTokens) -> Credential {
+        renewed_credential(Some(Authentication::new(true, mode)))
     }
 
     /// The certificate, key and token that are printed.
-    fn parts(recipient: Recipient, credential: Credential) -> String {
+    fn printed_parts(recipient: Recipient, credential: Credential) -> String {
         let output = recipient.select(credential).unwrap();
         let token = output.token.unwrap_or_default();
         format!("{} {} {token}", output.certificate, *output.key)
@@ -139,13 +139,13 @@ mod tests {
 
     #[test]
     fn client_go_gets_bearer_token_only_if_forced() {
-        let printed = MODES.map(|mode| parts(CLIENT_GO, under(mode)));
+        let printed = MODES.map(|mode| printed_parts(CLIENT_GO, credential_for_mode(mode)));
         assert_eq!(printed, ["first key bound", "first key bound", "bearer"]);
     }
 
     #[test]
     fn libraries_get_certificate_or_bearer_token() {
-        let printed = MODES.map(|mode| parts(LIBRARY, under(mode)));
+        let printed = MODES.map(|mode| printed_parts(LIBRARY, credential_for_mode(mode)));
         assert_eq!(printed, ["current key", "bearer", "bearer"]);
     }
 
@@ -153,30 +153,30 @@ mod tests {
     fn keeps_both_parts_without_gateway_flag() {
         for (recipient, mode) in [CLIENT_GO, LIBRARY]
             .into_iter()
-            .flat_map(|each| MODES.map(|mode| (each, mode)))
+            .flat_map(|recipient| MODES.map(|mode| (recipient, mode)))
         {
             let recipient = Recipient {
                 declares_gateway: false,
                 ..recipient
             };
-            assert_eq!(parts(recipient, under(mode)), "first key bound");
+            assert_eq!(printed_parts(recipient, credential_for_mode(mode)), "first key bound");
         }
     }
 
     #[test]
-    fn keeps_token_if_certificate_needs_it() {
+    fn keeps_token_if_gateway_requires_it() {
         for gateway in [None, Some(Authentication::default())] {
-            assert_eq!(parts(LIBRARY, renewed(gateway)), "first key bound");
+            assert_eq!(printed_parts(LIBRARY, renewed_credential(gateway)), "first key bound");
         }
     }
 
     #[test]
     fn other_servers_get_no_bearer_token() {
-        let at = |server, recipient| parts(Recipient { server, ..recipient }, under(BearerTokens::Always));
-        assert_eq!(at(ServerKind::Api, CLIENT_GO), "current key");
-        assert_eq!(at(ServerKind::Api, LIBRARY), "current key");
-        assert_eq!(at(ServerKind::Unknown, CLIENT_GO), "current key bound");
-        assert_eq!(at(ServerKind::Unknown, LIBRARY), "current key");
+        let parts_for = |server, recipient| printed_parts(Recipient { server, ..recipient }, credential_for_mode(BearerTokens::Always));
+        assert_eq!(parts_for(ServerKind::Api, CLIENT_GO), "current key");
+        assert_eq!(parts_for(ServerKind::Api, LIBRARY), "current key");
+        assert_eq!(parts_for(ServerKind::Unknown, CLIENT_GO), "current key bound");
+        assert_eq!(parts_for(ServerKind::Unknown, LIBRARY), "current key");
     }
 
     #[test]
@@ -191,7 +191,7 @@ mod tests {
                     requested: Some(form),
                     ..recipient
                 };
-                assert_eq!(parts(recipient, under(BearerTokens::WhenNeeded)), expected);
+                assert_eq!(printed_parts(recipient, credential_for_mode(BearerTokens::WhenNeeded)), expected);
             }
         }
     }
@@ -204,7 +204,7 @@ mod tests {
                 requested: Some(CredentialForm::Token),
                 ..LIBRARY
             };
-            recipient.select(under(mode)).err()
+            recipient.select(credential_for_mode(mode)).err()
         };
         assert_eq!(
             request(ServerKind::Gateway, BearerTokens::Off),

@@ -24,8 +24,8 @@ pub struct InsideLendError(u32);
 
 impl CommandError for InsideLendError {
     fn hint(&self) -> Option<String> {
-        let next = "pass KUBECONFIG on to the program. For an MCP server, configure its command as: kubectl gatepass lend --read -- SERVER";
-        Some(next.into())
+        let hint = "pass KUBECONFIG on to the program. For an MCP server, configure its command as: kubectl gatepass lend --read -- SERVER";
+        Some(hint.into())
     }
 }
 

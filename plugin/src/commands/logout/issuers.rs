@@ -30,31 +30,31 @@ const MAX_LIFETIME_MINUTES: i64 = 60;
 pub(super) async fn revoke_everywhere(
     ctx: &mut LogoutContext<'_>,
     session: &Session,
-    served: &[&TrustedIssuer],
+    matching_issuers: &[&TrustedIssuer],
     profile: &str,
 ) {
-    let session_uses = session_uses(ctx, session, served, profile);
+    let session_uses = session_uses(ctx, session, matching_issuers, profile);
     let agent = SshAgent {
         settings: ctx.settings,
         locks: ctx.locks.clone(),
         ui: ctx.ui,
     };
-    let deadline = REQUEST_TIMEOUT + extra_timeout(ctx.settings);
+    let request_timeout = REQUEST_TIMEOUT + extra_timeout(ctx.settings);
     let calls = session_uses.iter().map(async |usage| {
         let mut outcome = Ok(());
         for session in &usage.sessions {
             // After a rejection, continue with the next session. After a timeout, skip this issuer's remaining sessions.
-            let ended = timeout(
-                deadline,
+            let result = timeout(
+                request_timeout,
                 revoke_at(session, &usage.trusted, ctx.clock, &agent, None),
             )
             .await?;
-            outcome = outcome.and(ended);
+            outcome = outcome.and(result);
         }
         Ok::<_, Elapsed>(outcome)
     });
     let results = with_signing_queue(join_all(calls)).await;
-    let mut ended = Vec::new();
+    let mut revoked_clusters = Vec::new();
     for (
         SessionUse {
             trusted, credential, ..
@@ -64,7 +64,7 @@ pub(super) async fn revoke_everywhere(
     {
         let reason = match result {
             Ok(Ok(())) => {
-                ended.push(trusted.cluster_name.as_str());
+                revoked_clusters.push(trusted.cluster_name.as_str());
                 continue;
             }
             Ok(Err(Error::Issuer(IssuerError::LogoutUnsupported(_)))) => {
@@ -76,15 +76,15 @@ pub(super) async fn revoke_everywhere(
                 continue;
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("it did not respond within {} s", deadline.as_secs()),
+            Err(_) => format!("it did not respond within {} s", request_timeout.as_secs()),
         };
-        let left = credential
+        let remaining_seconds = credential
             .as_ref()
             .map(|cached| cached.remaining(ctx.clock.now()).whole_seconds());
-        let minutes = left.map_or(MAX_LIFETIME_MINUTES, |seconds| (seconds.max(0) + 59) / 60);
-        let id = credential.as_ref().map(|cached| &cached.session);
-        let target_flag = match id.filter(|id| is_session_id(id)) {
-            Some(id) => format!("--session {id}"),
+        let minutes = remaining_seconds.map_or(MAX_LIFETIME_MINUTES, |seconds| (seconds.max(0) + 59) / 60);
+        let session_id = credential.as_ref().map(|cached| &cached.session);
+        let target_flag = match session_id.filter(|session_id| is_session_id(session_id)) {
+            Some(session_id) => format!("--session {session_id}"),
             None => "--user NAME".into(),
         };
         ctx.failures.add(
@@ -96,10 +96,10 @@ pub(super) async fn revoke_everywhere(
             format!("to revoke it immediately, ask your platform team to run: kubectl gatepass revoke {target_flag}"),
         );
     }
-    if !ended.is_empty() {
+    if !revoked_clusters.is_empty() {
         ctx.ui.say(&format!(
             "kubectl-gatepass: the session is revoked in these clusters: {}",
-            Escaped(ended.join(", "))
+            Escaped(revoked_clusters.join(", "))
         ));
     }
 }
@@ -119,16 +119,16 @@ struct SessionUse<'s> {
 fn session_uses<'s>(
     ctx: &LogoutContext<'_>,
     session: &'s Session,
-    served: &[&TrustedIssuer],
+    matching_issuers: &[&TrustedIssuer],
     profile: &str,
 ) -> Vec<SessionUse<'s>> {
-    let (login, now) = (session.fingerprint(), ctx.clock.now());
+    let (fingerprint, now) = (session.fingerprint(), ctx.clock.now());
     let trusted = ctx.issuers_file.all().unwrap_or_else(|_| ctx.issuers.to_vec());
-    let usage = trusted.into_iter().filter_map(|trusted| {
+    let uses = trusted.into_iter().filter_map(|trusted| {
         let cached = ctx.store.load(&trusted.credential_entry(profile));
         let credential = cached.ok().flatten().and_then(|bytes| Credential::read(&bytes));
-        let is_served = served.iter().any(|served| served.url == trusted.url);
-        let has_seen = trusted.has_seen(profile, &login) || credential.is_some() && is_served;
+        let is_matching = matching_issuers.iter().any(|issuer| issuer.url == trusted.url);
+        let was_used = trusted.has_seen(profile, &fingerprint) || credential.is_some() && is_matching;
         let replaced = session
             .replaced
             .iter()
@@ -136,23 +136,23 @@ fn session_uses<'s>(
             .filter(|old| trusted.may_accept(old, now));
         let replaced: Vec<_> = replaced.map(|old| &old.session).collect();
         let credential = credential.filter(|_| replaced.is_empty());
-        let sessions: Vec<_> = has_seen.then_some(session).into_iter().chain(replaced).collect();
+        let sessions: Vec<_> = was_used.then_some(session).into_iter().chain(replaced).collect();
         (!sessions.is_empty()).then_some(SessionUse {
             trusted,
             sessions,
             credential,
         })
     });
-    usage.collect()
+    uses.collect()
 }
 
-/// Revokes the session at one issuer. If `lent` is set, revokes only the scoped credential with that session ID.
+/// Revokes the session at one issuer. If `scoped_session_id` is set, revokes only the scoped credential with that session ID.
 pub(crate) async fn revoke_at(
     session: &Session,
     trusted: &TrustedIssuer,
     clock: &dyn Clock,
     agent: &SshAgent<'_>,
-    lent: Option<String>,
+    scoped_session_id: Option<String>,
 ) -> Result<(), Error> {
     let url = IssuerUrl::parse(&trusted.url)?;
     let client = IssuerClient::new(
@@ -164,7 +164,7 @@ pub(crate) async fn revoke_at(
     // Send the session's first ID token, because refreshed ID tokens may lack the nonce that binds them to the session key.
     let request = LogoutRequest {
         token: session.login_token.clone(),
-        lent,
+        lent: scoped_session_id,
     };
     let issuer_request = IssuerRequest {
         issuer: trusted,

@@ -53,8 +53,8 @@ impl Home {
         }
     }
 
-    /// Trusts an issuer. `login` is the fingerprint of the session that was used there.
-    fn trust(&self, name: &str, url: &str, ca: Option<&str>, login: Option<String>) {
+    /// Trusts an issuer. `fingerprint` identifies the session that was used there.
+    fn trust(&self, name: &str, url: &str, ca: Option<&str>, fingerprint: Option<String>) {
         let trusted = TrustedIssuer {
             url: url.into(),
             certificate_authority: ca.map(str::to_owned),
@@ -63,8 +63,8 @@ impl Home {
             identity_provider: PinnedIdp::unpinned(IDP, "k"),
             clock_offset_seconds: 0,
             longest_session_seconds: None,
-            shown: login
-                .map(|login| ("default".to_owned(), login))
+            shown: fingerprint
+                .map(|fingerprint| ("default".to_owned(), fingerprint))
                 .into_iter()
                 .collect(),
             logins: Vec::new(),
@@ -76,14 +76,14 @@ impl Home {
             .unwrap();
     }
 
-    fn keep_credential(&self, issuer: &str, seconds: i64) {
+    fn store_credential(&self, issuer: &str, seconds: i64) {
         let now = SystemClock.now();
         let issued = gatepass_api::CertificateResponse {
             session: format!("{0}-{0}", "a".repeat(26)),
             ..issued("alice")
         };
-        let (end, key) = (now.unix_timestamp() + seconds, Zeroizing::new("K".into()));
-        let credential = Credential::new(issued, end, key, now, time::Duration::ZERO, 0);
+        let (expiry, key) = (now.unix_timestamp() + seconds, Zeroizing::new("K".into()));
+        let credential = Credential::new(issued, expiry, key, now, time::Duration::ZERO, 0);
         let entry = Entry::Credential {
             issuer,
             profile: "default",
@@ -98,25 +98,25 @@ impl Home {
         self.logout_during(async {})
     }
 
-    fn logout_during(&self, other: impl Future<Output = ()>) -> (Result<(), Error>, String) {
+    fn logout_during(&self, concurrent_task: impl Future<Output = ()>) -> (Result<(), Error>, String) {
         let command = LogoutArgs {
             issuer: None,
             profile: None,
             all: false,
         };
-        let done = logout(
+        let result = logout(
             &command,
             &self.machine.settings,
             &self.machine.paths,
             &SystemClock,
             &self.machine.ui,
         );
-        let (done, ()) = block_on(async { tokio::join!(done, other) }).unwrap();
+        let (result, ()) = block_on(async { tokio::join!(result, concurrent_task) }).unwrap();
         assert!(
             self.machine.store.load(&self.entry()).unwrap().is_none(),
             "nothing remains on this machine"
         );
-        (done, self.machine.ui.output())
+        (result, self.machine.ui.output())
     }
 }
 
@@ -143,23 +143,23 @@ fn rejects_untrusted_issuer() {
 #[test]
 fn revokes_session_only_where_it_was_used() {
     let home = Home::new();
-    let (shown, served, other) = (
+    let (with_login, with_credential, unused) = (
         fake_server(vec![(204, Value::Null)]),
         fake_server(vec![(204, Value::Null)]),
         fake_server(vec![(204, Value::Null)]),
     );
-    let login = home.session.fingerprint();
-    home.trust("shown", &shown.url, Some(&shown.ca), Some(login));
-    home.trust("served", &served.url, Some(&served.ca), None);
-    home.keep_credential(&served.url, 600);
-    home.trust("other", &other.url, Some(&other.ca), Some("another login".into()));
-    let (done, output) = home.logout();
-    done.unwrap();
+    let fingerprint = home.session.fingerprint();
+    home.trust("with-login", &with_login.url, Some(&with_login.ca), Some(fingerprint));
+    home.trust("with-credential", &with_credential.url, Some(&with_credential.ca), None);
+    home.store_credential(&with_credential.url, 600);
+    home.trust("other", &unused.url, Some(&unused.ca), Some("another login".into()));
+    let (result, output) = home.logout();
+    result.unwrap();
     assert!(
-        output.contains("revoked in these clusters: shown, served"),
+        output.contains("revoked in these clusters: with-login, with-credential"),
         "{output}"
     );
-    for (fake, cluster) in [(shown, "id-of-shown"), (served, "id-of-served")] {
+    for (fake, cluster) in [(with_login, "id-of-with-login"), (with_credential, "id-of-with-credential")] {
         let request = fake.next();
         assert_eq!(request.path, "/v1/logout");
         assert_eq!(request.body, br#"{"token":"login-token"}"#);
@@ -174,8 +174,8 @@ fn revokes_session_only_where_it_was_used() {
         );
     }
     assert!(
-        other.requests.try_recv().is_err(),
-        "the other issuer receives no request"
+        unused.requests.try_recv().is_err(),
+        "an issuer where the session was not used receives no request"
     );
 }
 
@@ -183,19 +183,19 @@ fn revokes_session_only_where_it_was_used() {
 fn revokes_replaced_sessions_where_used() {
     let mut home = Home::new();
     let now = SystemClock.now();
-    let old = |token| test_session("s", now.unix_timestamp(), token).into_replaced(vec!["id-of-used".into()]);
-    home.session.replaced = [old("first"), old("second")].concat();
+    let replaced_session = |token| test_session("s", now.unix_timestamp(), token).into_replaced(vec!["id-of-used".into()]);
+    home.session.replaced = [replaced_session("first"), replaced_session("second")].concat();
     home.machine
         .store
         .save(&home.entry(), &home.session.write(), None)
         .unwrap();
     let refusal = problem(401, "login_token_invalid", "2026-11-22T00:00:00Z");
-    let (used, other) = (
+    let (used, unused) = (
         fake_server(vec![refusal, (204, Value::Null)]),
         fake_server(vec![(204, Value::Null)]),
     );
     home.trust("used", &used.url, Some(&used.ca), Some(String::new()));
-    home.trust("other", &other.url, Some(&other.ca), None);
+    home.trust("other", &unused.url, Some(&unused.ca), None);
 
     let error = home.logout().0.unwrap_err();
     assert!(error.hint().unwrap().contains("revoke --user"), "{error}");
@@ -205,7 +205,7 @@ fn revokes_replaced_sessions_where_used() {
         br#"{"token":"first"}"#,
         "the remaining sessions are revoked after a rejection"
     );
-    assert!(other.requests.try_recv().is_err());
+    assert!(unused.requests.try_recv().is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,8 +244,8 @@ fn keeps_other_machines_login_in_shared_home() {
         file.update(&issuer.url, |trusted| trusted.record_login("default", login))
             .unwrap();
     }
-    let (done, output) = home.logout();
-    done.unwrap();
+    let (result, output) = home.logout();
+    result.unwrap();
     assert!(output.contains("revoked in these clusters: shared"), "{output}");
     let trusted = file.all().unwrap().remove(0);
     assert_eq!(trusted.logins, ["the other machine's"]);
@@ -255,7 +255,7 @@ fn keeps_other_machines_login_in_shared_home() {
 #[test]
 fn maps_issuer_response_to_outcome() {
     let now = "2026-11-22T00:00:00Z";
-    for (response, failed, text) in [
+    for (response, should_fail, expected) in [
         (problem(404, "not_found", now), false, "does not support logout"),
         (
             problem(405, "method_not_allowed", now),
@@ -283,27 +283,27 @@ fn maps_issuer_response_to_outcome() {
             Some(&issuer.ca),
             Some(home.session.fingerprint()),
         );
-        let (done, output) = home.logout();
-        let message = match &done {
+        let (result, output) = home.logout();
+        let message = match &result {
             Ok(()) => output,
             Err(error) => error.to_string(),
         };
-        assert_eq!(done.is_err(), failed, "{message}");
-        assert!(message.contains(text), "{message}");
+        assert_eq!(result.is_err(), should_fail, "{message}");
+        assert!(message.contains(expected), "{message}");
     }
 }
 
 #[test]
 fn unresponsive_issuers_time_out_in_parallel() {
     let home = Home::new();
-    let silent = [(); 2].map(|()| fake_server(vec![NO_RESPONSE]));
-    for (number, fake) in silent.iter().enumerate() {
-        let login = Some(home.session.fingerprint());
-        home.trust(&format!("silent-{number}"), &fake.url, Some(&fake.ca), login);
+    let unresponsive = [(); 2].map(|()| fake_server(vec![NO_RESPONSE]));
+    for (number, fake) in unresponsive.iter().enumerate() {
+        let fingerprint = Some(home.session.fingerprint());
+        home.trust(&format!("silent-{number}"), &fake.url, Some(&fake.ca), fingerprint);
     }
-    let (done, output) = home.logout_during(time_out_requests(&silent, Duration::from_secs(10)));
+    let (result, output) = home.logout_during(time_out_requests(&unresponsive, Duration::from_secs(10)));
     assert!(output.contains("logged out at"), "{output}");
-    let text = done.unwrap_err().to_string();
+    let text = result.unwrap_err().to_string();
     assert_eq!(text.matches("did not respond within 10 s; ").count(), 2, "{text}");
     assert_eq!(text.matches("at most 60 min").count(), 2, "{text}");
 }
@@ -312,10 +312,10 @@ fn unresponsive_issuers_time_out_in_parallel() {
 fn reports_remaining_access_at_unreachable_issuer() {
     let (home, url) = (Home::new(), "https://127.0.0.1:1");
     home.trust("unreachable", url, None, Some(home.session.fingerprint()));
-    home.keep_credential(url, 330);
-    let (done, output) = home.logout();
+    home.store_credential(url, 330);
+    let (result, output) = home.logout();
     assert!(output.contains("logged out at"), "{output}");
-    let error = done.unwrap_err();
+    let error = result.unwrap_err();
     let (text, hint) = (error.to_string(), error.hint().unwrap());
     assert!(
         text.contains(&format!("was not revoked at the issuer {url}: ")),

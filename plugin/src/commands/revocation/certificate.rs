@@ -35,7 +35,7 @@ pub(super) fn targets(path: &Path) -> Result<Vec<Target>, RevocationError> {
             return Err(RevocationError::Irrevocable);
         } else if !certificate.is_ca() {
             targets.push(Target::CredentialId(credential_id(&block.contents)));
-            targets.extend(groups(&certificate).filter_map(session));
+            targets.extend(groups(&certificate).filter_map(session_target));
         }
     }
     match targets.is_empty() {
@@ -49,12 +49,12 @@ fn session_of_token(token: &str, certificate: &X509Certificate<'_>) -> Option<Ta
     let decode = |text: &str| BASE64URL_NOPAD.decode(text.as_bytes()).ok();
     if let Some(bearer) = token.strip_prefix(BEARER_TOKEN_PREFIX) {
         let claims: Value = serde_json::from_slice(&decode(bearer.split('.').next()?)?).ok()?;
-        return session(claims["marker"].as_str()?);
+        return session_target(claims["marker"].as_str()?);
     }
     let der = decode(token)?;
     let (_, token) = parse_x509_certificate(&der).ok()?;
     let has_same_key = token.public_key() == certificate.public_key();
-    groups(&token).find_map(session).filter(|_| has_same_key)
+    groups(&token).find_map(session_target).filter(|_| has_same_key)
 }
 
 fn groups<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'a str> {
@@ -62,8 +62,8 @@ fn groups<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'a 
     groups.filter_map(|group| group.as_str().ok())
 }
 
-fn session(marker: &str) -> Option<Target> {
-    Some(Target::Session(Marker::parse(marker)?.session.into()))
+fn session_target(session_marker: &str) -> Option<Target> {
+    Some(Target::Session(Marker::parse(session_marker)?.session.into()))
 }
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    fn der(groups: &[&str]) -> Vec<u8> {
+    fn leaf_der(groups: &[&str]) -> Vec<u8> {
         let mut params = CertificateParams::default();
         // rcgen keeps only one attribute per type, so the second organization is specified by its OID.
         let types = [DnType::OrganizationName, DnType::CustomDnType(vec![2, 5, 4, 10])];
@@ -83,7 +83,7 @@ mod tests {
         certificate.der().to_vec()
     }
 
-    fn ca() -> Vec<u8> {
+    fn ca_der() -> Vec<u8> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
@@ -93,7 +93,7 @@ mod tests {
             .to_vec()
     }
 
-    fn read(blocks: &[(&str, &[u8])]) -> Result<Vec<Target>, RevocationError> {
+    fn targets_from_pem(blocks: &[(&str, &[u8])]) -> Result<Vec<Target>, RevocationError> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("tls.pem");
         let blocks = blocks
@@ -108,37 +108,37 @@ mod tests {
         let id = "a".repeat(26);
         let session = format!("{id}-{id}");
         let marker = format!("gatepass:session:{session}:1790000000:1790000600:{id}");
-        let (leaf, ca) = (der(&["sre", &marker]), ca());
-        let found = read(&[
+        let (leaf, ca) = (leaf_der(&["sre", &marker]), ca_der());
+        let actual = targets_from_pem(&[
             ("PRIVATE KEY", b"k"),
             ("CERTIFICATE", &leaf),
             ("CERTIFICATE", &ca),
         ])
         .unwrap();
         assert_eq!(
-            found,
+            actual,
             [
                 Target::CredentialId(credential_id(&leaf)),
                 Target::Session(session)
             ]
         );
         for group in ["sre", "gatepass:session:x"] {
-            let foreign = der(&[group]);
-            let found = read(&[("CERTIFICATE", &foreign)]).unwrap();
-            assert_eq!(found, [Target::CredentialId(credential_id(&foreign))], "{group}");
+            let foreign = leaf_der(&[group]);
+            let actual = targets_from_pem(&[("CERTIFICATE", &foreign)]).unwrap();
+            assert_eq!(actual, [Target::CredentialId(credential_id(&foreign))], "{group}");
         }
     }
 
     #[test]
     fn targets_every_client_certificate_in_bundle() {
-        let leaves = [der(&["dev"]), der(&["sre"])];
-        let found = read(&[
-            ("CERTIFICATE", &ca()),
+        let leaves = [leaf_der(&["dev"]), leaf_der(&["sre"])];
+        let actual = targets_from_pem(&[
+            ("CERTIFICATE", &ca_der()),
             ("CERTIFICATE", &leaves[0]),
             ("CERTIFICATE", &leaves[1]),
         ]);
         assert_eq!(
-            found.unwrap(),
+            actual.unwrap(),
             leaves.map(|leaf| Target::CredentialId(credential_id(&leaf)))
         );
     }
@@ -158,28 +158,28 @@ mod tests {
         fs::write(&path, certificate(DnType::CommonName, SCOPED_COMMON_NAME).pem()).unwrap();
         assert!(matches!(targets(&path), Err(RevocationError::NoToken(_))));
 
-        let with_token = |token: String| {
+        let targets_with_token = |token: String| {
             fs::write(dir.path().join(TOKEN_FILE), token).unwrap();
             targets(&path)
         };
-        let bound = BASE64URL_NOPAD.encode(certificate(DnType::OrganizationName, &marker).der());
+        let gateway_token = BASE64URL_NOPAD.encode(certificate(DnType::OrganizationName, &marker).der());
         let claims = BASE64URL_NOPAD.encode(format!(r#"{{"marker":"{marker}"}}"#).as_bytes());
-        for token in [bound, format!("{BEARER_TOKEN_PREFIX}{claims}.tag.signature")] {
+        for token in [gateway_token, format!("{BEARER_TOKEN_PREFIX}{claims}.tag.signature")] {
             assert_eq!(
-                with_token(token).unwrap(),
+                targets_with_token(token).unwrap(),
                 [Target::Session(format!("{id}-{id}"))]
             );
         }
-        for token in [BASE64URL_NOPAD.encode(&der(&[&marker])), "junk".into()] {
-            assert!(matches!(with_token(token), Err(RevocationError::NoToken(_))));
+        for token in [BASE64URL_NOPAD.encode(&leaf_der(&[&marker])), "junk".into()] {
+            assert!(matches!(targets_with_token(token), Err(RevocationError::NoToken(_))));
         }
     }
 
     #[test]
     fn rejects_system_masters_certificate() {
         for groups in [&["system:masters"][..], &["sre", "system:masters"]] {
-            let refused = read(&[("CERTIFICATE", &der(groups))]);
-            assert!(matches!(refused, Err(RevocationError::Irrevocable)), "{groups:?}");
+            let result = targets_from_pem(&[("CERTIFICATE", &leaf_der(groups))]);
+            assert!(matches!(result, Err(RevocationError::Irrevocable)), "{groups:?}");
         }
     }
 
@@ -189,15 +189,15 @@ mod tests {
             &[][..],
             &[("PRIVATE KEY", b"k" as &[u8])],
             &[("CERTIFICATE", b"junk")],
-            &[("CERTIFICATE", &ca())],
+            &[("CERTIFICATE", &ca_der())],
         ] {
-            let refused = read(blocks).unwrap_err().to_string();
+            let error = targets_from_pem(blocks).unwrap_err().to_string();
             assert!(
-                refused.contains("tls.pem contains no client certificate"),
-                "{refused}"
+                error.contains("tls.pem contains no client certificate"),
+                "{error}"
             );
         }
-        let missing = targets(Path::new("/nonexistent")).unwrap_err().to_string();
-        assert!(missing.contains("/nonexistent"), "{missing}");
+        let missing_file_error = targets(Path::new("/nonexistent")).unwrap_err().to_string();
+        assert!(missing_file_error.contains("/nonexistent"), "{missing_file_error}");
     }
 }

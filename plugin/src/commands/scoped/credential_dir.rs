@@ -58,11 +58,11 @@ impl CredentialDir {
         #[cfg(unix)]
         builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
         // Fall back to another location on failure: after `su`, `XDG_RUNTIME_DIR` points to another user's directory.
-        let created = env
+        let runtime_subdir = env
             .var("XDG_RUNTIME_DIR")
             .and_then(|parent| builder.tempdir_in(parent).ok());
-        match created {
-            Some(created) => Ok(Self(created)),
+        match runtime_subdir {
+            Some(runtime_subdir) => Ok(Self(runtime_subdir)),
             None => Ok(Self(
                 builder.tempdir_in(memory_dir::dir(true).unwrap_or_else(temp_dir))?,
             )),
@@ -80,31 +80,31 @@ impl CredentialDir {
     /// Writes the certificate, key, token and kubeconfig.
     pub fn write_all(
         &self,
-        config: &KubeconfigSpec<'_>,
+        spec: &KubeconfigSpec<'_>,
         key: &CredentialKey,
         response: &CertificateResponse,
     ) -> Result<(), CredentialDirError> {
-        let mut cluster = config.source_entries["clusters"][0]["cluster"].clone();
+        let mut cluster = spec.source_entries["clusters"][0]["cluster"].clone();
         if let Some(cluster) = cluster.as_object_mut() {
             cluster.remove("extensions");
         }
-        let namespace = config
+        let namespace = spec
             .namespace
-            .or(config.source_entries["contexts"][0]["context"]["namespace"].as_str());
-        let at = if config.is_for_container {
+            .or(spec.source_entries["contexts"][0]["context"]["namespace"].as_str());
+        let base_dir = if spec.is_for_container {
             Path::new("")
         } else {
             self.path()
         };
-        let path = |name: &str| at.join(name).to_string_lossy().into_owned();
-        let name = config.name;
-        let own_name = config.source_entries["contexts"][0]["name"]
+        let path = |name: &str| base_dir.join(name).to_string_lossy().into_owned();
+        let name = spec.name;
+        let original_name = spec.source_entries["contexts"][0]["name"]
             .as_str()
-            .filter(|own| *own != name);
+            .filter(|original| *original != name);
         let context = json!({"cluster": name, "user": name, "namespace": namespace});
         let contexts = [name]
             .into_iter()
-            .chain(own_name)
+            .chain(original_name)
             .map(|name| json!({"name": name, "context": context}));
         let config = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": name,

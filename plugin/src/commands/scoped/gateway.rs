@@ -49,7 +49,7 @@ enum ContextError {
     #[error(transparent)]
     Kubeconfig(#[from] KubeconfigError),
     #[error("this context does not use Gatepass, or was created by `lend` or `sudo`")]
-    NotOurs,
+    NotGatepass,
     #[error(
         "this command requires the Gatepass gateway, but this context connects directly to the API server"
     )]
@@ -58,14 +58,14 @@ enum ContextError {
 
 impl CommandError for ContextError {
     fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::Kubeconfig(_) => return None,
-            Self::NotOurs => {
+            Self::NotGatepass => {
                 "select another context with --context; if this shell was started by `lend` or `sudo`, use another terminal"
             }
             Self::Direct => "select another context with --context",
         };
-        Some(next.into())
+        Some(hint.into())
     }
 
     fn is_usage_error(&self) -> bool {
@@ -76,16 +76,16 @@ impl CommandError for ContextError {
 impl Gateway<'_> {
     /// Runs a command with the gateway of a context.
     pub fn connect(
-        cluster: &ContextArgs,
+        context_args: &ContextArgs,
         env: &Environment,
         paths: &Paths,
         clock: &dyn Clock,
         command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         block_on(async {
-            let entries = kubeconfig::context_entries(cluster.context.as_deref()).await;
+            let entries = kubeconfig::context_entries(context_args.context.as_deref()).await;
             let entries = entries.map_err(ContextError::from)?;
-            let (target, route) = find(&entries)?;
+            let (target, route) = issuer_and_route(&entries)?;
             let mut settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
             settings.route = route;
             // On Windows, a login that waited for a pasted URL would consume the next input line meant for the program.
@@ -124,10 +124,10 @@ impl Gateway<'_> {
             ..
         } = self;
         let attempt = async || self.session.exchange(ctx, trusted, &request).await;
-        let before = login::session_id(ctx, trusted);
+        let old_fingerprint = login::session_id(ctx, trusted);
         let mut outcome = attempt().await?;
         if let Renewal::LoginNeeded(reason) = &outcome {
-            login::log_in_once(ctx, trusted, reason, before).await?;
+            login::log_in_once(ctx, trusted, reason, old_fingerprint).await?;
             outcome = attempt().await?;
         }
         match outcome {
@@ -165,7 +165,7 @@ impl Gateway<'_> {
     }
 
     /// Revokes the scoped credential with this session ID, so that copies of it stop working.
-    pub async fn revoke(&self, session: &str) {
+    pub async fn revoke(&self, session_id: &str) {
         let Self {
             context: ctx,
             issuer: trusted,
@@ -173,10 +173,10 @@ impl Gateway<'_> {
         } = self;
         // Use the session that obtained the credential, because the stored session may have been deleted, or replaced by a login to another
         // account.
-        let Some(own) = self.session.get() else { return };
+        let Some(pinned_session) = self.session.get() else { return };
         let agent = ctx.agent();
-        let ended = revoke_at(own, trusted, ctx.clock, &agent, Some(session.to_owned()));
-        let reason = match timeout(self.cleanup_timeout(), ended).await {
+        let revocation = revoke_at(pinned_session, trusted, ctx.clock, &agent, Some(session_id.to_owned()));
+        let reason = match timeout(self.cleanup_timeout(), revocation).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the issuer did not respond".into(),
@@ -188,14 +188,14 @@ impl Gateway<'_> {
 }
 
 /// Returns the context's issuer, and the proxy or tunnel through which kubectl reaches that issuer.
-fn find(entries: &Value) -> Result<(TargetArgs, Option<Route>), ContextError> {
+fn issuer_and_route(entries: &Value) -> Result<(TargetArgs, Option<Route>), ContextError> {
     let config = Config::deserialize(entries).map_err(KubeconfigError::from)?;
-    let parts = config
+    let user_and_cluster = config
         .contexts
         .first()
-        .and_then(|named| config.user_and_cluster(&named.context));
-    let (user, cluster) = parts.ok_or(ContextError::NotOurs)?;
-    let issuer = user.issuer(cluster).ok_or(ContextError::NotOurs)?;
+        .and_then(|entry| config.user_and_cluster(&entry.context));
+    let (user, cluster) = user_and_cluster.ok_or(ContextError::NotGatepass)?;
+    let issuer = user.issuer(cluster).ok_or(ContextError::NotGatepass)?;
     let is_issuer_host =
         |name: &str| server_url(issuer).is_some_and(|url| url.host_str() == Some(&name.to_lowercase()));
     let is_tunnel = cluster.tls_server_name.as_deref().is_some_and(is_issuer_host);

@@ -36,8 +36,8 @@ pub enum ProgramError {
 
 impl CommandError for ProgramError {
     fn hint(&self) -> Option<String> {
-        let next = "put the complete command after --, for example: -- kubectl get pods. Shell aliases are not supported";
-        matches!(self, Self::Missing(_)).then(|| next.into())
+        let hint = "put the complete command after --, for example: -- kubectl get pods. Shell aliases are not supported";
+        matches!(self, Self::Missing(_)).then(|| hint.into())
     }
 }
 
@@ -87,13 +87,13 @@ impl<'a> Program<'a> {
         command
             .args(self.arguments)
             .env("KUBECONFIG", credential_dir.kubeconfig());
-        let mut running = command.spawn().map_err(ProgramError::from)?;
+        let mut child = command.spawn().map_err(ProgramError::from)?;
         let mut background = pin!(background.fuse());
         let status = loop {
             tokio::select! {
-                status = running.wait() => break status.map_err(ProgramError::from)?,
+                status = child.wait() => break status.map_err(ProgramError::from)?,
                 () = &mut background => {}
-                signal = signals.next() => signal.forward(&mut running),
+                signal = signals.next() => signal.forward(&mut child),
             }
         };
         propagate_exit(status)
@@ -114,9 +114,9 @@ pub async fn unless_interrupted<T>(
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     /// The exit code that a shell reports after Ctrl-C.
-    const INTERRUPTED: u8 = 130;
+    const SIGINT_EXIT_CODE: u8 = 130;
     tokio::select! {
-        done = work => done,
-        _ = signals.next() => Err(Error::ChildExited(INTERRUPTED)),
+        result = work => result,
+        _ = signals.next() => Err(Error::ChildExited(SIGINT_EXIT_CODE)),
     }
 }

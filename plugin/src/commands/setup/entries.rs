@@ -59,11 +59,11 @@ pub(super) fn entries(
         args.push(GATEWAY_FLAG.into());
     }
     entries["users"][0]["name"] = names.user.as_str().into();
-    entries["contexts"] = json!([context(&names.context, names)]);
+    entries["contexts"] = json!([context_entry(&names.context, names)]);
     entries
 }
 
 /// A context entry called `name` that uses the cluster and user of `names`.
-pub(super) fn context(name: &str, names: &Names) -> Value {
+pub(super) fn context_entry(name: &str, names: &Names) -> Value {
     json!({"name": name, "context": {"cluster": names.cluster, "user": names.user}})
 }

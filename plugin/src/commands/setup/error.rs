@@ -35,7 +35,7 @@ pub enum SetupError {
 
 impl CommandError for SetupError {
     fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::UnknownCa(_) => {
                 "ask your platform team for the complete setup command, including --ca-hash sha256:…"
             }
@@ -59,7 +59,7 @@ impl CommandError for SetupError {
             }
             Self::NotWritten { .. } => "make sure that you can write to the file, then run the command again",
         };
-        Some(next.into())
+        Some(hint.into())
     }
 
     fn is_usage_error(&self) -> bool {

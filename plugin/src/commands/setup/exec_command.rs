@@ -11,7 +11,7 @@ use tokio::{process::Command, time::timeout};
 
 use crate::{clients::kubeconfig::is_this_program, config::settings::Environment};
 
-const NAME: &str = "kubectl-gatepass";
+const PROGRAM_NAME: &str = "kubectl-gatepass";
 
 const SHIM_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ const SHIM_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn command(env: &Environment) -> String {
     let candidates: Vec<_> = split_paths(env.var("PATH").unwrap_or_default())
         .filter(|dir| dir.is_absolute())
-        .map(|dir| dir.join(format!("{NAME}{EXE_SUFFIX}")))
+        .map(|dir| dir.join(format!("{PROGRAM_NAME}{EXE_SUFFIX}")))
         .filter(|path| path.is_file())
         .collect();
     // A shim may have put the versioned directory first in `PATH`, so look at every entry.
@@ -40,7 +40,7 @@ pub(super) async fn command(env: &Environment) -> String {
     };
     // The bare name is enough for `/usr/bin`, which is in every `PATH`.
     path.filter(|path| path.parent() != Some(Path::new("/usr/bin")))
-        .map_or(NAME.into(), |path| path.to_string_lossy().into())
+        .map_or(PROGRAM_NAME.into(), |path| path.to_string_lossy().into())
 }
 
 /// Whether `path` is a shim for this executable, rather than another installation.
@@ -72,7 +72,7 @@ mod tests {
     fn install(root: &Path, name: &str, target: &Path) -> PathBuf {
         let dir = root.join(name);
         fs::create_dir_all(&dir).unwrap();
-        symlink(target, dir.join(NAME)).unwrap();
+        symlink(target, dir.join(PROGRAM_NAME)).unwrap();
         dir
     }
 
@@ -84,31 +84,31 @@ mod tests {
         dir
     }
 
-    async fn with_path(dirs: &[&Path]) -> PathBuf {
+    async fn command_for_path(dirs: &[&Path]) -> PathBuf {
         let env = Environment::new([("PATH".into(), join_paths(dirs).unwrap())]);
         command(&env).await.into()
     }
 
     #[tokio::test]
     async fn prefers_shim_to_versioned_executable() {
-        let (root, running) = (tempfile::tempdir().unwrap(), current_exe().unwrap());
-        let shims = install_shim(root.path(), "shims", &running);
-        let installed = install(root.path(), "installs/one", &running);
-        assert_eq!(with_path(&[&shims]).await, shims.join(NAME));
-        assert_eq!(with_path(&[&installed, &shims]).await, shims.join(NAME));
+        let (root, executable) = (tempfile::tempdir().unwrap(), current_exe().unwrap());
+        let shims = install_shim(root.path(), "shims", &executable);
+        let install_dir = install(root.path(), "installs/one", &executable);
+        assert_eq!(command_for_path(&[&shims]).await, shims.join(PROGRAM_NAME));
+        assert_eq!(command_for_path(&[&install_dir, &shims]).await, shims.join(PROGRAM_NAME));
     }
 
     #[tokio::test]
     async fn ignores_another_installation() {
         let root = tempfile::tempdir().unwrap();
         let other = install_shim(root.path(), "other", Path::new("/bin/sh"));
-        assert_eq!(with_path(&[&other]).await, current_exe().unwrap());
+        assert_eq!(command_for_path(&[&other]).await, current_exe().unwrap());
     }
 
     #[tokio::test]
     async fn uses_bare_name_for_versioned_directory() {
         let root = tempfile::tempdir().unwrap();
-        let installed = install(root.path(), "installs/v1.2.0/bin", &current_exe().unwrap());
-        assert_eq!(with_path(&[&installed]).await, Path::new(NAME));
+        let install_dir = install(root.path(), "installs/v1.2.0/bin", &current_exe().unwrap());
+        assert_eq!(command_for_path(&[&install_dir]).await, Path::new(PROGRAM_NAME));
     }
 }

@@ -55,16 +55,16 @@ impl FleetSetup<'_> {
     pub async fn run(&self, source: &str, out: &mut impl Write) -> Result<(), Error> {
         let (command, args) = (self.command, &self.command.fleet);
         let source = Source::parse(source)?;
-        let listed = source.read(self.settings).await?;
-        let selected: Vec<_> = listed
+        let fleet_entries = source.read(self.settings).await?;
+        let selected: Vec<_> = fleet_entries
             .iter()
             .filter(|entry| args.selects(&entry.labels))
             .collect();
         if selected.is_empty() && args.selector.is_some() && !args.prune {
             return Err(FleetError::NoMatch.into());
         }
-        let issuers = TrustedIssuersFile::new(self.paths.state_dir());
-        let (trusted, store) = (issuers.all()?, self.settings.store(self.paths)?);
+        let issuers_file = TrustedIssuersFile::new(self.paths.state_dir());
+        let (trusted, store) = (issuers_file.all()?, self.settings.store(self.paths)?);
         let responses = for_each_cluster(&selected, async |entry| {
             let ctx = AuthContext {
                 settings: self.settings,
@@ -75,8 +75,8 @@ impl FleetSetup<'_> {
                 ui: self.ui,
                 cluster_ca: None,
             };
-            let before = trusted.iter().find(|before| before.url == entry.url.as_str());
-            contact(&ctx, entry, command.idp.clone(), before).await
+            let old_pins = trusted.iter().find(|issuer| issuer.url == entry.url.as_str());
+            contact_issuer(&ctx, entry, command.idp.clone(), old_pins).await
         })
         .await;
 
@@ -84,8 +84,8 @@ impl FleetSetup<'_> {
         let mut kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), self.env)?;
         let history = History::read(self.paths, &source)?;
         let ownership = Ownership::new(&kubeconfig, source.as_str());
-        let is_first_run = history.is_empty() && !ownership.has_seen(&source);
-        let mut planner = Planner::new(&listed, ownership, &history, &trusted, &program);
+        let is_first_run = history.is_empty() && !ownership.has_entries_from(&source);
+        let mut planner = Planner::new(&fleet_entries, ownership, &history, &trusted, &program);
         for (entry, response) in selected.into_iter().zip(responses) {
             planner.add(entry, response);
         }
@@ -93,15 +93,15 @@ impl FleetSetup<'_> {
             planner.prune(args);
         }
         let plan = planner.finish();
-        plan.edit(&mut kubeconfig, is_first_run);
+        plan.apply_to(&mut kubeconfig, is_first_run);
         let kuberc = kuberc(self.env, &program)?;
         let files = kubeconfig.files.iter().chain([&kuberc]);
-        let changed: Vec<_> = files.filter(|file| file.is_changed()).collect();
+        let changed_files: Vec<_> = files.filter(|file| file.is_changed()).collect();
         let mut report = Report {
             source: source.as_str(),
             dry_run: command.dry_run,
             applied: false,
-            files: changed.iter().map(|file| file.path.to_string_lossy()).collect(),
+            files: changed_files.iter().map(|file| file.path.to_string_lossy()).collect(),
             clusters: &plan.rows,
         };
 
@@ -115,12 +115,12 @@ impl FleetSetup<'_> {
         if let Some(notice) = proxy::notice(self.settings) {
             self.ui.say(&format!("kubectl-gatepass: {notice}"));
         }
-        let applied = self.consent(&report, is_first_run).and_then(|has_consent| {
-            if !has_consent {
+        let apply_result = self.consent(&report, is_first_run).and_then(|should_apply| {
+            if !should_apply {
                 return Ok(());
             }
-            let prepared = changed.iter().map(|file| file.prepare());
-            let prepared: Vec<_> = prepared.collect::<Result<_, _>>()?;
+            let prepared_files = changed_files.iter().map(|file| file.prepare());
+            let prepared_files: Vec<_> = prepared_files.collect::<Result<_, _>>()?;
             // Write the history first. Otherwise, a failure could leave issuers trusted without a history, and the next run would be
             // treated as a first run, in which `--yes` accepts new clusters.
             history.record(
@@ -128,17 +128,17 @@ impl FleetSetup<'_> {
                     .iter()
                     .filter_map(|row| Some((&row.name, row.pins.as_ref()?))),
             )?;
-            issuers.save_all(&plan.issuers)?;
-            for file in prepared {
+            issuers_file.save_all(&plan.issuers)?;
+            for file in prepared_files {
                 file.write()?;
             }
             Ok(())
         });
-        report.applied = applied.is_ok();
+        report.applied = apply_result.is_ok();
         if args.output() != OutputFormat::Text {
             print(args.output(), &report, out, |_| Ok(()))?;
         }
-        applied?;
+        apply_result?;
         if let Some(context) = plan.first_added() {
             self.ui.say(&format!(
                 "kubectl-gatepass: done; now run: kubectl --context {context} get pods\n  to list all contexts: kubectl config get-contexts"
@@ -178,19 +178,19 @@ impl FleetSetup<'_> {
     }
 }
 
-/// Fetches the proposed pins from the entry's issuer, without sending a token. `before` has the pins that are already stored for it.
-async fn contact(
+/// Fetches the proposed pins from the entry's issuer, without sending a token. `old_pins` has the pins that are already stored for it.
+async fn contact_issuer(
     ctx: &AuthContext<'_>,
     entry: &Entry,
     idp: Option<String>,
-    before: Option<&TrustedIssuer>,
+    old_pins: Option<&TrustedIssuer>,
 ) -> Result<ContactedIssuer, Error> {
     // If the entry has no `caHash`, do not use the pinned CA, because the issuer may have moved to a public CA.
     let ca = match &entry.ca_hash {
         Some(hash) => Some((ca::fetch_by_hash(ctx.issuer, hash).await?).ok_or(ClusterError::CaHashMismatch)?),
         None => {
-            let configured = ctx.settings.file.issuer_settings(ctx.issuer);
-            let path = configured.and_then(|configured| configured.certificate_authority.clone());
+            let issuer_settings = ctx.settings.file.issuer_settings(ctx.issuer);
+            let path = issuer_settings.and_then(|issuer_settings| issuer_settings.certificate_authority.clone());
             path.map(read_pem).transpose()?
         }
     };
@@ -198,8 +198,8 @@ async fn contact(
         idp,
         ..LoginArgs::default()
     };
-    let proposed = proxy::propose_pins(ctx, ca, &args, before).await;
-    let (issuer, discovery) = proposed.map_err(|error| match error {
+    let proposed_pins = proxy::propose_pins(ctx, ca, &args, old_pins).await;
+    let (issuer, discovery) = proposed_pins.map_err(|error| match error {
         Error::Issuer(IssuerError::Unreachable(_, source)) if source.is_unknown_ca() => {
             ClusterError::UnknownCa.into()
         }

@@ -30,8 +30,8 @@ fn fallback_does_not_undo_logout() {
     ctx.save_credential(&due_credential("alice"));
     assert!(ctx.credential().is_some());
     // Another process logs out while the renewal is failing.
-    let other = home.context();
-    other.store.delete(&other.credential_entry()).unwrap();
+    let other_process = home.context();
+    other_process.store.delete(&other_process.credential_entry()).unwrap();
     assert!(fall_back_to_cached(&ctx, &trusted, &FAILURE).is_none());
     assert!(ctx.credential().is_none());
 }
@@ -73,13 +73,13 @@ async fn waits_for_renewal_after_cluster_ca_changes() {
     let mut ctx = home.context();
     ctx.save_credential(&due_credential("alice").obtained_for(Some("old"), None));
     let locks = ctx.locks();
-    let renewing = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
+    let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
     ctx.cluster_ca = Some("old");
     assert_eq!(obtain(&ctx).await.unwrap().username, "alice");
     assert!(home.ui.output.lock().unwrap().is_empty());
     ctx.cluster_ca = Some("new");
     // The changed CA forces a renewal, which fails because there is no session.
-    let (obtained, ()) = tokio::join!(obtain(&ctx), async { drop(renewing) });
+    let (obtained, ()) = tokio::join!(obtain(&ctx), async { drop(issue_lock) });
     obtained.unwrap();
     assert!(home.ui.output.lock().unwrap()[0].contains("could not be renewed"));
 }
@@ -89,21 +89,21 @@ async fn shares_result_of_concurrent_renewal() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     home.trust(|_| {});
     let ctx = home.context();
-    let while_another_renews = async |end: &dyn Fn()| {
-        let renewing = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
-        let another = async {
-            end();
-            drop(renewing);
+    let obtain_during_renewal = async |finish_renewal: &dyn Fn()| {
+        let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
+        let concurrent_renewal = async {
+            finish_renewal();
+            drop(issue_lock);
         };
-        tokio::join!(obtain(&ctx), another).0
+        tokio::join!(obtain(&ctx), concurrent_renewal).0
     };
     let fail = || {
         ctx.attempts()
             .record_failure(&ctx.credential_entry(), &FAILURE, false)
     };
-    let failed = while_another_renews(&fail).await;
+    let failed = obtain_during_renewal(&fail).await;
     assert!(matches!(failed, Err(Error::RecentFailure { .. })));
-    let renewed = while_another_renews(&|| ctx.save_credential(&fresh_credential("alice"))).await;
+    let renewed = obtain_during_renewal(&|| ctx.save_credential(&fresh_credential("alice"))).await;
     assert_eq!(renewed.unwrap().username, "alice");
 }
 
@@ -114,15 +114,15 @@ async fn shares_failure_of_concurrent_login() {
     let login = || login::log_in_once(&ctx, &trusted, "there is no session", None);
     let outcomes = tokio::join!(login(), login());
     let errors = [outcomes.0, outcomes.1].map(|outcome| outcome.map(|_| ()).unwrap_err());
-    let [one, other] = errors.map(|error| matches!(error, Error::RecentFailure { .. }));
+    let [first_is_shared, second_is_shared] = errors.map(|error| matches!(error, Error::RecentFailure { .. }));
     assert!(
-        one != other,
+        first_is_shared != second_is_shared,
         "one login is attempted, and the other shares its failure"
     );
 }
 
 #[tokio::test]
-async fn shares_login_credential_without_session() {
+async fn login_reuses_fresh_credential_without_session() {
     let home = FakeHome::new(UNREACHABLE_URL, true);
     let (ctx, trusted) = (home.context(), home.trust(|_| {}));
     ctx.save_credential(&fresh_credential("alice"));
@@ -133,7 +133,7 @@ async fn shares_login_credential_without_session() {
 #[tokio::test]
 async fn reports_revocation_without_starting_login() {
     // Logins are blocked indefinitely, blocked until a future time, or already allowed again.
-    for (login_after, next) in [
+    for (login_after, expected_hint) in [
         (None, "logging in again will not help"),
         (Some(60), " s, then log in again"),
         (Some(-600), "log in again: "),
@@ -142,9 +142,9 @@ async fn reports_revocation_without_starting_login() {
         let Err(error) = obtain(&machine.home.context()).await else {
             panic!("a revoked credential was served")
         };
-        assert!(matches!(error, Error::Issuer(_)), "no login was tried: {error}");
+        assert!(matches!(error, Error::Issuer(_)), "expected the issuer's error and no login attempt: {error}");
         assert!(error.to_string().contains("laptop stolen"), "{error}");
-        assert!(error.hint().unwrap().contains(next), "{:?}", error.hint());
+        assert!(error.hint().unwrap().contains(expected_hint), "{:?}", error.hint());
         machine.assert_only_the_credential_is_gone();
     }
 }

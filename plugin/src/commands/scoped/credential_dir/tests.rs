@@ -10,15 +10,15 @@ fn response(token: &str) -> CertificateResponse {
     }
 }
 
-fn filled(own_context: &str, response: &CertificateResponse) -> CredentialDir {
-    let config = KubeconfigSpec {
-        source_entries: &json!({"clusters": [{"cluster": {"server": "https://gateway"}}], "contexts": [{"name": own_context}]}),
+fn populated_dir(original_context: &str, response: &CertificateResponse) -> CredentialDir {
+    let spec = KubeconfigSpec {
+        source_entries: &json!({"clusters": [{"cluster": {"server": "https://gateway"}}], "contexts": [{"name": original_context}]}),
         name: "lent",
         namespace: None,
         is_for_container: false,
     };
     let dir = CredentialDir(tempfile::tempdir().unwrap());
-    dir.write_all(&config, &CredentialKey::generate().unwrap(), response)
+    dir.write_all(&spec, &CredentialKey::generate().unwrap(), response)
         .unwrap();
     dir
 }
@@ -33,8 +33,8 @@ fn kubeconfig(dir: &CredentialDir) -> Value {
 
 #[test]
 fn keeps_original_context_name() {
-    for (own, expected) in [("prod", &["lent", "prod"][..]), ("lent", &["lent"])] {
-        let config = kubeconfig(&filled(own, &response("first")));
+    for (original, expected) in [("prod", &["lent", "prod"][..]), ("lent", &["lent"])] {
+        let config = kubeconfig(&populated_dir(original, &response("first")));
         let contexts = config["contexts"].as_array().unwrap().iter();
         assert_eq!(
             contexts.map(|context| &context["name"]).collect::<Vec<_>>(),
@@ -46,7 +46,7 @@ fn keeps_original_context_name() {
 
 #[test]
 fn renewal_replaces_tokens_but_keeps_edits() {
-    let dir = filled("prod", &response("first-token"));
+    let dir = populated_dir("prod", &response("first-token"));
     let mut config = kubeconfig(&dir);
     assert_eq!(config["users"][0]["user"]["token"], "first-token");
     config["current-context"] = "prod".into();
@@ -62,10 +62,10 @@ fn renewal_replaces_tokens_but_keeps_edits() {
 #[cfg(unix)]
 #[test]
 fn renewal_does_not_copy_symlink_target() {
-    let dir = filled("prod", &response("first-token"));
-    let private = NamedTempFile::new().unwrap();
+    let dir = populated_dir("prod", &response("first-token"));
+    let private_file = NamedTempFile::new().unwrap();
     fs::remove_file(dir.kubeconfig()).unwrap();
-    std::os::unix::fs::symlink(private.path(), dir.kubeconfig()).unwrap();
+    std::os::unix::fs::symlink(private_file.path(), dir.kubeconfig()).unwrap();
 
     dir.renew(&response("first-token"), &response("second-token"))
         .unwrap();
@@ -75,6 +75,6 @@ fn renewal_does_not_copy_symlink_target() {
 
 #[test]
 fn writes_key_as_sec1() {
-    let key = read(&filled("prod", &response("token")), "tls.key");
+    let key = read(&populated_dir("prod", &response("token")), "tls.key");
     assert_eq!(pem::parse(key).unwrap().tag(), "EC PRIVATE KEY");
 }

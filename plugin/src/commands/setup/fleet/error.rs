@@ -22,7 +22,7 @@ pub(super) enum FleetError {
 
 impl CommandError for FleetError {
     fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::InvalidSource => return None,
             Self::Unreadable { .. } => {
                 "check the path or URL. If the server requires a login, download the file and pass its path"
@@ -44,7 +44,7 @@ impl CommandError for FleetError {
             }
             Self::Incomplete { .. } => "fix the errors above, then run the command again",
         };
-        Some(next.into())
+        Some(hint.into())
     }
 
     fn is_usage_error(&self) -> bool {
@@ -65,7 +65,7 @@ pub(super) enum ClusterError {
 
 impl CommandError for ClusterError {
     fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::CaHashMismatch => {
                 "tell your platform team: either the fleet file is out of date, or an attacker is impersonating the issuer"
             }
@@ -74,6 +74,6 @@ impl CommandError for ClusterError {
                 "ask your platform team to set cluster.apiServer in the issuer's configuration"
             }
         };
-        Some(next.into())
+        Some(hint.into())
     }
 }

@@ -81,7 +81,7 @@ impl Source {
 
     /// Whether `other` is the same location as this source. A URL's query is ignored, because the query of a signed URL differs on every
     /// run.
-    pub(super) fn has_location_of(&self, other: &str) -> bool {
+    pub(super) fn has_same_location(&self, other: &str) -> bool {
         match self {
             Self::Url { url, .. } => url.as_str().split('?').next() == other.split('?').next(),
             Self::Path(path) => path == other,
@@ -101,13 +101,13 @@ impl Source {
     }
 }
 
-fn too_large() -> String {
+fn too_large_message() -> String {
     format!("it exceeds the limit of {MAX_FILE_MIB} MiB")
 }
 
 async fn download(url: &Url, trust: Trust<'_>) -> Result<Vec<u8>, String> {
     let describe = |error| match error {
-        HttpError::TooLarge => too_large(),
+        HttpError::TooLarge => too_large_message(),
         error => error.to_string(),
     };
     let client = http::client(trust).map_err(describe)?;
@@ -130,7 +130,7 @@ fn read_file(path: &str) -> Result<Vec<u8>, String> {
     let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
     match read.map_err(|error| error.to_string())? {
         0..=MAX_FILE_BYTES => Ok(bytes),
-        _ => Err(too_large()),
+        _ => Err(too_large_message()),
     }
 }
 
@@ -183,8 +183,8 @@ impl<'de> Visitor<'de> for RawEntries {
 fn parse(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
     // Valid keys and values are ASCII, so a file in a legacy encoding is either read correctly or fails at the offending line.
     let text = document::decode(bytes.clone()).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into());
-    if let Some((before, _)) = text.split_once('\0') {
-        let line = before.split('\n').count();
+    if let Some((text_before_nul, _)) = text.split_once('\0') {
+        let line = text_before_nul.split('\n').count();
         return Err(format!(
             "line {line} is not UTF-8 or UTF-16 text; save the file as UTF-8"
         ));
@@ -198,17 +198,17 @@ fn parse(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
         return Err("it has no list of clusters; for an empty fleet, write `clusters: []`".into());
     };
     let entries: Vec<_> = raw.iter().map(RawEntry::validate).collect::<Result<_, _>>()?;
-    let mut lines = HashMap::new();
+    let mut first_lines = HashMap::new();
     for (raw, entry) in raw.iter().zip(&entries) {
         // Compare names case-insensitively, because names that differ only in case are easy to confuse.
-        let unique = [
+        let unique_fields = [
             ("name", &raw.name, entry.name.to_ascii_lowercase()),
             ("url", &raw.url, entry.url.to_string()),
         ];
-        for (key, field, value) in unique {
-            if let Some(first) = lines.insert((key, value), field.referenced.line()) {
-                let problem = format!("the {key} {:?} is already used on line {first}", field.value);
-                return Err(at_line(field, problem));
+        for (key, field, value) in unique_fields {
+            if let Some(first_line) = first_lines.insert((key, value), field.referenced.line()) {
+                let problem = format!("the {key} {:?} is already used on line {first_line}", field.value);
+                return Err(error_at_line(field, problem));
             }
         }
     }
@@ -219,18 +219,18 @@ impl RawEntry {
     fn validate(&self) -> Result<Entry, String> {
         let Self { name, url, .. } = self;
         check_name(&name.value)
-            .map_err(|error| at_line(name, format!("the name {:?} {error}", name.value)))?;
+            .map_err(|error| error_at_line(name, format!("the name {:?} {error}", name.value)))?;
         let ca_hash = self
             .ca_hash
             .as_ref()
-            .map(|hash| parse_ca_hash(&hash.value).map_err(|error| at_line(hash, format!("caHash {error}"))));
+            .map(|hash| parse_ca_hash(&hash.value).map_err(|error| error_at_line(hash, format!("caHash {error}"))));
         let mut labels = Labels::new();
         for (key, value) in self.labels.iter().flatten() {
-            check_label_key(key).map_err(|error| at_line(value, format!("the label key {key:?} {error}")))?;
+            check_label_key(key).map_err(|error| error_at_line(value, format!("the label key {key:?} {error}")))?;
             check_label_value(&value.value)
-                .map_err(|error| at_line(value, format!("the label value {:?} {error}", value.value)))?;
+                .map_err(|error| error_at_line(value, format!("the label value {:?} {error}", value.value)))?;
             if labels.len() == MAX_LABELS {
-                return Err(at_line(
+                return Err(error_at_line(
                     name,
                     format!("the cluster exceeds the limit of {MAX_LABELS} labels"),
                 ));
@@ -239,14 +239,14 @@ impl RawEntry {
         }
         Ok(Entry {
             name: name.value.clone(),
-            url: IssuerUrl::parse(&url.value).map_err(|error| at_line(url, error))?,
+            url: IssuerUrl::parse(&url.value).map_err(|error| error_at_line(url, error))?,
             ca_hash: ca_hash.transpose()?,
             labels,
         })
     }
 }
 
-fn at_line(field: &Spanned<String>, problem: impl fmt::Display) -> String {
+fn error_at_line(field: &Spanned<String>, problem: impl fmt::Display) -> String {
     format!("line {}: {problem}", field.referenced.line())
 }
 

@@ -27,13 +27,13 @@ impl History {
     pub(super) fn read(paths: &Paths, source: &Source) -> Result<Self, TrustError> {
         let file = StateFile::<Fleets>::new(paths.state_dir().join("fleets.json"));
         let fleets = file.read().map_err(|error| file_error(&file, error))?;
-        let known = fleets
+        let stored_fleet = fleets
             .into_iter()
-            .find(|(other, _)| source.has_location_of(other));
-        let (known_source, clusters) = known.unzip();
+            .find(|(other, _)| source.has_same_location(other));
+        let (stored_source, clusters) = stored_fleet.unzip();
         Ok(Self {
             file,
-            source: known_source.unwrap_or_else(|| source.as_str().into()),
+            source: stored_source.unwrap_or_else(|| source.as_str().into()),
             clusters,
         })
     }
@@ -52,9 +52,9 @@ impl History {
         accepted: impl Iterator<Item = (&'a String, &'a Pins)>,
     ) -> Result<(), TrustError> {
         let accepted = accepted.map(|(name, pins)| (name.clone(), pins.clone()));
-        let recorded =
+        let result =
             (self.file).change(|fleets| fleets.entry(self.source.clone()).or_default().extend(accepted));
-        recorded.map_err(|error| file_error(&self.file, error))
+        result.map_err(|error| file_error(&self.file, error))
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Ownership<'a> {
 
 impl<'a> Ownership<'a> {
     pub(super) fn new(kubeconfig: &'a Kubeconfig, source: &'a str) -> Self {
-        let mut this = Self {
+        let mut ownership = Self {
             source,
             settings: HashMap::new(),
             references: HashMap::new(),
@@ -50,42 +50,42 @@ impl<'a> Ownership<'a> {
         };
         for list in List::ALL {
             let entries = kubeconfig.entries(list).into_iter();
-            this.settings
+            ownership.settings
                 .extend(entries.map(|(name, settings)| ((list, name), settings)));
         }
         for (name, context) in kubeconfig.entries(List::Contexts) {
             let [cluster, user] = ["cluster", "user"].map(|key| context[key].as_str().unwrap_or_default());
-            let parts = [(List::Clusters, cluster), (List::Users, user)];
-            for part in parts {
-                *this.references.entry(part).or_default() += 1;
+            let referenced_entries = [(List::Clusters, cluster), (List::Users, user)];
+            for key in referenced_entries {
+                *ownership.references.entry(key).or_default() += 1;
             }
             // If the user has changed a context to use another cluster or user entry, the fleet no longer owns that context.
-            let is_intact = |entry: &&str| {
+            let is_intact = |cluster_name: &&str| {
                 let is_usable =
-                    |&(list, name): &(List, &str)| !name.is_empty() && this.may_write(list, name, entry);
-                parts.iter().all(is_usable)
+                    |&(list, name): &(List, &str)| !name.is_empty() && ownership.may_write(list, name, cluster_name);
+                referenced_entries.iter().all(is_usable)
             };
             // The fleet still owns a context that the user renamed. If the user copied a context, prefer the original, which has the same
             // name as its cluster entry.
-            if let Some(entry) = this.entry_of(context).filter(is_intact)
-                && (name == cluster || !this.owned.contains_key(entry))
+            if let Some(cluster_name) = ownership.fleet_cluster_name(context).filter(is_intact)
+                && (name == cluster || !ownership.owned.contains_key(cluster_name))
             {
                 let names = Names {
                     context: name.into(),
                     cluster: cluster.into(),
                     user: user.into(),
                 };
-                this.owned.insert(entry, names);
+                ownership.owned.insert(cluster_name, names);
             }
         }
-        this
+        ownership
     }
 
     /// Whether any kubeconfig entry was written for this source. This detects an earlier run even if the state directory was lost.
-    pub(super) fn has_seen(&self, source: &Source) -> bool {
+    pub(super) fn has_entries_from(&self, source: &Source) -> bool {
         let sources = self.settings.values();
         let mut sources = sources.filter_map(|settings| extension(settings, EXTENSION)["source"].as_str());
-        sources.any(|other| source.has_location_of(other))
+        sources.any(|other| source.has_same_location(other))
     }
 
     /// The settings of an entry, or null if there is none.
@@ -100,11 +100,11 @@ impl<'a> Ownership<'a> {
 
     /// Picks unused names for a new cluster. Also avoids a name that has no entry but that an existing context refers to, because that
     /// context would then send its own credentials to the fleet's server.
-    pub(super) fn reserve(&mut self, entry: &str) -> Names {
-        let mut name = entry.to_owned();
+    pub(super) fn reserve(&mut self, cluster_name: &str) -> Names {
+        let mut name = cluster_name.to_owned();
         loop {
             let user = user_name(&name);
-            let is_free = |list, name| self.references(list, name) == 0 && self.may_write(list, name, entry);
+            let is_free = |list, name| self.references(list, name) == 0 && self.may_write(list, name, cluster_name);
             if !self.settings.contains_key(&(List::Contexts, name.as_str()))
                 && is_free(List::Clusters, &name)
                 && is_free(List::Users, &user)
@@ -121,33 +121,33 @@ impl<'a> Ownership<'a> {
     }
 
     /// Adds the fleet's extension to the context, cluster and user of a single-context kubeconfig.
-    pub(super) fn mark(&self, entries: &mut Value, entry: &Entry, names: &Names) {
+    pub(super) fn add_extension(&self, entries: &mut Value, entry: &Entry, names: &Names) {
         for list in List::ALL {
-            let mut mark = json!({"source": self.source, "name": entry.name});
+            let mut fleet_extension = json!({"source": self.source, "name": entry.name});
             if list == List::Contexts {
-                mark["labels"] = json!(entry.labels);
+                fleet_extension["labels"] = json!(entry.labels);
                 // A null value removes the key when the entries are merged.
                 for key in labels(self.settings(list, &names.context)).into_keys() {
                     if !entry.labels.contains_key(&key) {
-                        mark["labels"][key] = Value::Null;
+                        fleet_extension["labels"][key] = Value::Null;
                     }
                 }
             }
             let extensions = &mut entries[list.key()][0][list.settings_key()]["extensions"];
-            let mut all = extensions.as_array().cloned().unwrap_or_default();
-            all.push(json!({"name": EXTENSION, "extension": mark}));
-            *extensions = all.into();
+            let mut extension_list = extensions.as_array().cloned().unwrap_or_default();
+            extension_list.push(json!({"name": EXTENSION, "extension": fleet_extension}));
+            *extensions = extension_list.into();
         }
     }
 
     /// If this fleet wrote these settings, returns the name of their cluster in the fleet file.
-    fn entry_of<'s>(&self, settings: &'s Value) -> Option<&'s str> {
-        let mark = extension(settings, EXTENSION);
-        mark["name"].as_str().filter(|_| mark["source"] == self.source)
+    fn fleet_cluster_name<'s>(&self, settings: &'s Value) -> Option<&'s str> {
+        let fleet_extension = extension(settings, EXTENSION);
+        fleet_extension["name"].as_str().filter(|_| fleet_extension["source"] == self.source)
     }
 
-    fn may_write(&self, list: List, name: &str, entry: &str) -> bool {
+    fn may_write(&self, list: List, name: &str, cluster_name: &str) -> bool {
         let settings = self.settings.get(&(list, name));
-        settings.is_none_or(|settings| self.entry_of(settings) == Some(entry))
+        settings.is_none_or(|settings| self.fleet_cluster_name(settings) == Some(cluster_name))
     }
 }

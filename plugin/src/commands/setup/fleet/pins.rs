@@ -42,7 +42,7 @@ const GATEWAY: &str = "gateway";
 
 impl Pins {
     /// The pins that are stored in the trusted issuers file.
-    pub(super) fn of_issuer(trusted: &TrustedIssuer) -> Self {
+    pub(super) fn from_issuer(trusted: &TrustedIssuer) -> Self {
         let idp = &trusted.identity_provider;
         Self {
             url: Some(trusted.url.clone()),
@@ -56,16 +56,16 @@ impl Pins {
     }
 
     /// All pins of a cluster.
-    pub(super) fn of_cluster(trusted: &TrustedIssuer, server: &ApiServer) -> Self {
+    pub(super) fn from_cluster(trusted: &TrustedIssuer, server: &ApiServer) -> Self {
         Self {
-            api_server: Some(api_server(&server.url, &trusted.url)),
+            api_server: Some(api_server_pin(&server.url, &trusted.url)),
             api_server_ca: Some(fingerprint(server.certificate_authority.as_deref())),
-            ..Self::of_issuer(trusted)
+            ..Self::from_issuer(trusted)
         }
     }
 
     /// The pins that are stored in a kubeconfig's cluster entry.
-    pub(super) fn of_kubeconfig(cluster: &Value) -> Self {
+    pub(super) fn from_kubeconfig(cluster: &Value) -> Self {
         let settings = extension(cluster, EXTENSION);
         let Some(url) = settings["issuer"].as_str() else {
             return Self::default();
@@ -75,31 +75,31 @@ impl Pins {
         Self {
             url: Some(url.into()),
             ca: Some(fingerprint(ca.as_deref())),
-            api_server: cluster["server"].as_str().map(|server| api_server(server, url)),
+            api_server: cluster["server"].as_str().map(|server| api_server_pin(server, url)),
             ..Self::default()
         }
     }
 
     /// The pins that differ from any of `earlier`, each listed once.
     pub(super) fn changes_from(&self, earlier: &[&Self]) -> Vec<Change> {
-        let change = |(index, (pin, title, now)): (usize, Member<'_>)| {
-            let now = now?;
-            let mut earlier = earlier.iter().filter_map(|pins| pins.members()[index].2);
+        let change = |(index, (pin, title, new_value)): (usize, Field<'_>)| {
+            let new_value = new_value?;
+            let mut earlier = earlier.iter().filter_map(|pins| pins.fields()[index].2);
             Some(Change {
                 pin,
                 title,
-                from: earlier.find(|before| *before != now)?.clone(),
-                to: now.clone(),
+                from: earlier.find(|old_value| *old_value != new_value)?.clone(),
+                to: new_value.clone(),
             })
         };
-        self.members()
+        self.fields()
             .into_iter()
             .enumerate()
             .filter_map(change)
             .collect()
     }
 
-    fn members(&self) -> [Member<'_>; 8] {
+    fn fields(&self) -> [Field<'_>; 8] {
         [
             ("url", "issuer URL", &self.url),
             ("ca", "issuer's CA", &self.ca),
@@ -119,9 +119,9 @@ impl Pins {
 }
 
 /// A pin's name in JSON, its name in messages, and its value.
-type Member<'a> = (&'static str, &'static str, Option<&'a String>);
+type Field<'a> = (&'static str, &'static str, Option<&'a String>);
 
-fn api_server(server: &str, issuer: &str) -> String {
+fn api_server_pin(server: &str, issuer: &str) -> String {
     match server {
         _ if server == issuer => GATEWAY.into(),
         // kubectl treats `gateway` as a host name. Add the scheme, so that such a server cannot be mistaken for the Gatepass gateway.

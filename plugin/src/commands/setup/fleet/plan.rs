@@ -46,7 +46,7 @@ pub(super) struct Plan {
 impl Plan {
     /// Applies the plan to the kubeconfig in memory. If there is no current context, only the fleet's first run sets one. Otherwise,
     /// kubectl would silently switch to another cluster after the current context was pruned.
-    pub(super) fn edit(&self, kubeconfig: &mut Kubeconfig, is_first_run: bool) {
+    pub(super) fn apply_to(&self, kubeconfig: &mut Kubeconfig, is_first_run: bool) {
         for update in &self.updates {
             kubeconfig.merge(update);
         }
@@ -70,7 +70,7 @@ impl Plan {
 
 pub(super) struct Planner<'a> {
     /// All clusters of the file, selected or not.
-    listed: &'a [Entry],
+    fleet_entries: &'a [Entry],
     ownership: Ownership<'a>,
     history: &'a History,
     /// The trusted issuers, by URL.
@@ -83,7 +83,7 @@ pub(super) struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     pub(super) fn new(
-        listed: &'a [Entry],
+        fleet_entries: &'a [Entry],
         ownership: Ownership<'a>,
         history: &'a History,
         trusted: &'a [TrustedIssuer],
@@ -93,7 +93,7 @@ impl<'a> Planner<'a> {
             .iter()
             .map(|issuer| (issuer.cluster_id.clone(), issuer.url.clone()));
         Self {
-            listed,
+            fleet_entries,
             ownership,
             history,
             trusted: trusted
@@ -108,11 +108,11 @@ impl<'a> Planner<'a> {
 
     /// Plans the changes for one cluster, given its issuer's response. If the cluster fails, its existing entries and pins stay unchanged.
     pub(super) fn add(&mut self, entry: &Entry, response: Result<ContactedIssuer, Error>) {
-        let owned = self.ownership.owned.get(entry.name.as_str()).cloned();
+        let owned_names = self.ownership.owned.get(entry.name.as_str()).cloned();
         let mut row = Row::new(&entry.name, Action::Fail, entry.labels.clone());
         row.url = Some(entry.url.to_string());
-        row.context = owned.as_ref().map(|names| names.context.clone());
-        if let Err(error) = response.and_then(|response| self.try_add(entry, owned, response, &mut row)) {
+        row.context = owned_names.as_ref().map(|names| names.context.clone());
+        if let Err(error) = response.and_then(|response| self.try_add(entry, owned_names, response, &mut row)) {
             (row.error, row.next) = (Some(error.to_string()), error.hint());
         }
         self.plan.rows.push(row);
@@ -121,7 +121,7 @@ impl<'a> Planner<'a> {
     fn try_add(
         &mut self,
         entry: &Entry,
-        owned: Option<Names>,
+        owned_names: Option<Names>,
         ContactedIssuer {
             issuer,
             discovery,
@@ -129,26 +129,26 @@ impl<'a> Planner<'a> {
         }: ContactedIssuer,
         row: &mut Row,
     ) -> Result<(), Error> {
-        let published = discovery
+        let api_server = discovery
             .cluster
             .api_server
             .as_ref()
             .ok_or(ClusterError::NoApiServer)?;
-        let pins = Pins::of_cluster(&issuer, published);
-        let recorded = self.history.pins(&entry.name);
+        let pins = Pins::from_cluster(&issuer, api_server);
+        let recorded_pins = self.history.pins(&entry.name);
         // Use the kubeconfig's pins only if the history has none, because the user may have edited the kubeconfig.
-        let accepted = recorded.cloned().unwrap_or_else(|| match &owned {
-            Some(names) => Pins::of_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)),
+        let accepted_pins = recorded_pins.cloned().unwrap_or_else(|| match &owned_names {
+            Some(names) => Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)),
             None => Pins::default(),
         });
-        let replaces = self.claim_cluster_id(entry, &issuer, accepted.url.as_deref())?;
+        let replaced_url = self.claim_cluster_id(entry, &issuer, accepted_pins.url.as_deref())?;
         let trusted = self.trusted.get(entry.url.as_str()).copied();
-        row.changes = pins.changes_from(&[&accepted, &trusted.map(Pins::of_issuer).unwrap_or_default()]);
+        row.changes = pins.changes_from(&[&accepted_pins, &trusted.map(Pins::from_issuer).unwrap_or_default()]);
 
-        let is_known = owned.is_some() && recorded.is_some() && trusted.is_some();
-        let names = owned.unwrap_or_else(|| self.ownership.reserve(&entry.name));
+        let is_known = owned_names.is_some() && recorded_pins.is_some() && trusted.is_some();
+        let names = owned_names.unwrap_or_else(|| self.ownership.reserve(&entry.name));
         let mut update = entries(&names, &server, &issuer, &discovery, self.program);
-        self.ownership.mark(&mut update, entry, &names);
+        self.ownership.add_extension(&mut update, entry, &names);
         // Keep the user entry if the user has customized its command, for example with `--profile`.
         let user = self.ownership.settings(List::Users, &names.user);
         if is_known && row.changes.is_empty() && !user.is_null() && !is_issuers_user(user, &issuer.url) {
@@ -170,7 +170,7 @@ impl<'a> Planner<'a> {
             self.plan.issuers.push(NewIssuer {
                 trusted: issuer,
                 url: entry.url.clone(),
-                replaces,
+                replaces: replaced_url,
             });
         }
         Ok(())
@@ -184,20 +184,20 @@ impl<'a> Planner<'a> {
         issuer: &TrustedIssuer,
         previous_url: Option<&str>,
     ) -> Result<Option<String>, TrustError> {
-        let other = self.cluster_ids.get(&issuer.cluster_id);
-        let other = other.filter(|other| **other != issuer.url).cloned();
-        if let Some(other) = &other
-            && (previous_url != Some(other) || self.listed.iter().any(|listed| listed.url.as_str() == other))
+        let other_url = self.cluster_ids.get(&issuer.cluster_id);
+        let other_url = other_url.filter(|other_url| **other_url != issuer.url).cloned();
+        if let Some(other_url) = &other_url
+            && (previous_url != Some(other_url) || self.fleet_entries.iter().any(|listed_entry| listed_entry.url.as_str() == other_url))
         {
             return Err(TrustError::DuplicateClusterId {
                 url: entry.url.clone(),
                 id: issuer.cluster_id.clone(),
-                other: other.clone(),
+                other: other_url.clone(),
             });
         }
         self.cluster_ids
             .insert(issuer.cluster_id.clone(), issuer.url.clone());
-        Ok(other)
+        Ok(other_url)
     }
 
     fn is_up_to_date(&self, update: &Value) -> bool {
@@ -217,10 +217,10 @@ impl<'a> Planner<'a> {
     /// Plans the removal of the fleet's contexts that match the selector and are no longer in the fleet file. A cluster or user entry is
     /// kept if another context uses it.
     pub(super) fn prune(&mut self, args: &FleetArgs) {
-        let listed: HashSet<_> = self.listed.iter().map(|entry| entry.name.as_str()).collect();
+        let listed_names: HashSet<_> = self.fleet_entries.iter().map(|entry| entry.name.as_str()).collect();
         for (name, names) in &self.ownership.owned {
             let labels = labels(self.ownership.settings(List::Contexts, &names.context));
-            if listed.contains(name) || !args.selects(&labels) {
+            if listed_names.contains(name) || !args.selects(&labels) {
                 continue;
             }
             self.plan.removals.push((List::Contexts, names.context.clone()));
@@ -230,7 +230,7 @@ impl<'a> Planner<'a> {
                 }
             }
             let mut row = Row::new(name, Action::Remove, labels);
-            row.url = Pins::of_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)).url;
+            row.url = Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)).url;
             row.context = Some(names.context.clone());
             self.plan.rows.push(row);
         }

@@ -95,7 +95,7 @@ impl Row {
         }
     }
 
-    fn title(&self) -> &str {
+    fn display_name(&self) -> &str {
         self.context.as_ref().unwrap_or(&self.name)
     }
 
@@ -107,7 +107,7 @@ impl Row {
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
         [
-            self.title().into(),
+            self.display_name().into(),
             <&str>::from(self.action).into(),
             self.url.clone().unwrap_or_default(),
             pins.ca.as_deref().map_or("", ca_kind).into(),
@@ -118,7 +118,7 @@ impl Row {
     }
 
     /// Describes the identity provider, client ID and scopes that this cluster uses for logins.
-    fn login(&self) -> Option<String> {
+    fn describe_login(&self) -> Option<String> {
         let pins = self.pins.as_ref()?;
         Some(format!(
             "identity provider {} ({} CA), client ID {}, scopes: {}",
@@ -140,10 +140,10 @@ fn ca_kind(fingerprint: &str) -> &'static str {
 
 impl Report<'_> {
     pub(super) fn count(&self, action: Action) -> usize {
-        self.with(action).count()
+        self.rows_with(action).count()
     }
 
-    fn with(&self, action: Action) -> impl Iterator<Item = &Row> {
+    fn rows_with(&self, action: Action) -> impl Iterator<Item = &Row> {
         self.clusters.iter().filter(move |row| row.action == action)
     }
 
@@ -162,12 +162,12 @@ impl Report<'_> {
     pub(super) fn summary(&self) -> String {
         let mut lines = vec![format!("Fleet {}", Escaped(self.source))];
         // A dry run includes unchanged clusters, because it is also the way to list a fleet.
-        let shown = self
+        let table_rows = self
             .clusters
             .iter()
             .filter(|row| self.dry_run || row.action != Action::Keep);
-        let shown: Vec<_> = shown.map(Row::cells).collect();
-        if !shown.is_empty() {
+        let table_rows: Vec<_> = table_rows.map(Row::cells).collect();
+        if !table_rows.is_empty() {
             let head = [
                 "CONTEXT",
                 "ACTION",
@@ -178,29 +178,29 @@ impl Report<'_> {
                 "LABELS",
             ];
             let mut text = Vec::new();
-            table(head, shown.into_iter(), &mut text).expect("writing to memory cannot fail");
+            table(head, table_rows.into_iter(), &mut text).expect("writing to memory cannot fail");
             lines.push(String::from_utf8_lossy(&text).into());
         }
-        let to_trust = self.with(Action::Add).chain(self.with(Action::Change));
-        lines.extend(to_trust.filter_map(Row::login).collect::<BTreeSet<_>>());
-        for row in self.with(Action::Add).filter(|row| row.title() != row.name) {
+        let rows_to_trust = self.rows_with(Action::Add).chain(self.rows_with(Action::Change));
+        lines.extend(rows_to_trust.filter_map(Row::describe_login).collect::<BTreeSet<_>>());
+        for row in self.rows_with(Action::Add).filter(|row| row.display_name() != row.name) {
             lines.push(format!(
                 "the context for cluster {} is named {}",
                 row.name,
-                Escaped(row.title())
+                Escaped(row.display_name())
             ));
         }
-        for row in self.with(Action::Fail) {
+        for row in self.rows_with(Action::Fail) {
             let error = Escaped(row.error.as_deref().unwrap_or_default());
             lines.push(with_hint(
-                format!("{}: {error}", Escaped(row.title())),
+                format!("{}: {error}", Escaped(row.display_name())),
                 row.next.clone(),
             ));
         }
-        for row in self.with(Action::Change) {
+        for row in self.rows_with(Action::Change) {
             lines.push(format!(
                 "WARNING: {} has changed since you trusted it; continue only if your platform team announced this change",
-                Escaped(row.title())
+                Escaped(row.display_name())
             ));
             for Change { title, from, to, .. } in &row.changes {
                 lines.push(format!(

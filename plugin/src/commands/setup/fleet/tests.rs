@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// The number of later `setup` runs that a fake issuer serves. No test needs more.
-const RUNS: usize = 12;
+/// How many `setup` runs a fake issuer serves after the first. No test needs more.
+const LATER_RUNS: usize = 12;
 
 /// A machine with a fleet file, and a user who confirms every prompt.
 struct Machine {
@@ -29,7 +29,7 @@ struct Machine {
 /// The JSON report of a run, and its exit code.
 struct Run {
     report: Value,
-    code: u8,
+    exit_code: u8,
 }
 
 impl Machine {
@@ -51,7 +51,7 @@ impl Machine {
         let source = self.path(self.fleet_file);
         fs::write(&source, json!({"clusters": clusters}).to_string()).unwrap();
         let source = source.to_str().unwrap();
-        let command = parse(&[&["--fleet", source, "-ojson"], flags].concat()).unwrap();
+        let command = parse_args(&[&["--fleet", source, "-ojson"], flags].concat()).unwrap();
         let vars = [("KUBECONFIG", "config"), ("KUBERC", "kuberc")];
         let setup = FleetSetup {
             command: &command,
@@ -66,20 +66,20 @@ impl Machine {
         let result = setup.run(source, &mut out).await;
         Run {
             report: serde_json::from_slice(&out).unwrap_or_default(),
-            code: result.map_or_else(|error| error.exit_code(), |()| 0),
+            exit_code: result.map_or_else(|error| error.exit_code(), |()| 0),
         }
     }
 
     /// Runs `setup`, and asserts that it fails without changing any file.
-    async fn refused(&self, clusters: &[Value], flags: &[&str]) -> Run {
-        let before = self.files();
+    async fn setup_fails(&self, clusters: &[Value], flags: &[&str]) -> Run {
+        let before = self.file_contents();
         let run = self.setup(clusters, flags).await;
-        assert_ne!(run.code, 0, "{}", run.report);
-        assert_eq!(self.files(), before);
+        assert_ne!(run.exit_code, 0, "{}", run.report);
+        assert_eq!(self.file_contents(), before);
         run
     }
 
-    fn files(&self) -> [Option<String>; 3] {
+    fn file_contents(&self) -> [Option<String>; 3] {
         let state = |file| self.home.paths.state_dir().join(file);
         [self.path("config"), state("accepted.json"), state("fleets.json")]
             .map(|path| fs::read_to_string(path).ok())
@@ -95,8 +95,8 @@ impl Machine {
         fs::write(self.path("config"), config.to_string()).unwrap();
     }
 
-    fn names(&self, list: &str) -> Vec<String> {
-        strings(&self.kubeconfig()[list], "name")
+    fn entry_names(&self, list: &str) -> Vec<String> {
+        field_values(&self.kubeconfig()[list], "name")
     }
 
     fn trusted_urls(&self) -> Vec<String> {
@@ -104,27 +104,27 @@ impl Machine {
         trusted.into_iter().map(|issuer| issuer.url).collect()
     }
 
-    fn prompts(&self) -> usize {
+    fn prompt_count(&self) -> usize {
         self.home.ui.output().matches("the kubeconfig?").count()
     }
 }
 
 impl Run {
     fn actions(&self) -> Vec<String> {
-        strings(&self.report["clusters"], "action")
+        field_values(&self.report["clusters"], "action")
     }
 
     fn changed_pins(&self) -> Vec<String> {
-        strings(&self.report["clusters"][0]["changes"], "pin")
+        field_values(&self.report["clusters"][0]["changes"], "pin")
     }
 }
 
-fn strings(list: &Value, key: &str) -> Vec<String> {
+fn field_values(list: &Value, key: &str) -> Vec<String> {
     let items = list.as_array().into_iter().flatten();
     items.map(|item| item[key].as_str().unwrap().into()).collect()
 }
 
-fn parse(flags: &[&str]) -> Option<SetupArgs> {
+fn parse_args(flags: &[&str]) -> Option<SetupArgs> {
     match Cli::try_parse_from(["kubectl-gatepass", "setup"].iter().chain(flags))
         .ok()?
         .command
@@ -147,7 +147,7 @@ fn changing_issuer(id: &str, change: impl Fn(&mut Value)) -> FakeServer {
     first["apiServer"] = json!({"url": OWN_URL});
     let mut later = first.clone();
     change(&mut later);
-    let runs = [first].into_iter().chain(vec![later; RUNS]);
+    let runs = [first].into_iter().chain(vec![later; LATER_RUNS]);
     fake_server(
         runs.flat_map(|info| [(200, OWN_CA.into()), (200, info)])
             .collect(),
@@ -160,31 +160,31 @@ fn entry(name: &str, issuer: &FakeServer) -> Value {
 }
 
 #[tokio::test]
-async fn asks_once_and_skips_failed_clusters() {
+async fn prompts_once_and_skips_failed_clusters() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
-    let mut down = entry("down", &a);
-    down["url"] = UNREACHABLE_URL.into();
+    let mut unreachable = entry("down", &a);
+    unreachable["url"] = UNREACHABLE_URL.into();
     let mut forged = entry("forged", &a);
-    let (impostor, twin) = (issuer("impostor"), issuer("a"));
+    let (impostor, duplicate_id) = (issuer("impostor"), issuer("a"));
     forged["url"] = impostor.url.as_str().into();
-    let fleet = [down, entry("a", &a), forged, entry("twin", &twin), entry("b", &b)];
+    let fleet = [unreachable, entry("a", &a), forged, entry("twin", &duplicate_id), entry("b", &b)];
     let run = machine.setup(&fleet, &[]).await;
     assert_eq!(run.actions(), ["fail", "add", "fail", "fail", "add"]);
-    assert_eq!((run.code, machine.prompts()), (1, 1));
+    assert_eq!((run.exit_code, machine.prompt_count()), (1, 1));
     let output = machine.home.ui.output();
     let (before_prompt, _) = output.split_once("the kubeconfig?").unwrap();
-    for shown in [&a.url, &b.url, "https://idp", "openid groups", UNREACHABLE_URL] {
-        assert!(before_prompt.contains(shown), "{output}");
+    for expected in [&a.url, &b.url, "https://idp", "openid groups", UNREACHABLE_URL] {
+        assert!(before_prompt.contains(expected), "{output}");
     }
-    assert_eq!(machine.names("contexts"), ["a", "b"]);
+    assert_eq!(machine.entry_names("contexts"), ["a", "b"]);
     assert_eq!(machine.kubeconfig()["current-context"], "a");
     assert_eq!(machine.trusted_urls(), [&*a.url, &b.url]);
 
-    let before = machine.files();
+    let before = machine.file_contents();
     let run = machine.setup(&[entry("a", &a), entry("b", &b)], &[]).await;
     assert_eq!(run.actions(), ["keep", "keep"]);
-    assert_eq!((run.code, machine.prompts()), (0, 0));
-    assert_eq!(machine.files(), before);
+    assert_eq!((run.exit_code, machine.prompt_count()), (0, 0));
+    assert_eq!(machine.file_contents(), before);
 }
 
 #[tokio::test]
@@ -192,12 +192,12 @@ async fn writes_nothing_without_consent() {
     let (mut machine, a) = (Machine::new(), issuer("a"));
     let fleet = [entry("a", &a)];
     let run = machine.setup(&fleet, &["--dry-run", "--yes"]).await;
-    assert_eq!((run.code, &run.report["applied"]), (0, &json!(false)));
-    assert_eq!(machine.files(), [None, None, None]);
+    assert_eq!((run.exit_code, &run.report["applied"]), (0, &json!(false)));
+    assert_eq!(machine.file_contents(), [None, None, None]);
     machine.home.ui.confirms = false;
-    assert_eq!(machine.refused(&fleet, &[]).await.report["applied"], false);
+    assert_eq!(machine.setup_fails(&fleet, &[]).await.report["applied"], false);
     machine.home.ui.absent = true;
-    assert_eq!(machine.refused(&fleet, &[]).await.code, 2);
+    assert_eq!(machine.setup_fails(&fleet, &[]).await.exit_code, 2);
     assert_eq!(machine.setup(&fleet, &["--yes"]).await.report["applied"], true);
 }
 
@@ -205,24 +205,24 @@ async fn writes_nothing_without_consent() {
 async fn yes_rejects_new_cluster_after_first_run() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
     // Only the first run accepts new clusters with `--yes` alone, even if that run added no clusters.
-    assert_eq!(machine.setup(&[], &["--yes"]).await.code, 0);
-    machine.refused(&[entry("a", &a)], &["--yes"]).await;
+    assert_eq!(machine.setup(&[], &["--yes"]).await.exit_code, 0);
+    machine.setup_fails(&[entry("a", &a)], &["--yes"]).await;
     machine
-        .refused(&[entry("a", &a)], &["--yes", "--allow-changed"])
+        .setup_fails(&[entry("a", &a)], &["--yes", "--allow-changed"])
         .await;
     assert_eq!(
         machine
             .setup(&[entry("a", &a)], &["--yes", "--allow-new"])
             .await
-            .code,
+            .exit_code,
         0
     );
 
     // Without the state directory, the kubeconfig still shows that there was an earlier run, and which issuer was accepted.
     fs::remove_dir_all(machine.home.paths.state_dir()).unwrap();
-    machine.refused(&[entry("b", &b)], &["--yes"]).await;
+    machine.setup_fails(&[entry("b", &b)], &["--yes"]).await;
     let swapped = machine
-        .refused(&[entry("a", &b)], &["--yes", "--allow-new"])
+        .setup_fails(&[entry("a", &b)], &["--yes", "--allow-new"])
         .await;
     assert_eq!(swapped.changed_pins(), ["url", "ca"]);
 }
@@ -253,9 +253,9 @@ async fn yes_rejects_each_changed_pin() {
         let (machine, a) = (Machine::new(), changing_issuer("a", edit));
         let fleet = [entry("a", &a)];
         machine.setup(&fleet, &["--yes"]).await;
-        let run = machine.refused(&fleet, &["--yes", "--allow-new"]).await;
+        let run = machine.setup_fails(&fleet, &["--yes", "--allow-new"]).await;
         assert_eq!(run.changed_pins(), [pin]);
-        assert_eq!(machine.setup(&fleet, &["--yes", "--allow-changed"]).await.code, 0);
+        assert_eq!(machine.setup(&fleet, &["--yes", "--allow-changed"]).await.exit_code, 0);
         assert_eq!(
             machine.setup(&fleet, &["--yes"]).await.actions(),
             ["keep"],
@@ -275,7 +275,7 @@ async fn first_run_does_not_replace_trusted_pins() {
         trusted.cluster_id = "a".into();
         trusted.identity_provider.issuer = "https://idp".into();
     });
-    let run = machine.refused(&[entry("a", &a)], &["--yes"]).await;
+    let run = machine.setup_fails(&[entry("a", &a)], &["--yes"]).await;
     assert_eq!(run.changed_pins(), ["ca"]);
 }
 
@@ -286,12 +286,12 @@ async fn pruning_and_adding_again_is_a_change() {
     let run = machine.setup(&[], &["--yes", "--prune"]).await;
     assert_eq!(run.actions(), ["remove", "remove"]);
     assert_eq!(
-        machine.refused(&[entry("a", &a)], &["--yes"]).await.actions(),
+        machine.setup_fails(&[entry("a", &a)], &["--yes"]).await.actions(),
         ["add"]
     );
     // Issuer `b` is still trusted, but the history associates the name `a` with a different issuer.
     let run = machine
-        .refused(&[entry("a", &b)], &["--yes", "--allow-new"])
+        .setup_fails(&[entry("a", &b)], &["--yes", "--allow-new"])
         .await;
     assert_eq!(run.changed_pins(), ["url", "ca", "clusterId"]);
 }
@@ -301,7 +301,7 @@ async fn moved_cluster_replaces_old_issuer_after_prompt() {
     let (machine, old, new) = (Machine::new(), issuer("a"), issuer("a"));
     machine.setup(&[entry("a", &old)], &[]).await;
     let run = machine.setup(&[entry("a", &new)], &[]).await;
-    assert_eq!((run.code, machine.prompts()), (0, 1));
+    assert_eq!((run.exit_code, machine.prompt_count()), (0, 1));
     let output = machine.home.ui.output();
     assert!(
         output.contains(&format!("was {}\n    now {}", old.url, new.url)),
@@ -336,7 +336,7 @@ async fn never_overwrites_or_prunes_other_entries() {
         .iter()
         .map(|(name, _)| format!("{name}-gatepass"))
         .collect();
-    assert_eq!(strings(&run.report["clusters"], "context"), suffixed);
+    assert_eq!(field_values(&run.report["clusters"], "context"), suffixed);
     assert_eq!(machine.setup(&fleet, &["--yes"]).await.actions(), ["keep"; 5]);
     machine.setup(&[], &["--yes", "--prune"]).await;
     assert_eq!(machine.kubeconfig(), before);
@@ -358,15 +358,15 @@ async fn prunes_only_selected_unlisted_contexts() {
         let second = json!({"name": "web", "context": {"cluster": "d", "user": "gatepass-d"}});
         config["contexts"].as_array_mut().unwrap().push(second);
     });
-    let mut down = fleet[1].clone();
-    down["url"] = UNREACHABLE_URL.into();
-    let fleet = [down];
+    let mut unreachable = fleet[1].clone();
+    unreachable["url"] = UNREACHABLE_URL.into();
+    let fleet = [unreachable];
     assert_eq!(machine.setup(&fleet, &["--yes"]).await.actions(), ["fail"]);
     machine.setup(&fleet, &["--yes", "--prune", "-lenv!=a"]).await;
-    assert_eq!(machine.names("contexts"), ["a", "b", "c", "web"]);
+    assert_eq!(machine.entry_names("contexts"), ["a", "b", "c", "web"]);
     machine.setup(&fleet, &["--yes", "--prune"]).await;
-    assert_eq!(machine.names("contexts"), ["b", "c", "web"]);
-    assert_eq!(machine.names("clusters"), ["b", "c", "d"]);
+    assert_eq!(machine.entry_names("contexts"), ["b", "c", "web"]);
+    assert_eq!(machine.entry_names("clusters"), ["b", "c", "d"]);
     assert_eq!(machine.kubeconfig()["current-context"], "");
 }
 
@@ -374,7 +374,7 @@ async fn prunes_only_selected_unlisted_contexts() {
 async fn updates_labels_and_keeps_user_edits() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
     let mut fleet = [entry("a", &a), entry("b", &b)];
-    assert_eq!(machine.refused(&fleet, &["-lenv=c"]).await.code, 2);
+    assert_eq!(machine.setup_fails(&fleet, &["-lenv=c"]).await.exit_code, 2);
     assert_eq!(
         machine.setup(&fleet, &["--yes", "-lenv=a"]).await.actions(),
         ["add"]
@@ -432,7 +432,7 @@ async fn reads_stored_fleet_state() {
     let run = machine.setup(&[], &["--yes", "--prune"]).await;
     assert_eq!(run.actions(), ["remove"]);
     let run = machine
-        .refused(&[entry("a", &a)], &["--yes", "--allow-new"])
+        .setup_fails(&[entry("a", &a)], &["--yes", "--allow-new"])
         .await;
     assert_eq!(
         run.changed_pins().join(" "),
@@ -453,6 +453,6 @@ fn rejects_invalid_flag_combinations() {
         &["--fleet=f", "--allow-new"],
         &["--fleet=f", "--selector="],
     ] {
-        assert!(parse(flags).is_none(), "{flags:?}");
+        assert!(parse_args(flags).is_none(), "{flags:?}");
     }
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::tests::fake_issuer::fake_server;
 
-const CLEAN: &str = "\
+const VALID_FILE: &str = "\
 clusters:
 - name: prod
   url: https://prod.example.com
@@ -13,7 +13,7 @@ clusters:
   url: https://dev.example.com/
 ";
 
-fn error(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     parse(text.into()).unwrap_err()
 }
 
@@ -34,15 +34,15 @@ fn reads_labels_as_written() {
             labels: Labels::new(),
         },
     ];
-    assert_eq!(parse(CLEAN.into()).unwrap(), expected);
+    assert_eq!(parse(VALID_FILE.into()).unwrap(), expected);
 }
 
 #[test]
 fn accepts_common_encodings_and_json() {
-    let utf16 = |order: fn(u16) -> [u8; 2]| {
-        format!("\u{feff}{CLEAN}")
+    let utf16 = |to_bytes: fn(u16) -> [u8; 2]| {
+        format!("\u{feff}{VALID_FILE}")
             .encode_utf16()
-            .flat_map(order)
+            .flat_map(to_bytes)
             .collect()
     };
     let json = serde_json::json!({"clusters": [
@@ -50,24 +50,24 @@ fn accepts_common_encodings_and_json() {
          "labels": {"country": "no", "version": "1.30"}},
         {"name": "dev", "url": "https://dev.example.com", "caHash": null, "labels": null},
     ]});
-    for saved in [
-        format!("\u{feff}{CLEAN}").into(),
-        CLEAN.replace('\n', "\r\n").into(),
+    for encoded in [
+        format!("\u{feff}{VALID_FILE}").into(),
+        VALID_FILE.replace('\n', "\r\n").into(),
         utf16(u16::to_le_bytes),
         utf16(u16::to_be_bytes),
-        [b"# Z\xfcrich, in Windows-1252\n", CLEAN.as_bytes()].concat(),
-        format!("---\n{CLEAN}...\n").into(),
+        [b"# Z\xfcrich, in Windows-1252\n", VALID_FILE.as_bytes()].concat(),
+        format!("---\n{VALID_FILE}...\n").into(),
         json.to_string().into(),
         format!("{json:#}").replace("  ", "\t").into(),
     ] {
-        let shown = String::from_utf8_lossy(&saved).into_owned();
-        assert_eq!(parse(saved), parse(CLEAN.into()), "{shown}");
+        let text = String::from_utf8_lossy(&encoded).into_owned();
+        assert_eq!(parse(encoded), parse(VALID_FILE.into()), "{text}");
     }
 }
 
 #[test]
 fn errors_name_the_line() {
-    for (from, to, line) in [
+    for (original, replacement, line) in [
         ("clusters:", "cluster:", 1),
         ("caHash", "cahash", 4),
         ("labels", "label", 5),
@@ -87,10 +87,10 @@ fn errors_name_the_line() {
         ("- name: dev", "---\nclusters:\n- name: dev", 9),
         ("name: dev", "name: d\0v", 8),
     ] {
-        let error = error(&CLEAN.replace(from, to));
-        assert!(error.contains(&format!("line {line}")), "{to:?}: {error}");
+        let error = parse_error(&VALID_FILE.replace(original, replacement));
+        assert!(error.contains(&format!("line {line}")), "{replacement:?}: {error}");
     }
-    let latin1 = [CLEAN.as_bytes(), b"- name: z\xfcrich\n  url: https://z\n"].concat();
+    let latin1 = [VALID_FILE.as_bytes(), b"- name: z\xfcrich\n  url: https://z\n"].concat();
     assert!(parse(latin1).unwrap_err().starts_with("line 10:"));
 }
 
@@ -106,50 +106,50 @@ fn truncated_file_is_not_an_empty_fleet() {
 fn limits_clusters_and_labels() {
     let entry = |n| format!("- {{name: c{n}, url: 'https://c{n}', labels: *common}}\n");
     let entries: String = (1..MAX_CLUSTERS).map(entry).collect();
-    let full =
+    let largest_file =
         format!("clusters:\n- {{name: c, url: 'https://c', labels: &common {{env: prod}}}}\n{entries}");
-    assert_eq!(parse(full.clone().into()).unwrap().len(), MAX_CLUSTERS);
-    let error_for_one_more = error(&(full + &entry(0)));
+    assert_eq!(parse(largest_file.clone().into()).unwrap().len(), MAX_CLUSTERS);
+    let error_for_one_more = parse_error(&(largest_file + &entry(0)));
     assert!(
         error_for_one_more.contains("5000 clusters"),
         "{error_for_one_more}"
     );
 
     let labels: String = (0..MAX_LABELS).map(|n| format!("    l{n}: x\n")).collect();
-    let labelled = CLEAN.replace("    version: 1.30\n", &labels);
-    assert!(error(&labelled).contains("32 labels"));
+    let labelled = VALID_FILE.replace("    version: 1.30\n", &labels);
+    assert!(parse_error(&labelled).contains("32 labels"));
 }
 
 #[cfg(unix)]
 #[test]
 fn stops_reading_endless_file() {
-    assert_eq!(read_file("/dev/zero"), Err(too_large()));
+    assert_eq!(read_file("/dev/zero"), Err(too_large_message()));
 }
 
 #[tokio::test]
 async fn download_requires_trusted_server_and_success() {
     let too_long = " ".repeat(MAX_FILE_BYTES + 1);
-    let responses = [(200, CLEAN), (404, CLEAN), (302, CLEAN), (200, &too_long)];
+    let responses = [(200, VALID_FILE), (404, VALID_FILE), (302, VALID_FILE), (200, &too_long)];
     let server = fake_server(responses.map(|(status, body)| (status, body.into())).into());
     let url = Url::parse(&server.url).unwrap();
     let get = || download(&url, Trust::only(Some(&server.ca)));
-    assert_eq!(get().await, Ok(CLEAN.into()));
+    assert_eq!(get().await, Ok(VALID_FILE.into()));
     for status in ["404", "302"] {
         assert!(get().await.unwrap_err().contains(status));
     }
-    assert_eq!(get().await, Err(too_large()));
+    assert_eq!(get().await, Err(too_large_message()));
 
-    let stranger = fake_server(vec![(200, CLEAN.into())]);
-    let read = Source::parse(&stranger.url)
+    let untrusted_server = fake_server(vec![(200, VALID_FILE.into())]);
+    let result = Source::parse(&untrusted_server.url)
         .unwrap()
         .read(&Settings::default())
         .await;
-    assert!(matches!(read, Err(FleetError::Unreadable { .. })));
+    assert!(matches!(result, Err(FleetError::Unreadable { .. })));
 }
 
 #[tokio::test]
-async fn query_is_sent_but_not_shown() {
-    let server = fake_server(vec![(200, CLEAN.into())]);
+async fn query_is_sent_but_redacted_in_output() {
+    let server = fake_server(vec![(200, VALID_FILE.into())]);
     let source = |query| Source::parse(&format!("{}/f?{query}", server.url)).unwrap();
     let signed = source("signature=secret");
     assert!(!signed.as_str().contains("secret"), "{}", signed.as_str());
@@ -181,6 +181,6 @@ fn source_is_https_url_or_path() {
     let source = |text| Source::parse(text).unwrap();
     assert_eq!(source("./fleet.yaml").as_str(), source("fleet.yaml").as_str());
     assert_eq!(source("HTTPS://A:443/f#x").as_str(), "https://a/f");
-    assert!(source("https://a/f?signature=1").has_location_of("https://a/f?signature=2"));
-    assert!(!source("https://a/f").has_location_of("https://a/g"));
+    assert!(source("https://a/f?signature=1").has_same_location("https://a/f?signature=2"));
+    assert!(!source("https://a/f").has_same_location("https://a/g"));
 }
