@@ -10,7 +10,7 @@ use std::{
 use serde_json::{Value, json};
 
 /// Runs `doctor` in a temporary home directory, where the fake kubectl returns `kubeconfig`.
-fn doctor(kubeconfig: &str, args: &[&str]) -> Output {
+fn run_doctor(kubeconfig: &str, args: &[&str]) -> Output {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     fs::create_dir_all(home.join(".config/gatepass")).unwrap();
@@ -46,45 +46,45 @@ fn valid_user() -> Value {
     }})
 }
 
-fn states(run: &Output) -> Vec<(String, String)> {
-    let lines: Vec<Value> = serde_json::from_slice(&run.stdout).unwrap();
-    let text = |line: &Value, name: &str| line[name].as_str().unwrap().to_owned();
+fn check_states(output: &Output) -> Vec<(String, String)> {
+    let lines: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    let field = |line: &Value, name: &str| line[name].as_str().unwrap().to_owned();
     lines
         .iter()
-        .map(|line| (text(line, "check"), text(line, "state")))
+        .map(|line| (field(line, "check"), field(line, "state")))
         .collect()
 }
 
 #[test]
 fn succeeds_with_only_warnings() {
-    let run = doctor(&kubeconfig(valid_user()), &["-o", "json"]);
-    assert_eq!(run.status.code(), Some(0), "{run:?}");
+    let output = run_doctor(&kubeconfig(valid_user()), &["-o", "json"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
     let expected = [
         ("keyring", "ok"),
         ("issuer", "warning"),
         ("kubeconfig", "warning"),
     ];
     assert_eq!(
-        states(&run),
+        check_states(&output),
         expected.map(|(check, state)| (check.to_owned(), state.to_owned()))
     );
-    assert!(run.stderr.is_empty(), "{run:?}");
+    assert!(output.stderr.is_empty(), "{output:?}");
 }
 
 #[test]
 fn failed_check_exits_nonzero_with_remedy() {
     let mut user = valid_user();
     user["token"] = "REDACTED".into();
-    let run = doctor(&kubeconfig(user), &[]);
-    assert_eq!(run.status.code(), Some(1), "{run:?}");
-    let text = String::from_utf8(run.stdout).unwrap();
+    let output = run_doctor(&kubeconfig(user), &[]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
     let line = text.lines().find(|line| line.starts_with("FAILED")).unwrap();
     assert!(
         line.contains("context prod: its user also has a token") && line.contains("; next: remove it"),
         "{text}"
     );
     assert!(
-        String::from_utf8(run.stderr)
+        String::from_utf8(output.stderr)
             .unwrap()
             .contains("1 of the checks failed")
     );
@@ -95,9 +95,9 @@ fn reports_kubectl_connection_error() {
     let mut user = valid_user();
     // No issuer is configured, so no login is required.
     user["exec"]["provideClusterInfo"] = false.into();
-    let run = doctor(&kubeconfig(user), &[]);
-    assert_eq!(run.status.code(), Some(1), "{run:?}");
-    let text = String::from_utf8(run.stdout).unwrap();
+    let output = run_doctor(&kubeconfig(user), &[]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
     assert!(
         text.contains(
             "context prod: Unable to connect to the server: dial tcp: lookup prod: no such host; next: "
@@ -108,9 +108,9 @@ fn reports_kubectl_connection_error() {
 
 #[test]
 fn unparsable_kubeconfig_is_reported_as_unknown() {
-    let run = doctor("nonsense", &["-o", "json"]);
+    let output = run_doctor("nonsense", &["-o", "json"]);
     assert!(
-        states(&run).contains(&("kubeconfig".into(), "unknown".into())),
-        "{run:?}"
+        check_states(&output).contains(&("kubeconfig".into(), "unknown".into())),
+        "{output:?}"
     );
 }

@@ -14,7 +14,7 @@ struct OperatorHome {
     dir: tempfile::TempDir,
 }
 
-struct Run {
+struct CommandOutput {
     code: Option<i32>,
     stdout: String,
     stderr: String,
@@ -27,7 +27,7 @@ impl OperatorHome {
         }
     }
 
-    fn put(&self, name: &str, text: &str) {
+    fn write(&self, name: &str, text: &str) {
         fs::write(self.dir.path().join(name), text).unwrap();
     }
 
@@ -35,13 +35,13 @@ impl OperatorHome {
         fs::read_to_string(self.dir.path().join(name)).unwrap_or_default()
     }
 
-    fn run(&self, args: &[&str]) -> Run {
-        let fake = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
-        let path = std::env::join_paths([fake, PathBuf::from("/usr/bin"), PathBuf::from("/bin")]).unwrap();
+    fn run(&self, args: &[&str]) -> CommandOutput {
+        let fake_kubectl_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
+        let path = std::env::join_paths([fake_kubectl_dir, PathBuf::from("/usr/bin"), PathBuf::from("/bin")]).unwrap();
         self.run_with(args, path.to_str().unwrap(), None)
     }
 
-    fn run_with(&self, args: &[&str], path: &str, exec_info: Option<&str>) -> Run {
+    fn run_with(&self, args: &[&str], path: &str, exec_info: Option<&str>) -> CommandOutput {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-gatepass"));
         command
             .args(args)
@@ -53,7 +53,7 @@ impl OperatorHome {
             command.env("KUBERNETES_EXEC_INFO", info);
         }
         let output = command.output().unwrap();
-        Run {
+        CommandOutput {
             code: output.status.code(),
             stdout: String::from_utf8(output.stdout).unwrap(),
             stderr: String::from_utf8(output.stderr).unwrap(),
@@ -61,7 +61,7 @@ impl OperatorHome {
     }
 
     /// The arguments of each kubectl invocation.
-    fn calls(&self) -> Vec<Vec<String>> {
+    fn kubectl_calls(&self) -> Vec<Vec<String>> {
         let arguments = self.read("arguments");
         let calls = arguments.split("\n\n").filter(|call| !call.is_empty());
         calls
@@ -69,7 +69,8 @@ impl OperatorHome {
             .collect()
     }
 
-    fn document(&self) -> Value {
+    /// The manifest that was passed to `kubectl create`.
+    fn manifest(&self) -> Value {
         serde_json::from_str(&self.read("document")).unwrap()
     }
 }
@@ -85,22 +86,22 @@ fn revoke_waits_until_revocation_is_accepted() {
         "--as-group=a b",
     ]);
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    let document = home.document();
-    let item = &document["items"][0];
+    let manifest = home.manifest();
+    let item = &manifest["items"][0];
     assert_eq!(item["kind"], "Revocation");
     assert_eq!(item["spec"]["target"], json!({"user": "-alice"}));
     assert_eq!(item["spec"]["reason"], "it's $(gone)");
     let name = item["metadata"]["name"].as_str().unwrap();
-    let calls = home.calls();
+    let calls = home.kubectl_calls();
     let [create, wait] = &calls[..] else {
         panic!("{calls:?}")
     };
-    let connection = ["--context=--as=root", "--as-group=a b"];
+    let connection_flags = ["--context=--as=root", "--as-group=a b"];
     assert_eq!(
         create[..5],
-        [&connection[..], &["create", "--validate=strict", "-f"]].concat()
+        [&connection_flags[..], &["create", "--validate=strict", "-f"]].concat()
     );
-    assert_eq!(wait[..2], connection);
+    assert_eq!(wait[..2], connection_flags);
     assert!(wait.contains(&"--for=condition=Accepted".into()) && wait.ends_with(&[name.into()]));
     for expected in [
         "The revocation is in effect",
@@ -118,10 +119,10 @@ fn warns_when_revoking_unknown_user() {
     let home = OperatorHome::new();
     let warning =
         "No certificate with this name was issued since 2026-12-17T09:00:00Z. Similar names: alice.";
-    home.put("doubt", &format!("UnknownName: {warning}"));
+    home.write("doubt", &format!("UnknownName: {warning}"));
     let run = home.run(&["revoke", "--user=alcie", "-o", "name"]);
     assert_eq!((run.code, run.stdout.as_str()), (Some(0), "created\n"));
-    let name = &home.document()["items"][0]["metadata"]["name"];
+    let name = &home.manifest()["items"][0]["metadata"]["name"];
     assert_eq!(
         run.stderr,
         format!(
@@ -136,13 +137,13 @@ fn output_flag_prints_only_kubectl_output() {
     let home = OperatorHome::new();
     let run = home.run(&["revoke", "--group=dev", "-o", "json"]);
     assert_eq!((run.code, run.stdout.as_str()), (Some(0), "created\n"));
-    assert!(home.calls()[0].contains(&"--output=json".into()));
+    assert!(home.kubectl_calls()[0].contains(&"--output=json".into()));
 }
 
 #[test]
 fn fails_if_no_issuer_confirms_revocation() {
     let home = OperatorHome::new();
-    home.put("fail-wait", "error: timed out waiting for the condition");
+    home.write("fail-wait", "error: timed out waiting for the condition");
     for args in [
         &["revoke", "--user=alice"][..],
         &["revoke", "--user=alice", "-o=json"],
@@ -163,7 +164,7 @@ fn fails_if_no_issuer_confirms_revocation() {
 fn dry_run_writes_nothing() {
     let home = OperatorHome::new();
     assert_eq!(home.run(&["revoke", "--user=alice", "--dry-run"]).code, Some(0));
-    let calls = home.calls();
+    let calls = home.kubectl_calls();
     assert_eq!(calls.len(), 1);
     assert!(calls[0].ends_with(&["--dry-run=server".into(), "--output=yaml".into()]));
 }
@@ -173,7 +174,7 @@ fn forwards_kubectl_errors() {
     let home = OperatorHome::new();
     let stderr = "Error from server (Forbidden): revocations.gatepass.dev is forbidden";
     for verb in ["create", "get", "delete"] {
-        home.put(&format!("fail-{verb}"), stderr);
+        home.write(&format!("fail-{verb}"), stderr);
     }
     for args in [
         &["revoke", "--user=alice"][..],
@@ -184,7 +185,7 @@ fn forwards_kubectl_errors() {
         assert_eq!((run.code, run.stdout.as_str()), (Some(1), ""));
         assert!(run.stderr.starts_with(stderr), "{}", run.stderr);
     }
-    assert_eq!(home.calls().len(), 3, "the command does not wait");
+    assert_eq!(home.kubectl_calls().len(), 3, "the command does not wait");
 }
 
 #[test]
@@ -203,8 +204,8 @@ fn reports_missing_kubectl() {
 fn refuses_to_run_as_exec_plugin() {
     let home = OperatorHome::new();
     let info = r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":false}}"#;
-    let fake = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
-    let path = format!("{}:/usr/bin:/bin", fake.display());
+    let fake_kubectl_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
+    let path = format!("{}:/usr/bin:/bin", fake_kubectl_dir.display());
     for args in [
         &["revoke", "--user=alice"] as &[&str],
         &["unrevoke", "x"],
@@ -218,7 +219,7 @@ fn refuses_to_run_as_exec_plugin() {
             run.stderr
         );
     }
-    assert_eq!(home.calls().len(), 0);
+    assert_eq!(home.kubectl_calls().len(), 0);
 }
 
 #[test]
@@ -227,20 +228,20 @@ fn unrevoke_deletes_by_name_or_target() {
     let item =
         |name: &str, user: &str| json!({"metadata": {"name": name}, "spec": {"target": {"user": user}}});
     let items = [item("a", "alice"), item("b", "alice"), item("c", "bob")];
-    home.put("list", &json!({"items": items}).to_string());
-    let deleted = |args: &[&str]| {
+    home.write("list", &json!({"items": items}).to_string());
+    let last_kubectl_call = |args: &[&str]| {
         let run = home.run(args);
         assert_eq!(run.code, Some(0), "{}", run.stderr);
-        home.calls().pop().unwrap()
+        home.kubectl_calls().pop().unwrap()
     };
-    let delete = ["delete", "revocations.gatepass.dev", "--"];
+    let delete_args = ["delete", "revocations.gatepass.dev", "--"];
     assert_eq!(
-        deleted(&["unrevoke", "--user=alice"]),
-        [&delete[..], &["a", "b"]].concat()
+        last_kubectl_call(&["unrevoke", "--user=alice"]),
+        [&delete_args[..], &["a", "b"]].concat()
     );
     assert_eq!(
-        deleted(&["unrevoke", "--", "-x"]),
-        [&delete[..], &["-x"]].concat()
+        last_kubectl_call(&["unrevoke", "--", "-x"]),
+        [&delete_args[..], &["-x"]].concat()
     );
     let run = home.run(&["unrevoke", "--user=carol"]);
     assert_eq!(run.code, Some(1));
@@ -250,5 +251,5 @@ fn unrevoke_deletes_by_name_or_target() {
         "{}",
         run.stderr
     );
-    assert_eq!(home.calls().pop().unwrap()[0], "get");
+    assert_eq!(home.kubectl_calls().pop().unwrap()[0], "get");
 }

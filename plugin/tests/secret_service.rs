@@ -14,13 +14,13 @@ const SESSION: Entry<'_> = Entry::Session {
     client_id: "gatepass",
     profile: "test",
 };
-const OTHER: Entry<'_> = Entry::Session {
+const OTHER_SESSION: Entry<'_> = Entry::Session {
     idp: "https://other.example.com",
     client_id: "gatepass",
     profile: "test",
 };
 
-fn store(home: &Path) -> Store {
+fn keyring_store(home: &Path) -> Store {
     Store::new(StoreKind::Keyring, Some(false), home, TIMEOUT).expect("creating a store performs no I/O")
 }
 
@@ -28,11 +28,11 @@ fn store(home: &Path) -> Store {
 #[ignore = "needs an unlocked Secret Service: run by make test"]
 fn unlocked() {
     let home = tempfile::tempdir().unwrap();
-    let store = store(home.path());
+    let store = keyring_store(home.path());
     assert_eq!(store.load(&SESSION).unwrap(), None);
     assert!(!store.delete(&SESSION).unwrap());
-    let long = "0123456789".repeat(1024);
-    for secret in ["one", "two", &long] {
+    let long_secret = "0123456789".repeat(1024);
+    for secret in ["one", "two", &long_secret] {
         store.save(&SESSION, secret.as_bytes(), None).unwrap();
         assert_eq!(
             store.load(&SESSION).unwrap().unwrap().as_slice(),
@@ -45,45 +45,45 @@ fn unlocked() {
         profile: "test".into(),
     };
     assert_eq!(store.sessions().unwrap(), [name]);
-    store.save(&OTHER, b"other", None).unwrap();
+    store.save(&OTHER_SESSION, b"other", None).unwrap();
 
     // Each session is stored as exactly one keyring item, which other programs such as secret-tool can find.
-    let found = Command::new("secret-tool")
+    let search_output = Command::new("secret-tool")
         .args(["search", "--all", "service", "gatepass"])
         .output()
         .unwrap();
-    let found = String::from_utf8(found.stdout).unwrap();
+    let search_output = String::from_utf8(search_output.stdout).unwrap();
     assert_eq!(
-        found
+        search_output
             .matches("label = Gatepass session at https://idp.example.com\n")
             .count(),
         1,
-        "{found}"
+        "{search_output}"
     );
     assert_eq!(
-        found
+        search_output
             .matches("label = Gatepass session at https://other.example.com\n")
             .count(),
         1,
-        "{found}"
+        "{search_output}"
     );
 
-    let elsewhere = tempfile::tempdir().unwrap();
-    let other = Store::new(StoreKind::Keyring, Some(false), elsewhere.path(), TIMEOUT).unwrap();
-    assert_eq!(other.load(&SESSION).unwrap(), None);
-    assert_eq!(other.sessions().unwrap(), []);
+    let other_home = tempfile::tempdir().unwrap();
+    let other_store = Store::new(StoreKind::Keyring, Some(false), other_home.path(), TIMEOUT).unwrap();
+    assert_eq!(other_store.load(&SESSION).unwrap(), None);
+    assert_eq!(other_store.sessions().unwrap(), []);
 
     assert!(store.delete(&SESSION).unwrap());
     assert_eq!(store.load(&SESSION).unwrap(), None);
-    assert_eq!(store.load(&OTHER).unwrap().unwrap().as_slice(), b"other");
-    assert!(store.delete(&OTHER).unwrap());
+    assert_eq!(store.load(&OTHER_SESSION).unwrap().unwrap().as_slice(), b"other");
+    assert!(store.delete(&OTHER_SESSION).unwrap());
 }
 
 #[test]
 #[ignore = "needs an unlocked Secret Service: run by make test"]
 fn unlocked_in_parallel() {
     let home = tempfile::tempdir().unwrap();
-    store(home.path()).save(&SESSION, b"s3cret", None).unwrap();
+    keyring_store(home.path()).save(&SESSION, b"s3cret", None).unwrap();
     thread::scope(|scope| {
         for _ in 0..20 {
             scope.spawn(|| {
@@ -98,14 +98,14 @@ fn unlocked_in_parallel() {
             });
         }
     });
-    assert!(store(home.path()).delete(&SESSION).unwrap());
+    assert!(keyring_store(home.path()).delete(&SESSION).unwrap());
 }
 
 #[test]
 #[ignore = "needs a locked Secret Service: run by make test"]
 fn locked() {
     // A missing entry is reported as missing even if the keyring is locked. Saving requires it to be unlocked.
-    let store = store(Path::new("/home/test"));
+    let store = keyring_store(Path::new("/home/test"));
     assert_eq!(store.load(&SESSION).unwrap(), None);
     assert_eq!(
         store.save(&SESSION, b"s3cret", None).unwrap_err(),
@@ -116,13 +116,13 @@ fn locked() {
 #[test]
 #[ignore = "needs an unlocked Secret Service, which it locks: run by make test"]
 fn unlocked_then_locked() {
-    let store = store(Path::new("/home/test"));
+    let store = keyring_store(Path::new("/home/test"));
     store.save(&SESSION, b"s3cret", None).unwrap();
-    let lock = "--session --print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
+    let lock_args = "--session --print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
                 org.freedesktop.Secret.Service.Lock array:objpath:/org/freedesktop/secrets/collection/login";
     assert!(
         Command::new("dbus-send")
-            .args(lock.split_ascii_whitespace())
+            .args(lock_args.split_ascii_whitespace())
             .output()
             .unwrap()
             .status
@@ -142,7 +142,7 @@ fn unlocked_then_locked() {
 #[ignore = "needs an environment without a D-Bus session bus: run by make test"]
 fn no_bus() {
     let home = tempfile::tempdir().unwrap();
-    let store = store(home.path());
+    let store = keyring_store(home.path());
     store.save(&SESSION, b"s3cret", None).unwrap();
     assert_eq!(store.find(&SESSION).unwrap().unwrap().backend, "memory");
     assert!(store.delete(&SESSION).unwrap());
@@ -163,8 +163,8 @@ fn hung() {
     thread::scope(|scope| {
         for (name, call) in calls {
             scope.spawn(move || {
-                let (home, deadline) = (Path::new("/home/test"), Duration::from_millis(1500));
-                let store = Store::new(StoreKind::Keyring, Some(false), home, deadline).unwrap();
+                let (home, timeout) = (Path::new("/home/test"), Duration::from_millis(1500));
+                let store = Store::new(StoreKind::Keyring, Some(false), home, timeout).unwrap();
                 let error = call(&store).expect_err("the bus does not respond");
                 assert!(matches!(error, StoreError::Timeout { .. }), "{name}: {error:?}");
             });
@@ -173,7 +173,7 @@ fn hung() {
 }
 
 /// Runs one of the tests above in a child process with a different bus address.
-fn with_bus(address: Option<&str>, home: &Path, test: &str) {
+fn run_test_with_bus(address: Option<&str>, home: &Path, test: &str) {
     let mut child = Command::new(env::current_exe().expect("the test binary has a path"));
     child
         .args(["--ignored", "--exact", test])
@@ -198,7 +198,7 @@ fn times_out_on_unresponsive_bus() {
     let home = tempfile::tempdir().unwrap();
     let socket = home.path().join("bus");
     let _listener = UnixListener::bind(&socket).unwrap();
-    with_bus(
+    run_test_with_bus(
         Some(&format!("unix:path={}", socket.display())),
         home.path(),
         "hung",
@@ -206,9 +206,9 @@ fn times_out_on_unresponsive_bus() {
 }
 
 #[test]
-fn reports_missing_bus() {
+fn falls_back_to_memory_without_bus() {
     let home = tempfile::tempdir().unwrap();
-    with_bus(
+    run_test_with_bus(
         Some(&format!("unix:path={}", home.path().join("bus").display())),
         home.path(),
         "no_bus",
@@ -218,5 +218,5 @@ fn reports_missing_bus() {
 #[test]
 fn does_not_autolaunch_bus() {
     let home = tempfile::tempdir().unwrap();
-    with_bus(None, home.path(), "no_bus");
+    run_test_with_bus(None, home.path(), "no_bus");
 }

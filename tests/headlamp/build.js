@@ -15,13 +15,13 @@ assert.equal(createHash('sha512').update(fs.readFileSync(`${cwd}/${archive}`)).d
 execFileSync('tar', ['xzf', archive, '--strip-components=2', 'package/lib'], { cwd });
 
 // The tests need no editor, charts, map or icons. Imports from these packages render nothing.
-const unused = /monaco-editor|^(recharts|elkjs|@xyflow|@apidevtools|@iconify|@mui\/(icons-material|lab|x-))|\.svg\?react$/;
-const nothing = 'const none = () => null; module.exports = Object.setPrototypeOf(() => null, new Proxy({}, { get: () => none }));';
-function setup(b) {
-  b.onResolve({ filter: unused }, () => ({ path: 'nothing', namespace: 'unused' }));
-  b.onLoad({ filter: /./, namespace: 'unused' }, () => ({ contents: nothing }));
+const unusedImports = /monaco-editor|^(recharts|elkjs|@xyflow|@apidevtools|@iconify|@mui\/(icons-material|lab|x-))|\.svg\?react$/;
+const stubModule = 'const none = () => null; module.exports = Object.setPrototypeOf(() => null, new Proxy({}, { get: () => none }));';
+function setup(bundler) {
+  bundler.onResolve({ filter: unusedImports }, () => ({ path: 'nothing', namespace: 'unused' }));
+  bundler.onLoad({ filter: /./, namespace: 'unused' }, () => ({ contents: stubModule }));
   // Load translations as Vite does: it ignores the query, and a missing file rejects instead of throwing.
-  b.onLoad({ filter: /headlamp\/i18n\/config\.js$/ }, ({ path }) => ({
+  bundler.onLoad({ filter: /headlamp\/i18n\/config\.js$/ }, ({ path }) => ({
     contents: fs.readFileSync(path, 'utf8').replace(/(import\(.*)\?import=default`\)/, '(async () => $1`))()'),
   }));
 }

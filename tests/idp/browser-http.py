@@ -9,128 +9,128 @@ Environment defaults: IDP_USER, IDP_PASSWORD, IDP_CA.
 """
 import argparse, html.parser, http.cookiejar, json, os, re, ssl, sys, time, urllib.error, urllib.parse, urllib.request
 
-ap = argparse.ArgumentParser()
-ap.add_argument("--user", default=os.environ.get("IDP_USER", "alice"))
-ap.add_argument("--password", default=os.environ.get("IDP_PASSWORD"))
-ap.add_argument("--ca", default=os.environ.get("IDP_CA"))
-ap.add_argument("--deny", action="store_true", help="press the deny/abort button on the consent page")
-ap.add_argument("--no-deliver", action="store_true", help="print the loopback redirect instead of requesting it")
-ap.add_argument("--max", type=int, default=25)
-ap.add_argument("url")
-a = ap.parse_args()
-password = a.password or f"{a.user}-pw"
+parser = argparse.ArgumentParser()
+parser.add_argument("--user", default=os.environ.get("IDP_USER", "alice"))
+parser.add_argument("--password", default=os.environ.get("IDP_PASSWORD"))
+parser.add_argument("--ca", default=os.environ.get("IDP_CA"))
+parser.add_argument("--deny", action="store_true", help="press the deny/abort button on the consent page")
+parser.add_argument("--no-deliver", action="store_true", help="print the loopback redirect instead of requesting it")
+parser.add_argument("--max", type=int, default=25)
+parser.add_argument("url")
+args = parser.parse_args()
+password = args.password or f"{args.user}-pw"
 
 
-class Forms(html.parser.HTMLParser):
+class FormParser(html.parser.HTMLParser):
     """Forms with their fields and submit buttons; honours form= on buttons outside of the form."""
 
     def __init__(self):
         super().__init__()
-        self.forms, self.cur, self.loose = [], None, []
+        self.forms, self.current_form, self.detached_buttons = [], None, []
 
     def handle_starttag(self, tag, attrs):
-        d = dict(attrs)
+        attributes = dict(attrs)
         if tag == "form":
-            self.cur = {"id": d.get("id"), "action": d.get("action", ""), "method": d.get("method", "get").lower(), "fields": [], "buttons": []}
-            self.forms.append(self.cur)
-        elif tag == "button" or (tag == "input" and d.get("type") == "submit"):
-            b = {"name": d.get("name"), "value": d.get("value", ""), "id": d.get("id"), "form": d.get("form")}
-            if b["form"]:
-                self.loose.append(b)
-            elif self.cur is not None:
-                self.cur["buttons"].append(b)
-        elif tag in ("input", "select", "textarea") and self.cur is not None and d.get("name"):
-            if d.get("type") in ("checkbox", "radio") and "checked" not in d:
+            self.current_form = {"id": attributes.get("id"), "action": attributes.get("action", ""), "method": attributes.get("method", "get").lower(), "fields": [], "buttons": []}
+            self.forms.append(self.current_form)
+        elif tag == "button" or (tag == "input" and attributes.get("type") == "submit"):
+            button = {"name": attributes.get("name"), "value": attributes.get("value", ""), "id": attributes.get("id"), "form": attributes.get("form")}
+            if button["form"]:
+                self.detached_buttons.append(button)
+            elif self.current_form is not None:
+                self.current_form["buttons"].append(button)
+        elif tag in ("input", "select", "textarea") and self.current_form is not None and attributes.get("name"):
+            if attributes.get("type") in ("checkbox", "radio") and "checked" not in attributes:
                 return
-            self.cur["fields"].append([d["name"], d.get("value", ""), d.get("type", "text")])
+            self.current_form["fields"].append([attributes["name"], attributes.get("value", ""), attributes.get("type", "text")])
 
     def handle_endtag(self, tag):
         if tag == "form":
-            self.cur = None
+            self.current_form = None
 
-    def done(self):
-        for b in self.loose:
-            for f in self.forms:
-                if f["id"] == b["form"]:
-                    f["buttons"].append(b)
+    def resolve_forms(self):
+        for button in self.detached_buttons:
+            for form in self.forms:
+                if form["id"] == button["form"]:
+                    form["buttons"].append(button)
         return self.forms
 
 
 class NoRedirect(urllib.request.HTTPRedirectHandler):
-    def redirect_request(self, *_a):
+    def redirect_request(self, *_args):
         return None
 
 
-ctx = ssl.create_default_context(cafile=a.ca)
+ctx = ssl.create_default_context(cafile=args.ca)
 jar = http.cookiejar.CookieJar()
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), NoRedirect, urllib.request.HTTPSHandler(context=ctx), urllib.request.HTTPCookieProcessor(jar))
-LOOP = re.compile(r"^(localhost|127\.\d+\.\d+\.\d+|\[?::1\]?|.+\.example\.com)$")
-origin0 = urllib.parse.urlsplit(a.url)[:2]
-steps, t0 = [], time.monotonic()
+ALLOWED_HOSTS = re.compile(r"^(localhost|127\.\d+\.\d+\.\d+|\[?::1\]?|.+\.example\.com)$")
+idp_origin = urllib.parse.urlsplit(args.url)[:2]
+steps, start_time = [], time.monotonic()
 
 
-def is_deny(b):
-    t = " ".join(str(b.get(k) or "") for k in ("id", "name", "value")).lower()
-    return any(w in t for w in ("abort", "deny", "reject", "cancel", "logout"))
+def is_deny_button(button):
+    label = " ".join(str(button.get(key) or "") for key in ("id", "name", "value")).lower()
+    return any(word in label for word in ("abort", "deny", "reject", "cancel", "logout"))
 
 
 def fetch(url, data=None, referer=None):
-    if urllib.parse.urlsplit(url)[:2] != origin0 and not LOOP.match(urllib.parse.urlsplit(url).hostname or ""):
+    if urllib.parse.urlsplit(url)[:2] != idp_origin and not ALLOWED_HOSTS.match(urllib.parse.urlsplit(url).hostname or ""):
         sys.exit(f"refusing to leave loopback: {url}")
-    rq = urllib.request.Request(url, data=data, headers={"accept": "text/html", **({"referer": referer} if referer else {})})
+    request = urllib.request.Request(url, data=data, headers={"accept": "text/html", **({"referer": referer} if referer else {})})
     try:
-        r = opener.open(rq, timeout=30)
-    except urllib.error.HTTPError as e:
-        r = e
-    return r.status, r.headers, r.read().decode("utf-8", "replace")
+        response = opener.open(request, timeout=30)
+    except urllib.error.HTTPError as error:
+        response = error
+    return response.status, response.headers, response.read().decode("utf-8", "replace")
 
 
-def finish(code, **kw):
-    print(json.dumps({"steps": steps, "ms": round((time.monotonic() - t0) * 1000), **kw}))
+def finish(code, **result):
+    print(json.dumps({"steps": steps, "ms": round((time.monotonic() - start_time) * 1000), **result}))
     sys.exit(code)
 
 
-url, data, logins, page = a.url, None, 0, None
-for _ in range(a.max):
+url, data, login_attempts, page_url = args.url, None, 0, None
+for _ in range(args.max):
     parts = urllib.parse.urlsplit(url)
-    if parts[:2] != origin0 and not logins and page is None and not steps[1:]:   # the plugin's own listener sent us to the IdP
-        origin0 = parts[:2]
-    if parts[:2] != origin0:                              # left the IdP: the loopback redirect
-        if a.no_deliver:
+    if parts[:2] != idp_origin and not login_attempts and page_url is None and not steps[1:]:   # the plugin's own listener sent us to the IdP
+        idp_origin = parts[:2]
+    if parts[:2] != idp_origin:  # left the IdP: the loopback redirect
+        if args.no_deliver:
             finish(0, final=url, status=None)
-        status, _h, text = fetch(url, data, page)
+        status, _headers, text = fetch(url, data, page_url)
         # Omit the query, because it contains the authorization code and this output is logged.
         finish(0 if status < 400 and "error=" not in (parts.query or "") else 1, final=url.split("?")[0], status=status, body=text[:200])
-    status, headers, text = fetch(url, data, page)
+    status, headers, text = fetch(url, data, page_url)
     steps.append([("POST " if data is not None else "GET ") + parts.path, status])
     data = None
     if status in (301, 302, 303, 307, 308):
         url = urllib.parse.urljoin(url, headers["location"])
         continue
-    page = url                                            # the Referer of the next requests, which some IdPs check
-    p = Forms(); p.feed(text)
-    forms = [f for f in p.done() if f["fields"] or f["buttons"]]
-    if a.deny:
-        forms = sorted(forms, key=lambda f: not ("abort" in f["action"] or any(is_deny(b) for b in f["buttons"])))
-    if status >= 500 or not forms:                         # an error, or a last page (device flow, logout)
+    page_url = url  # the Referer of the next requests, which some IdPs check
+    form_parser = FormParser(); form_parser.feed(text)
+    forms = [form for form in form_parser.resolve_forms() if form["fields"] or form["buttons"]]
+    if args.deny:
+        forms = sorted(forms, key=lambda form: not ("abort" in form["action"] or any(is_deny_button(button) for button in form["buttons"])))
+    if status >= 500 or not forms:  # an error, or a last page (device flow, logout)
         finish(0 if status < 400 else 1, final=url, status=status, body=re.sub(r"\s+", " ", text)[:300])
-    f = forms[0]
-    names = [n for n, _v, t in f["fields"]]
-    pw = [n for n, _v, t in f["fields"] if t == "password"]
-    user = [n for n in names if n.lower() in ("username", "user", "login", "email", "userid")]
-    if pw or user:
-        logins += 1
-        if logins > (2 if not pw else 3):
+    form = forms[0]
+    names = [name for name, _value, field_type in form["fields"]]
+    password_fields = [name for name, _value, field_type in form["fields"] if field_type == "password"]
+    username_fields = [name for name in names if name.lower() in ("username", "user", "login", "email", "userid")]
+    if password_fields or username_fields:
+        login_attempts += 1
+        if login_attempts > (2 if not password_fields else 3):
             finish(1, final=url, status=status, body="login refused")
     fields = []
-    for n, v, t in f["fields"]:
-        fields.append((n, password if n in pw else a.user if n in user else v))
-    pick = [b for b in f["buttons"] if is_deny(b) == a.deny] or f["buttons"]
-    if pick and pick[0]["name"]:
-        fields.append((pick[0]["name"], pick[0]["value"]))
-    url = urllib.parse.urljoin(url, f["action"] or url)
+    for name, value, field_type in form["fields"]:
+        fields.append((name, password if name in password_fields else args.user if name in username_fields else value))
+    buttons = [button for button in form["buttons"] if is_deny_button(button) == args.deny] or form["buttons"]
+    if buttons and buttons[0]["name"]:
+        fields.append((buttons[0]["name"], buttons[0]["value"]))
+    url = urllib.parse.urljoin(url, form["action"] or url)
     body = urllib.parse.urlencode(fields)
-    if f["method"] == "post":
+    if form["method"] == "post":
         data = body.encode()
     else:
         url = url.split("?")[0] + "?" + body

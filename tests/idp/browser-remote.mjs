@@ -20,14 +20,14 @@ async function newTab() {
   return page;
 }
 
-const named = (page, name) => ['button', 'link', 'menuitem'].map((role) => page.getByRole(role, { name, exact: true })).reduce((a, b) => a.or(b)).first();
+const findControl = (page, name) => ['button', 'link', 'menuitem'].map((role) => page.getByRole(role, { name, exact: true })).reduce((a, b) => a.or(b)).first();
 
 const actions = {
   open: async (page, url) => { await page.goto(url); },
   url: (page) => page.url(),
   loads: (page) => page.loads,
   run: (page, script) => page.evaluate(script),
-  click: (page, name) => named(page, name).click(),
+  click: (page, name) => findControl(page, name).click(),
   type: (page, keys) => page.locator('.xterm-helper-textarea').last().pressSequentially(keys),
   cookies: () => context.cookies(),
   setCookies: (page, cookies) => context.addCookies(cookies),
@@ -37,7 +37,7 @@ const actions = {
   },
   // Presses Tab until the element has the focus, then presses Enter.
   async press(page, name) {
-    for (let presses = 0; !await named(page, name).evaluate((element) => element === document.activeElement); presses++) {
+    for (let presses = 0; !await findControl(page, name).evaluate((element) => element === document.activeElement); presses++) {
       if (presses > 30) throw new Error(`the keyboard does not reach ${name}`);
       await page.keyboard.press('Tab');
     }

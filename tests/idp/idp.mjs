@@ -60,51 +60,51 @@ const ctl = {
   appKey: false,           // the signing key is published at `?appid=…` only
 };
 const defaults = structuredClone(ctl);
-const assign = (changes) => {
+const applySettings = (changes) => {
   for (const [k, v] of Object.entries(changes)) {
     if (!(k in ctl) && k !== 'backchannelUri') throw new Error(`unknown setting ${k}`);
     ctl[k] = k === 'ttl' ? { ...ctl.ttl, ...v } : v;
   }
 };
-if (process.env.IDP_CONFIG) assign(JSON.parse(process.env.IDP_CONFIG));
+if (process.env.IDP_CONFIG) applySettings(JSON.parse(process.env.IDP_CONFIG));
 
 // A user's `preferred_username` claim is the account's name, unless a test sets `username`.
 const users = {
   alice: { password: 'alice-pw', email: 'alice@example.test', groups: ['dev', 'ops'], name: 'Alice A' },
   bob: { password: 'bob-pw', email: 'bob@example.test', groups: ['dev'], name: 'Bob B' },
 };
-const usable = (sub) => users[sub] && !ctl.disabled.includes(sub);
+const isActiveUser = (sub) => users[sub] && !ctl.disabled.includes(sub);
 
 // ---- storage -----------------------------------------------------------------------------------
 const store = new Map();
 class Store {
   constructor(model) { this.model = model; }
   key(id) { return `${this.model}:${id}`; }
-  live(e) { return e && (e.exp === undefined || e.exp > Date.now() / 1000) ? e : undefined; }
+  ifUnexpired(entry) { return entry && (entry.exp === undefined || entry.exp > Date.now() / 1000) ? entry : undefined; }
   async upsert(id, payload, ttl) {
     if (this.model === 'DeviceCode' && ctl.deviceNonce) payload.nonce = payload.params.nonce;
     store.set(this.key(id), { model: this.model, id, exp: ttl ? Date.now() / 1000 + ttl + 30 : undefined, payload });
     if (['AccessToken', 'AuthorizationCode', 'DeviceCode', 'RefreshToken'].includes(this.model)) secrets.add(id);
   }
   async find(id) {
-    const e = this.live(store.get(this.key(id)));
-    const payload = e && structuredClone(e.payload);
+    const entry = this.ifUnexpired(store.get(this.key(id)));
+    const payload = entry && structuredClone(entry.payload);
     if (payload?.consumed > Date.now() / 1000 - ctl.reuseGrace) delete payload.consumed;
     return payload;
   }
-  async by(field, value) {
-    for (const e of store.values()) if (e.model === this.model && e.payload[field] === value && this.live(e)) return structuredClone(e.payload);
+  async findBy(field, value) {
+    for (const entry of store.values()) if (entry.model === this.model && entry.payload[field] === value && this.ifUnexpired(entry)) return structuredClone(entry.payload);
     return undefined;
   }
-  findByUid(uid) { return this.by('uid', uid); }
-  findByUserCode(code) { return this.by('userCode', code); }
-  async consume(id) { const e = store.get(this.key(id)); if (e) e.payload.consumed = Math.floor(Date.now() / 1000); }
+  findByUid(uid) { return this.findBy('uid', uid); }
+  findByUserCode(code) { return this.findBy('userCode', code); }
+  async consume(id) { const entry = store.get(this.key(id)); if (entry) entry.payload.consumed = Math.floor(Date.now() / 1000); }
   async destroy(id) { store.delete(this.key(id)); }
-  async revokeByGrantId(grantId) { for (const [k, e] of store) if (e.payload.grantId === grantId) store.delete(k); }
+  async revokeByGrantId(grantId) { for (const [k, entry] of store) if (entry.payload.grantId === grantId) store.delete(k); }
 }
 // Revokes the account's grants that match the predicate, and their refresh tokens.
 async function revokeGrants(sub, matches = () => true) {
-  const ids = [...store.values()].filter((e) => e.model === 'Grant' && e.payload.accountId === sub && matches(e.id)).map((e) => e.id);
+  const ids = [...store.values()].filter((entry) => entry.model === 'Grant' && entry.payload.accountId === sub && matches(entry.id)).map((entry) => entry.id);
   for (const id of ids) { await new Store('Grant').revokeByGrantId(id); await new Store('Grant').destroy(id); }
   return ids.length;
 }
@@ -115,26 +115,26 @@ const secrets = new Set();
 const signingKey = crypto.createPrivateKey(fs.readFileSync(path.join(pki, 'signing.key')));
 const jwk = { ...signingKey.export({ format: 'jwk' }), use: 'sig', kid: crypto.randomUUID() };
 
-const merge = (to, from) => { for (const [k, v] of Object.entries(from)) { if (v === null) delete to[k]; else to[k] = v; } };
+const merge = (target, patch) => { for (const [k, v] of Object.entries(patch)) { if (v === null) delete target[k]; else target[k] = v; } };
 
 // Applies the configured quirks to an ID token, and signs it again.
 function withQuirks(jwt, grantType) {
-  const [h, c] = jwt.split('.').slice(0, 2).map((s) => JSON.parse(Buffer.from(s, 'base64url')));
-  if (ctl.iatLag) c.nbf = c.iat -= ctl.iatLag;
+  const [header, claims] = jwt.split('.').slice(0, 2).map((part) => JSON.parse(Buffer.from(part, 'base64url')));
+  if (ctl.iatLag) claims.nbf = claims.iat -= ctl.iatLag;
   for (const [original, renamed] of Object.entries(ctl.claimNames)) {
     const [outer, inner] = renamed.startsWith('realm_access.') ? renamed.split('.') : [renamed];
-    merge(c, { [outer]: inner ? { [inner]: c[original] } : c[original], [original]: null });
+    merge(claims, { [outer]: inner ? { [inner]: claims[original] } : claims[original], [original]: null });
   }
-  merge(c, ctl.tamper[grantType] ?? {});
-  const input = [h, c].map((o) => Buffer.from(JSON.stringify(o)).toString('base64url')).join('.');
+  merge(claims, ctl.tamper[grantType] ?? {});
+  const input = [header, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
   return `${input}.${crypto.sign('sha256', Buffer.from(input), signingKey).toString('base64url')}`;
 }
 
 // ---- clients -----------------------------------------------------------------------------------
-const client = (client_id, more = {}) => ({
+const client = (client_id, overrides = {}) => ({
   client_id, application_type: 'native', token_endpoint_auth_method: 'none', response_types: ['code'],
   grant_types: ['authorization_code', 'refresh_token', 'urn:ietf:params:oauth:grant-type:device_code'], id_token_signed_response_alg: 'RS256',
-  redirect_uris: ['http://127.0.0.1/callback', 'http://localhost/callback', 'http://[::1]/callback'], ...more,
+  redirect_uris: ['http://127.0.0.1/callback', 'http://localhost/callback', 'http://[::1]/callback'], ...overrides,
 });
 const clients = () => [
   client('gatepass', {
@@ -151,41 +151,41 @@ const clients = () => [
 ].filter(Boolean);
 
 // ---- the provider ------------------------------------------------------------------------------
-const esc = (s) => String(s ?? '').replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`);
-const page = (title, body) => `<!doctype html><meta charset=utf-8><title>${esc(title)}</title><link rel=icon href="data:,"><h1>${esc(title)}</h1>${body}`;
+const escapeHtml = (text) => String(text ?? '').replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`);
+const page = (title, body) => `<!doctype html><meta charset=utf-8><title>${escapeHtml(title)}</title><link rel=icon href="data:,"><h1>${escapeHtml(title)}</h1>${body}`;
 const cookieKey = crypto.randomBytes(32).toString('hex'); // outlives rebuild(), so browsers stay signed in
 const log = [];
-let issuer; let own; // the current OIDC issuer URL, and the server's own URL before `ctl.issuer` is applied
+let issuer; let serverUrl; // the current OIDC issuer URL, and the server's own URL before `ctl.issuer` is applied
 
-const offline = new Set(); // the nonces of logins that sent `access_type=offline` and `prompt=consent`
-const atLogin = new Map(); // a copy of the account at login time, by grant ID
-function accountOf(sub, token) {
-  if (token?.kind === 'AuthorizationCode') atLogin.set(token.grantId, structuredClone(users[sub]));
-  const user = (ctl.frozenClaims && atLogin.get(token?.grantId)) || users[sub];
+const offlineNonces = new Set(); // the nonces of logins that sent `access_type=offline` and `prompt=consent`
+const accountAtLogin = new Map(); // a copy of the account at login time, by grant ID
+function loadAccount(sub, token) {
+  if (token?.kind === 'AuthorizationCode') accountAtLogin.set(token.grantId, structuredClone(users[sub]));
+  const user = (ctl.frozenClaims && accountAtLogin.get(token?.grantId)) || users[sub];
   const groups = user.groups.length <= ctl.groupLimit ? { groups: user.groups }
     : { _claim_names: { groups: 'src1' }, _claim_sources: { src1: { endpoint: `${issuer}/getMemberObjects` } } };
   const names = { email: user.email, email_verified: user.emailVerified ?? true, preferred_username: user.username ?? sub, name: user.name };
   return { accountId: sub, claims: async (use) => ({ sub, ...(use !== 'id_token' || !ctl.leanIdToken) && { ...names, ...groups } }) };
 }
 
-const send = (url, { method, headers, body }) => new Promise((resolve, reject) => {
-  const rq = https.request(url, { method, headers: Object.fromEntries(new Headers(headers)), ca: ctl.backchannelCa }, (rs) => {
+const postBackchannel = (url, { method, headers, body }) => new Promise((resolve, reject) => {
+  const req = https.request(url, { method, headers: Object.fromEntries(new Headers(headers)), ca: ctl.backchannelCa }, (res) => {
     let received = '';
-    rs.setEncoding('utf8').on('data', (s) => { received += s; }).on('end', () => {
-      log.push({ backchannel: { status: rs.statusCode, body: received, form: String(body) } });
-      resolve({ status: rs.statusCode });
+    res.setEncoding('utf8').on('data', (s) => { received += s; }).on('end', () => {
+      log.push({ backchannel: { status: res.statusCode, body: received, form: String(body) } });
+      resolve({ status: res.statusCode });
     });
   });
-  rq.on('error', reject);
-  rq.end(String(body));
+  req.on('error', reject);
+  req.end(String(body));
 });
 
 const SCOPES = { openid: ['sub'], offline_access: [], email: ['email', 'email_verified'], profile: ['preferred_username', 'name'], groups: ['groups'] };
 
-function build() {
-  const known = ctl.scopes?.split(' ') ?? Object.keys(SCOPES);
-  const scopes = Object.keys(SCOPES).filter((scope) => !ctl.dropScopes || known.includes(scope));
-  const always = Object.keys(SCOPES).filter((scope) => !known.includes(scope)).flatMap((scope) => SCOPES[scope]); // claims that need no scope
+function buildProvider() {
+  const allowedScopes = ctl.scopes?.split(' ') ?? Object.keys(SCOPES);
+  const scopes = Object.keys(SCOPES).filter((scope) => !ctl.dropScopes || allowedScopes.includes(scope));
+  const unscopedClaims = Object.keys(SCOPES).filter((scope) => !allowedScopes.includes(scope)).flatMap((scope) => SCOPES[scope]); // claims that need no scope
   const provider = new Provider(issuer, {
     adapter: Store,
     jwks: { keys: [jwk] },
@@ -198,11 +198,11 @@ function build() {
       acr: null,
       auth_time: null,
       ...Object.fromEntries(scopes.map((scope) => [scope, SCOPES[scope]])),
-      openid: ['sub', ...always],
+      openid: ['sub', ...unscopedClaims],
     },
     conformIdTokenClaims: false, // claims of the granted scopes go into the ID token, not only to userinfo
-    findAccount: async (ctx, sub, token) => (usable(sub) ? accountOf(sub, token) : undefined),
-    issueRefreshToken: async (ctx, c, code) => c.grantTypeAllowed('refresh_token') && (!ctl.askedOffline || offline.has(code.nonce)) && (code.scopes.has('offline_access') || !known.includes('offline_access')),
+    findAccount: async (ctx, sub, token) => (isActiveUser(sub) ? loadAccount(sub, token) : undefined),
+    issueRefreshToken: async (ctx, oidcClient, code) => oidcClient.grantTypeAllowed('refresh_token') && (!ctl.askedOffline || offlineNonces.has(code.nonce)) && (code.scopes.has('offline_access') || !allowedScopes.includes('offline_access')),
     rotateRefreshToken: ({ oidc: { params: { scope } } }) => { // called before the refresh token is used up
       if (ctl.refreshScope === 'offline_access' && scope && !scope.split(' ').includes('offline_access')) throw new errors.InvalidScope('offline_access is missing');
       return ctl.rotate;
@@ -211,9 +211,9 @@ function build() {
     enabledJWA: { idTokenSigningAlgValues: ['RS256'] },
     // Back-channel logout needs a custom fetch: oidc-provider's own refuses to connect to loopback, and cannot trust the receiver's CA,
     // which is created after this process starts.
-    fetch: (url, { dispatcher, ...o }) => (ctl.backchannelCa ? send(url, o) : fetch(url, o)),
+    fetch: (url, { dispatcher, ...options }) => (ctl.backchannelCa ? postBackchannel(url, options) : fetch(url, options)),
     interactions: { url: (ctx, i) => `/interaction/${i.uid}` },
-    renderError: async (ctx, out) => { ctx.type = 'html'; ctx.body = page('error', `<pre>${esc(JSON.stringify(out))}</pre>`); },
+    renderError: async (ctx, out) => { ctx.type = 'html'; ctx.body = page('error', `<pre>${escapeHtml(JSON.stringify(out))}</pre>`); },
     loadExistingGrant: async (ctx) => {
       const id = ctx.oidc.result?.consent?.grantId ?? ctx.oidc.session.grantIdFor(ctx.oidc.client.clientId);
       const grant = id && await ctx.oidc.provider.Grant.find(id);
@@ -229,7 +229,7 @@ function build() {
         enabled: true,
         defaultResource: async () => (ctl.jwtAccessTokens ? 'urn:gatepass-test:resource' : undefined),
         useGrantedResource: async () => true,
-        getResourceServerInfo: async (ctx, resource, c) => ({ scope: '', audience: c.clientId, accessTokenFormat: 'jwt', jwt: { sign: { alg: 'RS256' } } }),
+        getResourceServerInfo: async (ctx, resource, oidcClient) => ({ scope: '', audience: oidcClient.clientId, accessTokenFormat: 'jwt', jwt: { sign: { alg: 'RS256' } } }),
       },
     },
   });
@@ -249,7 +249,7 @@ function build() {
     if (verifier) secrets.add(verifier);
     if (grantType === 'refresh_token' && ctx.body.error === 'invalid_grant') ctx.body.error = ctl.deadRefresh;
     if (ctx.status !== 200) return;
-    const isEarlier = (id) => id !== ctx.oidc.grant.jti && [...store.values()].some((e) => e.model === 'RefreshToken' && e.payload.grantId === id);
+    const isEarlier = (id) => id !== ctx.oidc.grant.jti && [...store.values()].some((entry) => entry.model === 'RefreshToken' && entry.payload.grantId === id);
     if (ctl.oneGrant && grantType === 'authorization_code' && ctx.body.refresh_token) await revokeGrants(ctx.oidc.account.accountId, isEarlier);
     if (grantType === 'refresh_token' && ctl.refreshScope === 'openid' && !scope?.split(' ').includes('openid')) delete ctx.body.id_token;
     if (ctx.body.id_token) ctx.body.id_token = withQuirks(ctx.body.id_token, grantType);
@@ -260,112 +260,112 @@ function build() {
   return provider;
 }
 
-// ---- our own login and consent pages -----------------------------------------------------------
-const bodyOf = async (rq) => { let s = ''; for await (const c of rq) { s += c; if (s.length > 262144) throw new Error('too large'); } return s; };
-const html = (rs, status, s) => { rs.writeHead(status, { 'content-type': 'text/html; charset=utf-8', 'cache-control': 'no-store' }); rs.end(s); };
-const loginForm = (uid, err) => page('sign in', `${err ? `<p id=err>${esc(err)}</p>` : ''}<form method=post action="/interaction/${uid}/login">
+// ---- the login and consent pages -----------------------------------------------------------
+const readBody = async (req) => { let body = ''; for await (const chunk of req) { body += chunk; if (body.length > 262144) throw new Error('too large'); } return body; };
+const sendHtml = (res, status, body) => { res.writeHead(status, { 'content-type': 'text/html; charset=utf-8', 'cache-control': 'no-store' }); res.end(body); };
+const loginForm = (uid, err) => page('sign in', `${err ? `<p id=err>${escapeHtml(err)}</p>` : ''}<form method=post action="/interaction/${uid}/login">
 <input name=username id=username autocomplete=off><input name=password id=password type=password><button id=submit>sign in</button></form>`);
 
-async function interaction(rq, rs, url) {
+async function handleInteraction(req, res, url) {
   const [, , uid, verb] = url.pathname.split('/');
-  const d = await provider.interactionDetails(rq, rs);
+  const details = await provider.interactionDetails(req, res);
   if (!verb) {
-    if (d.prompt.name === 'login') return html(rs, 200, loginForm(uid));
-    return html(rs, 200, page('consent', `<p>client <b>${esc(d.params.client_id)}</b> wants <i>${esc(d.params.scope)}</i></p>
+    if (details.prompt.name === 'login') return sendHtml(res, 200, loginForm(uid));
+    return sendHtml(res, 200, page('consent', `<p>client <b>${escapeHtml(details.params.client_id)}</b> wants <i>${escapeHtml(details.params.scope)}</i></p>
 <form method=post action="/interaction/${uid}/confirm"><button id=submit>allow</button></form><form method=post action="/interaction/${uid}/abort"><button id=abort>deny</button></form>`));
   }
-  const form = new URLSearchParams(await bodyOf(rq));
+  const form = new URLSearchParams(await readBody(req));
   if (verb === 'login') {
     const name = form.get('username');
-    if (!usable(name) || users[name].password !== form.get('password')) return html(rs, 401, loginForm(uid, 'wrong user or password'));
+    if (!isActiveUser(name) || users[name].password !== form.get('password')) return sendHtml(res, 401, loginForm(uid, 'wrong user or password'));
     count('login');
     // As at Keycloak and Cognito, `acr` is the level that the user reached, which may be lower than the requested one.
-    const acr = d.params.acr_values === 'phr' && users[name].secondFactor ? 'phr' : 'pwd';
-    return provider.interactionFinished(rq, rs, { login: { accountId: name, acr, amr: ['pwd'] } }, { mergeWithLastSubmission: false });
+    const acr = details.params.acr_values === 'phr' && users[name].secondFactor ? 'phr' : 'pwd';
+    return provider.interactionFinished(req, res, { login: { accountId: name, acr, amr: ['pwd'] } }, { mergeWithLastSubmission: false });
   }
-  if (verb === 'abort') return provider.interactionFinished(rq, rs, { error: 'access_denied', error_description: 'denied by the user' }, { mergeWithLastSubmission: false });
-  const { missingOIDCScope, missingOIDCClaims, missingResourceScopes } = d.prompt.details;
-  const grant = (d.grantId && await provider.Grant.find(d.grantId)) || new provider.Grant({ accountId: d.session.accountId, clientId: d.params.client_id });
+  if (verb === 'abort') return provider.interactionFinished(req, res, { error: 'access_denied', error_description: 'denied by the user' }, { mergeWithLastSubmission: false });
+  const { missingOIDCScope, missingOIDCClaims, missingResourceScopes } = details.prompt.details;
+  const grant = (details.grantId && await provider.Grant.find(details.grantId)) || new provider.Grant({ accountId: details.session.accountId, clientId: details.params.client_id });
   if (missingOIDCScope) grant.addOIDCScope(missingOIDCScope.join(' '));
   if (missingOIDCClaims) grant.addOIDCClaims(missingOIDCClaims);
-  for (const [r, s] of Object.entries(missingResourceScopes ?? {})) grant.addResourceScope(r, s.join(' '));
-  return provider.interactionFinished(rq, rs, { consent: { grantId: await grant.save() } }, { mergeWithLastSubmission: true });
+  for (const [resource, scopes] of Object.entries(missingResourceScopes ?? {})) grant.addResourceScope(resource, scopes.join(' '));
+  return provider.interactionFinished(req, res, { consent: { grantId: await grant.save() } }, { mergeWithLastSubmission: true });
 }
 
 // ---- the HTTPS server: counters, latency, failures, then the provider --------------------------
 let provider; let callback;
 const counts = {}; let connections = 0;
-const count = (what) => { counts[what] = (counts[what] ?? 0) + 1; };
+const count = (event) => { counts[event] = (counts[event] ?? 0) + 1; };
 const sleep = (ms) => new Promise((r) => { setTimeout(r, ms); });
-const server = https.createServer({ key: fs.readFileSync(`${pki}/tls.key`), cert: fs.readFileSync(`${pki}/tls.crt`) }, async (rq, rs) => {
+const server = https.createServer({ key: fs.readFileSync(`${pki}/tls.key`), cert: fs.readFileSync(`${pki}/tls.crt`) }, async (req, res) => {
   try {
     // The OIDC issuer URL may have a path. oidc-provider derives that prefix for its own URLs from `originalUrl`.
-    const below = new URL(issuer).pathname.replace(/\/$/, '');
-    rq.originalUrl = rq.url;
-    if (rq.url.startsWith(`${below}/`)) rq.url = rq.url.slice(below.length);
-    const url = new URL(rq.url, issuer);
+    const pathPrefix = new URL(issuer).pathname.replace(/\/$/, '');
+    req.originalUrl = req.url;
+    if (req.url.startsWith(`${pathPrefix}/`)) req.url = req.url.slice(pathPrefix.length);
+    const url = new URL(req.url, issuer);
     count(url.pathname.replace(/^(\/interaction|\/auth)\/.*/, '$1'));
     const query = Object.fromEntries(url.searchParams);
-    if (query.access_type === 'offline' && query.prompt === 'consent') offline.add(query.nonce);
-    const wait = ctl.latencyMs[url.pathname] ?? ctl.latencyMs['*'];
-    if (wait) await sleep(wait);
-    let bad = ctl.fail[url.pathname] ?? ctl.fail['*'];
-    if (bad && ctl.failTimes[url.pathname] !== undefined && ctl.failTimes[url.pathname]-- <= 0) bad = undefined;
-    if (bad === 'reset') return void (rq.socket._parent ?? rq.socket).resetAndDestroy(); // the TCP socket under the TLS one
-    if (bad === 'hang') return;
-    if (bad) {
-      const { status = bad, headers = { 'content-type': 'text/plain' }, body = 'unavailable' } = bad;
-      rs.writeHead(status, headers);
-      rs.end(body);
+    if (query.access_type === 'offline' && query.prompt === 'consent') offlineNonces.add(query.nonce);
+    const latency = ctl.latencyMs[url.pathname] ?? ctl.latencyMs['*'];
+    if (latency) await sleep(latency);
+    let failure = ctl.fail[url.pathname] ?? ctl.fail['*'];
+    if (failure && ctl.failTimes[url.pathname] !== undefined && ctl.failTimes[url.pathname]-- <= 0) failure = undefined;
+    if (failure === 'reset') return void (req.socket._parent ?? req.socket).resetAndDestroy(); // the TCP socket under the TLS one
+    if (failure === 'hang') return;
+    if (failure) {
+      const { status = failure, headers = { 'content-type': 'text/plain' }, body = 'unavailable' } = failure;
+      res.writeHead(status, headers);
+      res.end(body);
       return;
     }
-    if (url.pathname.startsWith('/interaction/')) return await interaction(rq, rs, url);
-    return callback(rq, rs);
+    if (url.pathname.startsWith('/interaction/')) return await handleInteraction(req, res, url);
+    return callback(req, res);
   } catch (e) {
-    if (e instanceof errors.SessionNotFound) return html(rs, 400, page('error', '<pre>session not found</pre>'));
+    if (e instanceof errors.SessionNotFound) return sendHtml(res, 400, page('error', '<pre>session not found</pre>'));
     console.error(e);
-    if (!rs.headersSent) rs.writeHead(500);
-    rs.end();
+    if (!res.headersSent) res.writeHead(500);
+    res.end();
   }
 });
 server.on('connection', () => { connections += 1; });
 const rebuild = () => {
-  issuer = ctl.issuer ? Object.assign(new URL(ctl.issuer, own), { port: new URL(own).port }).href : own;
-  provider = build();
+  issuer = ctl.issuer ? Object.assign(new URL(ctl.issuer, serverUrl), { port: new URL(serverUrl).port }).href : serverUrl;
+  provider = buildProvider();
   callback = provider.callback();
 };
 
 // ---- control -----------------------------------------------------------------------------------
 const ops = {
   stats: () => ({ connections, counts, log }),
-  set: (o) => { assign(o); if (['backchannelUri', 'revocation', 'scopes', 'secret', 'redirectPort', 'webRedirect'].some((k) => k in o)) rebuild(); return ctl; },
+  set: (changes) => { applySettings(changes); if (['backchannelUri', 'revocation', 'scopes', 'secret', 'redirectPort', 'webRedirect'].some((k) => k in changes)) rebuild(); return ctl; },
   // resets all settings, then applies the given ones
-  imitate: (o) => { assign({ ...defaults, ...o }); rebuild(); return { issuer }; },
-  user: ({ sub, ...o }) => { users[sub] = { password: `${sub}-pw`, email: `${sub}@example.test`, groups: [], name: sub, ...users[sub], ...o }; return users[sub]; },
+  imitate: (changes) => { applySettings({ ...defaults, ...changes }); rebuild(); return { issuer }; },
+  user: ({ sub, ...changes }) => { users[sub] = { password: `${sub}-pw`, email: `${sub}@example.test`, groups: [], name: sub, ...users[sub], ...changes }; return users[sub]; },
   // drop every grant of a user, and with it the refresh tokens
   revoke: async ({ sub }) => ({ revoked: await revokeGrants(sub) }),
   // a back-channel logout without the user's browser
   logout: async ({ sub, client_id }) => {
-    const c = await provider.Client.find(client_id);
-    const s = [...store.values()].find((e) => e.model === 'Session' && e.payload.accountId === sub && e.payload.authorizations?.[client_id]);
-    await c.backchannelLogout(sub, s?.payload.authorizations[client_id].sid ?? 'no-session');
+    const oidcClient = await provider.Client.find(client_id);
+    const session = [...store.values()].find((entry) => entry.model === 'Session' && entry.payload.accountId === sub && entry.payload.authorizations?.[client_id]);
+    await oidcClient.backchannelLogout(sub, session?.payload.authorizations[client_id].sid ?? 'no-session');
     return { ok: true };
   },
   secrets: () => ({ secrets: [...secrets] }),
 };
-const control = http.createServer(async (rq, rs) => {
+const control = http.createServer(async (req, res) => {
   try {
-    const op = ops[rq.url.slice(1)];
-    if (!op) { rs.writeHead(404); return rs.end(); }
-    const s = await bodyOf(rq);
-    const out = await op(s ? JSON.parse(s) : {});
-    rs.writeHead(200, { 'content-type': 'application/json' }); rs.end(JSON.stringify(out));
-  } catch (e) { rs.writeHead(500, { 'content-type': 'application/json' }); rs.end(JSON.stringify({ error: String(e) })); }
+    const op = ops[req.url.slice(1)];
+    if (!op) { res.writeHead(404); return res.end(); }
+    const body = await readBody(req);
+    const result = await op(body ? JSON.parse(body) : {});
+    res.writeHead(200, { 'content-type': 'application/json' }); res.end(JSON.stringify(result));
+  } catch (e) { res.writeHead(500, { 'content-type': 'application/json' }); res.end(JSON.stringify({ error: String(e) })); }
 });
 
-const named = process.env.IDP_URL;
-server.listen(...(named ? [443, new URL(named).hostname] : [0, '127.0.0.1']), () => {
-  own = named ?? `https://localhost:${server.address().port}`;
+const configuredUrl = process.env.IDP_URL;
+server.listen(...(configuredUrl ? [443, new URL(configuredUrl).hostname] : [0, '127.0.0.1']), () => {
+  serverUrl = configuredUrl ?? `https://localhost:${server.address().port}`;
   rebuild();
   control.listen(0, '127.0.0.1', () => {
     process.stdout.write(`${JSON.stringify({ issuer, control: `http://127.0.0.1:${control.address().port}`, pid: process.pid })}\n`);

@@ -12,24 +12,24 @@ import json, os, secrets, socket, ssl, sys
 from nanoidp.app import create_app
 from werkzeug.serving import WSGIRequestHandler, make_server
 
-pki = os.path.abspath(sys.argv[1])
-config = os.path.join(pki, "nanoidp")
-os.makedirs(config, mode=0o700, exist_ok=True)
+pki_dir = os.path.abspath(sys.argv[1])
+config_dir = os.path.join(pki_dir, "nanoidp")
+os.makedirs(config_dir, mode=0o700, exist_ok=True)
 listener = socket.create_server(("127.0.0.1", 0))
 port = listener.getsockname()[1]
 issuer = f"https://localhost:{port}"
 
 
-def write(name, value):
-    with open(os.path.join(config, name), "w") as file:
+def write_config(name, value):
+    with open(os.path.join(config_dir, name), "w") as file:
         json.dump(value, file)  # JSON is YAML
 
 
-write("settings.yaml", {
+write_config("settings.yaml", {
     "config_version": 1,
     "security_profile": "oauth21",  # PKCE S256 and rotation are required
     "server": {"host": "127.0.0.1", "port": port},
-    "jwt": {"keys_dir": os.path.join(config, "keys")},
+    "jwt": {"keys_dir": os.path.join(config_dir, "keys")},
     "session": {"enforce_password_check": True, "require_ui_login": False, "secret_key": secrets.token_hex(24)},
     "logging": {"verbose_logging": False, "level": "WARNING"},
     "oauth": {
@@ -42,13 +42,13 @@ write("settings.yaml", {
         "clients": [{"client_id": "gatepass", "token_endpoint_auth_method": "none", "redirect_uris": ["http://127.0.0.1/callback"]}],
     },
 })
-write("users.yaml", {"config_version": 1, "users": {
+write_config("users.yaml", {"config_version": 1, "users": {
     name: {"password": f"{name}-pw", "email": f"{name}@example.test", "groups": groups, "roles": ["USER"]}
     for name, groups in (("alice", ["dev", "ops"]), ("bob", ["dev"]))
 }})
 
 
-class Quiet(WSGIRequestHandler):
+class QuietHandler(WSGIRequestHandler):
     """Disables the access log, because query strings contain `state` and `nonce`."""
 
     def log_request(self, *_):
@@ -56,7 +56,7 @@ class Quiet(WSGIRequestHandler):
 
 
 tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-tls.load_cert_chain(os.path.join(pki, "tls.crt"), os.path.join(pki, "tls.key"))
-server = make_server("127.0.0.1", port, create_app(config_dir=config), threaded=True, ssl_context=tls, request_handler=Quiet, fd=listener.fileno())
+tls.load_cert_chain(os.path.join(pki_dir, "tls.crt"), os.path.join(pki_dir, "tls.key"))
+server = make_server("127.0.0.1", port, create_app(config_dir=config_dir), threaded=True, ssl_context=tls, request_handler=QuietHandler, fd=listener.fileno())
 print(json.dumps({"issuer": issuer, "pid": os.getpid()}), flush=True)
 server.serve_forever()

@@ -20,9 +20,9 @@ const commands = {
   },
   watch() {
     return new Promise((resolve, reject) => {
-      const show = (_type, object) => console.log('event', object.metadata.name);
-      const done = (error) => (error ? reject(error) : resolve());
-      new k8s.Watch(config).watch(`/api/v1/namespaces/${NAMESPACE}/configmaps`, { resourceVersion: '0' }, show, done).catch(reject);
+      const onEvent = (_type, object) => console.log('event', object.metadata.name);
+      const onDone = (error) => (error ? reject(error) : resolve());
+      new k8s.Watch(config).watch(`/api/v1/namespaces/${NAMESPACE}/configmaps`, { resourceVersion: '0' }, onEvent, onDone).catch(reject);
     });
   },
   async exec(pod) {

@@ -31,74 +31,75 @@ func init() {
 // fails, and when the log ends or stalls. Before it returns, it waits for in-flight requests, because they may still fail.
 func client(kubeconfig, users string, pods []string) {
 	count, err := strconv.Atoi(users)
-	check(err)
-	var working sync.WaitGroup
-	input, end := context.WithCancel(context.Background())
+	exitOnError(err)
+	var workers sync.WaitGroup
+	workerCtx, stopWorkers := context.WithCancel(context.Background())
 	for user := range count {
 		config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
-		check(err)
+		exitOnError(err)
 		config.Proxy = func(*http.Request) (*url.URL, error) { return nil, nil } // stops client-go from sharing connections
-		config.Wrap(func(next http.RoundTripper) http.RoundTripper { return watches{next} })
+		config.Wrap(func(next http.RoundTripper) http.RoundTripper { return watchLogger{next} })
 		clients := kubernetes.NewForConfigOrDie(config)
 		if user == 0 && len(pods) > 0 {
-			all := informers.NewSharedInformerFactoryWithOptions(clients, 0, informers.WithNamespace("default"))
-			all.Core().V1().Pods().Informer()
-			all.Start(nil)
-			all.WaitForCacheSync(nil)
+			factory := informers.NewSharedInformerFactoryWithOptions(clients, 0, informers.WithNamespace("default"))
+			factory.Core().V1().Pods().Informer()
+			factory.Start(nil)
+			factory.WaitForCacheSync(nil)
 			if pods[0] != "" {
-				go follow(clients, pods[0])
+				go followLog(clients, pods[0])
 			}
 		}
-		working.Go(func() { work(input, clients) })
+		workers.Go(func() { sendRequests(workerCtx, clients) })
 	}
 	_, err = io.Copy(io.Discard, os.Stdin)
-	check(err)
-	end()
-	working.Wait()
+	exitOnError(err)
+	stopWorkers()
+	workers.Wait()
 }
 
-type watches struct{ next http.RoundTripper }
+// watchLogger is a RoundTripper that prints a line for each watch request.
+type watchLogger struct{ next http.RoundTripper }
 
-func (w watches) RoundTrip(request *http.Request) (*http.Response, error) {
+func (w watchLogger) RoundTrip(request *http.Request) (*http.Response, error) {
 	if request.URL.Query().Get("watch") == "true" {
 		fmt.Println("watch")
 	}
 	return w.next.RoundTrip(request)
 }
 
-// silence is how long a response or a line of the log may take. Keep it below 45 s. After that time client-go drops a dead connection
-// and repeats the GET, which would hide the failure.
-const silence = 30 * time.Second
+// stallTimeout is how long a response or a line of the log may take. Keep it below 45 s. After that time client-go drops a dead
+// connection and repeats the GET, which would hide the failure.
+const stallTimeout = 30 * time.Second
 
-// heard is a writer that discards its input and resets the timer on each write.
-type heard struct{ alarm *time.Timer }
+// timerResetter is a writer that discards its input and resets the timer on each write.
+type timerResetter struct{ timer *time.Timer }
 
-func (h heard) Write(piece []byte) (int, error) {
-	h.alarm.Reset(silence)
-	return len(piece), nil
+func (r timerResetter) Write(data []byte) (int, error) {
+	r.timer.Reset(stallTimeout)
+	return len(data), nil
 }
 
-func follow(clients kubernetes.Interface, pod string) {
-	alarm := time.AfterFunc(silence, func() { fmt.Println("the log is silent") })
-	defer alarm.Stop()
+func followLog(clients kubernetes.Interface, pod string) {
+	timer := time.AfterFunc(stallTimeout, func() { fmt.Println("the log is silent") })
+	defer timer.Stop()
 	log, err := clients.CoreV1().Pods("default").GetLogs(pod, &core.PodLogOptions{Follow: true}).Stream(context.Background())
-	check(err)
-	_, err = io.Copy(heard{alarm}, log)
+	exitOnError(err)
+	_, err = io.Copy(timerResetter{timer}, log)
 	fmt.Println("the log ended:", err)
 }
 
-// work alternates between GET and POST requests, because client-go retries only some methods after a broken connection.
-func work(input context.Context, clients kubernetes.Interface) {
-	for began := time.Now(); input.Err() == nil; {
-		ctx, stop := context.WithTimeout(context.Background(), silence)
+// sendRequests alternates between GET and POST requests, because client-go retries only some methods after a broken connection.
+func sendRequests(workerCtx context.Context, clients kubernetes.Interface) {
+	for start := time.Now(); workerCtx.Err() == nil; {
+		ctx, cancel := context.WithTimeout(context.Background(), stallTimeout)
 		_, err := clients.CoreV1().Pods("default").List(ctx, meta.ListOptions{Limit: 1})
 		if err == nil {
 			review := &authentication.SelfSubjectReview{}
 			_, err = clients.AuthenticationV1().SelfSubjectReviews().Create(ctx, review, meta.CreateOptions{})
 		}
-		stop()
+		cancel()
 		if err != nil {
-			fmt.Printf("failed in second %.0f: %v\n", time.Since(began).Seconds(), err)
+			fmt.Printf("failed in second %.0f: %v\n", time.Since(start).Seconds(), err)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}

@@ -28,7 +28,7 @@ func main() {
 	name := filepath.Base(os.Args[0])
 	program, found := programs[name]
 	if !found {
-		fmt.Fprintf(os.Stderr, "%s is none of the programs in this binary\n", name)
+		fmt.Fprintf(os.Stderr, "%s is not a program in this binary\n", name)
 		os.Exit(2)
 	}
 	os.Exit(program())

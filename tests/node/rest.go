@@ -24,18 +24,18 @@ func init() {
 	programs["kube-scheduler"] = func() int { return cli.Run(scheduler.NewSchedulerCommand()) }
 	programs["kubelet"] = func() int { return cli.Run(kubelet.NewKubeletCommand(context.Background())) }
 	programs["kube-proxy"] = func() int { return cli.Run(proxy.NewProxyCommand()) }
-	programs["netpol"] = func() int { check(enforce(os.Args[1], os.Args[2])); return 0 }
+	programs["netpol"] = func() int { exitOnError(enforceNetworkPolicies(os.Args[1], os.Args[2])); return 0 }
 	programs["coredns"] = func() int {
 		text, err := os.ReadFile(os.Args[1])
-		check(err)
+		exitOnError(err)
 		server, err := caddy.Start(caddy.CaddyfileInput{Filepath: os.Args[1], Contents: text, ServerTypeName: "dns"})
-		check(err)
+		exitOnError(err)
 		server.Wait()
 		return 0
 	}
 	programs["helm"] = func() int {
 		command, err := helm.NewRootCmd(os.Stdout, os.Args[1:], helm.SetupLogging)
-		check(err)
+		exitOnError(err)
 		if command.Execute() != nil {
 			return 1
 		}
@@ -43,7 +43,7 @@ func init() {
 	}
 }
 
-func check(err error) {
+func exitOnError(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -33,8 +33,8 @@ func terraform(file string) {
 		} `json:"exec"`
 	}
 	text, err := os.ReadFile(file)
-	check(err)
-	check(json.Unmarshal(text, &provider))
+	exitOnError(err)
+	exitOnError(json.Unmarshal(text, &provider))
 	exec := &api.ExecConfig{
 		APIVersion:      provider.Exec.APIVersion,
 		Command:         provider.Exec.Command,
@@ -49,9 +49,9 @@ func terraform(file string) {
 		AuthInfo:    api.AuthInfo{Exec: exec},
 	}
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(&clientcmd.ClientConfigLoadingRules{}, settings).ClientConfig()
-	check(err)
+	exitOnError(err)
 	reviews := kubernetes.NewForConfigOrDie(config).AuthenticationV1().SelfSubjectReviews()
 	review, err := reviews.Create(context.Background(), &authentication.SelfSubjectReview{}, meta.CreateOptions{})
-	check(err)
+	exitOnError(err)
 	fmt.Println(review.Status.UserInfo.Username)
 }

@@ -32,8 +32,8 @@ def sign(response: KmsResponse) -> str:
         raise JsonRESTError("DisabledException", "the key is disabled")
     request = json.loads(response.body)
     assert (request["MessageType"], request["SigningAlgorithm"]) == ("DIGEST", "ECDSA_SHA_256")
-    private = response.kms_backend.describe_key(request["KeyId"]).private_key.private_key
-    signature = private.sign(base64.b64decode(request["Message"]), ec.ECDSA(utils.Prehashed(SHA256())))
+    private_key = response.kms_backend.describe_key(request["KeyId"]).private_key.private_key
+    signature = private_key.sign(base64.b64decode(request["Message"]), ec.ECDSA(utils.Prehashed(SHA256())))
     return json.dumps({"Signature": base64.b64encode(signature).decode()})
 
 
@@ -52,7 +52,7 @@ iam = iam_backends[ACCOUNT]["aws"]
 role = iam.create_role("gatepass", "{}", "/", None, "", [], None)
 permissions = {"Effect": "Allow", "Action": ["kms:Sign", "kms:GetPublicKey"], "Resource": "*"}
 iam.put_role_policy("gatepass", "sign", json.dumps({"Version": "2012-10-17", "Statement": [permissions]}))
-login = sts_backends[ACCOUNT]["aws"].assume_role(REGION, "pod", role.arn, None, 3600, None)
-credentials = {"AccessKeyId": login.access_key_id, "SecretAccessKey": login.secret_access_key, "Token": login.session_token}
+role_session = sts_backends[ACCOUNT]["aws"].assume_role(REGION, "pod", role.arn, None, 3600, None)
+credentials = {"AccessKeyId": role_session.access_key_id, "SecretAccessKey": role_session.secret_access_key, "Token": role_session.session_token}
 Path("aws.json").write_text(json.dumps({"key": key.arn, "role": role.arn, "credentials": credentials}))
 main(["--host", sys.argv[1], "--port", sys.argv[2], "--ssl-cert", "server.crt", "--ssl-key", "server.key"])

@@ -27,45 +27,45 @@ use crate::os::{
 
 /// A backend for encrypted secrets, with the backends that may hold their key.
 #[derive(Debug)]
-pub(super) struct Encrypted<P> {
+pub(super) struct Encrypted<B> {
     /// The name used in messages.
     pub(super) name: &'static str,
     /// Stores the ciphertexts.
-    pub(super) backend: P,
+    pub(super) backend: B,
     /// The backends that may hold the encryption key. The key is created in the first writable one when the first secret is saved. A logout
     /// keeps the key, because other sessions may need it.
-    pub(super) keys: Vec<Box<dyn Backend>>,
+    pub(super) key_backends: Vec<Box<dyn Backend>>,
     /// The lock file. It must be the same for all processes that share the key.
-    pub(super) lock: PathBuf,
+    pub(super) lock_file: PathBuf,
     /// Selects the entries to encrypt, by name.
-    pub(super) encrypts: fn(&str) -> bool,
+    pub(super) should_encrypt: fn(&str) -> bool,
 }
 
 /// The name of the key's entry.
-const KEY: &str = "session-key";
-const LOCK: &str = "session-key.lock";
+const KEY_ENTRY: &str = "session-key";
+const LOCK_FILE: &str = "session-key.lock";
 
-impl<P: Backend> Encrypted<P> {
+impl<B: Backend> Encrypted<B> {
     /// Stores the key in the home directory, or in memory if that is not writable.
-    pub(super) fn new(state_dir: &Path, backend: P, encrypts: fn(&str) -> bool) -> Self {
+    pub(super) fn new(state_dir: &Path, backend: B, should_encrypt: fn(&str) -> bool) -> Self {
         Self {
             name: backend.name(),
             backend,
-            keys: vec![
+            key_backends: vec![
                 Box::new(Files::new(state_dir.join("secrets"))),
                 Box::new(InMemory),
             ],
-            lock: state_dir.join(LOCK),
-            encrypts,
+            lock_file: state_dir.join(LOCK_FILE),
+            should_encrypt,
         }
     }
 
     /// Returns the encryption key, creating it if necessary.
-    fn key(&self) -> Result<Secret, StoreError> {
+    fn get_or_create_key(&self) -> Result<Secret, StoreError> {
         // Lock, because if two processes each created a key, one of their sessions could not be decrypted. If locking is unavailable,
         // accept that risk.
         let _guard = self.lock_key();
-        let mut keys = self.keys.iter().map(|backend| self.key_in(&**backend));
+        let mut keys = self.key_backends.iter().map(|backend| self.get_or_create_key_in(&**backend));
         let first = keys.next().expect("there is at least one key backend");
         first.or_else(|error| keys.find_map(Result::ok).ok_or(error))
     }
@@ -73,39 +73,39 @@ impl<P: Backend> Encrypted<P> {
     /// Takes the key's lock. Falls back to a lock file in memory, for example if the home directory is read-only.
     fn lock_key(&self) -> Option<LockGuard> {
         // The directory does not exist yet at the first login.
-        let _may_be_read_only = create_private_dir(parent_dir(&self.lock));
-        match lock_with_timeout(&self.lock, KEYRING_TIMEOUT) {
+        let _may_be_read_only = create_private_dir(parent_dir(&self.lock_file));
+        match lock_with_timeout(&self.lock_file, KEYRING_TIMEOUT) {
             Err(error) if error.kind() != TimedOut => {
-                lock_with_timeout(&memory_dir::dir(true)?.join(LOCK), KEYRING_TIMEOUT).ok()
+                lock_with_timeout(&memory_dir::dir(true)?.join(LOCK_FILE), KEYRING_TIMEOUT).ok()
             }
-            locked => locked.ok(),
+            result => result.ok(),
         }
     }
 
     /// Returns the key in this backend. Creates one if it is missing or another program has overwritten it with something else.
-    fn key_in(&self, backend: &dyn Backend) -> Result<Secret, StoreError> {
-        if let Some(key) = backend.get(KEY)?
+    fn get_or_create_key_in(&self, backend: &dyn Backend) -> Result<Secret, StoreError> {
+        if let Some(key) = backend.get(KEY_ENTRY)?
             && key.len() == AES_256_GCM.key_len()
         {
             return Ok(key);
         }
         let mut key = Zeroizing::new(vec![0; AES_256_GCM.key_len()]);
-        rand::fill(&mut key).map_err(|error| self.failed(error))?;
-        backend.set(KEY, &key, &Attributes::default())?;
+        rand::fill(&mut key).map_err(|error| self.store_error(error))?;
+        backend.set(KEY_ENTRY, &key, &Attributes::default())?;
         Ok(key)
     }
 
     fn encrypt(&self, name: &str, secret: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.key()?).map_err(|error| self.failed(error))?;
+        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.get_or_create_key()?).map_err(|error| self.store_error(error))?;
         // Reserve space for the tag and nonce, because a growing vector leaves a copy of the secret in memory.
         let mut ciphertext = Vec::with_capacity(secret.len() + AES_256_GCM.tag_len() + NONCE_LEN);
         ciphertext.extend(secret);
         let nonce = key.seal_in_place_append_tag(Aad::from(name), &mut ciphertext);
-        ciphertext.extend(nonce.map_err(|error| self.failed(error))?.as_ref());
+        ciphertext.extend(nonce.map_err(|error| self.store_error(error))?.as_ref());
         Ok(ciphertext)
     }
 
-    fn failed(&self, error: Unspecified) -> StoreError {
+    fn store_error(&self, error: Unspecified) -> StoreError {
         StoreError::Failed {
             store: self.name,
             reason: error.to_string(),
@@ -121,8 +121,8 @@ pub(super) fn is_session(name: &str) -> bool {
 
 /// Decrypts a secret. Returns `None` if it was encrypted with another key or name, or is not a ciphertext.
 fn decrypt(key: &[u8], name: &str, mut ciphertext: Secret) -> Option<Secret> {
-    let end = ciphertext.len().checked_sub(NONCE_LEN)?;
-    let nonce = ciphertext.split_off(end);
+    let nonce_start = ciphertext.len().checked_sub(NONCE_LEN)?;
+    let nonce = ciphertext.split_off(nonce_start);
     let nonce = Nonce::try_assume_unique_for_key(&nonce).ok()?;
     let key = RandomizedNonceKey::new(&AES_256_GCM, key).ok()?;
     let length = key
@@ -133,17 +133,17 @@ fn decrypt(key: &[u8], name: &str, mut ciphertext: Secret) -> Option<Secret> {
     Some(ciphertext)
 }
 
-impl<P: Backend> Backend for Encrypted<P> {
+impl<B: Backend> Backend for Encrypted<B> {
     fn name(&self) -> &'static str {
         self.name
     }
 
     fn get(&self, name: &str) -> Result<Option<Secret>, StoreError> {
         match self.backend.get(name)? {
-            Some(ciphertext) if (self.encrypts)(name) => {
+            Some(ciphertext) if (self.should_encrypt)(name) => {
                 let mut outcome = Ok(None);
-                for backend in &self.keys {
-                    let key = backend.get(KEY);
+                for backend in &self.key_backends {
+                    let key = backend.get(KEY_ENTRY);
                     let decrypted = key.map(|key| decrypt(&key?, name, ciphertext.clone()));
                     match decrypted {
                         Ok(None) => {}
@@ -158,7 +158,7 @@ impl<P: Backend> Backend for Encrypted<P> {
     }
 
     fn set(&self, name: &str, secret: &[u8], attributes: &Attributes) -> Result<(), StoreError> {
-        if !(self.encrypts)(name) {
+        if !(self.should_encrypt)(name) {
             return self.backend.set(name, secret, attributes);
         }
         self.backend.set(name, &self.encrypt(name, secret)?, attributes)

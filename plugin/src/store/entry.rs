@@ -81,7 +81,7 @@ impl Entry<'_> {
             .chain([state_dir.as_os_str().as_encoded_bytes()])
         {
             key.push(':');
-            key.extend(percent_encode(part, ESCAPED));
+            key.extend(percent_encode(part, ESCAPED_CHARS));
         }
         key
     }
@@ -94,11 +94,11 @@ pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionN
     if parts.next() != Some(SESSION) {
         return None;
     }
-    let mut part = || Some(percent_decode_str(parts.next()?).decode_utf8().ok()?.into_owned());
+    let mut next_part = || Some(percent_decode_str(parts.next()?).decode_utf8().ok()?.into_owned());
     let name = SessionName {
-        idp: part()?,
-        client_id: part()?,
-        profile: part()?,
+        idp: next_part()?,
+        client_id: next_part()?,
+        profile: next_part()?,
     };
     // Re-encode and compare. This checks the home directory, and rejects extra parts and non-canonical encodings.
     (name.entry().key(state_dir) == key).then_some(name)
@@ -110,7 +110,7 @@ const BREAK_GLASS: &str = "break-glass";
 const PROBE: &str = "trial";
 
 /// Slashes are not escaped, so that URLs and paths stay readable. The separator is a colon.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn is_readable() {
+    fn name_is_human_readable() {
         let entry = Entry::Credential {
             issuer: "https://issuer.example.com:8443",
             profile: "default",
@@ -164,9 +164,9 @@ mod tests {
             key(Entry::BreakGlass { credential: "a:b" }),
             key(Entry::Probe),
         ];
-        for (at, one) in keys.iter().enumerate() {
-            assert!(one.is_ascii() && !one.contains(' '), "{one}");
-            assert!(!keys[at + 1..].contains(one), "duplicate key {one}");
+        for (i, entry_key) in keys.iter().enumerate() {
+            assert!(entry_key.is_ascii() && !entry_key.contains(' '), "{entry_key}");
+            assert!(!keys[i + 1..].contains(entry_key), "duplicate key {entry_key}");
         }
     }
 
@@ -192,14 +192,14 @@ mod tests {
         assert_eq!(parse_session_name(&key, Path::new("/home/bob")), None);
         assert_eq!(parse_session_name(&format!("{key}:x"), home), None);
         assert_eq!(parse_session_name(&key.replace("%3A", "%3a"), home), None);
-        for foreign in [
+        for invalid_name in [
             "",
             "session",
             "session:%",
             "session:%4:b:c:/home/alice",
             "credential:a:b:/home/alice",
         ] {
-            assert_eq!(parse_session_name(foreign, home), None, "{foreign}");
+            assert_eq!(parse_session_name(invalid_name, home), None, "{invalid_name}");
         }
     }
 }

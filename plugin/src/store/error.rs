@@ -54,7 +54,7 @@ impl StoreError {
     pub fn hint(&self) -> String {
         const USE_ANOTHER_STORE: &str = "set `store: file` (unencrypted, readable only by you) or, on Linux, `store: kernel` (cleared on \
             reboot) in ~/.config/gatepass/config.yaml";
-        let first = match self {
+        let first_step = match self {
             Self::Locked => {
                 "unlock it: log in to the desktop, or open a program that asks for the keyring's password"
             }
@@ -92,7 +92,7 @@ impl StoreError {
                 return format!("try again, or {USE_ANOTHER_STORE}");
             }
         };
-        format!("{first}, or {USE_ANOTHER_STORE}")
+        format!("{first_step}, or {USE_ANOTHER_STORE}")
     }
 
     /// Whether there is no keyring that works without user interaction, as is usual in containers and on servers.

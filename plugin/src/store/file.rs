@@ -52,7 +52,7 @@ impl Backend for Files {
             Some((name, secret)) if name == key => Ok(Some(Zeroizing::new(secret.to_vec()))),
             _ => {
                 tracing::warn!(path = %path.display(), "deleted a corrupted file from the secret store");
-                fs::remove_file(&path).map_err(|error| failed(&path, &error))?;
+                fs::remove_file(&path).map_err(|error| io_error(&path, &error))?;
                 Ok(None)
             }
         }
@@ -62,7 +62,7 @@ impl Backend for Files {
     fn set(&self, key: &str, secret: &[u8], _: &Attributes) -> Result<(), StoreError> {
         create_private_dir(&self.dir).map_err(|error| match error {
             PathsError::Untrusted { path, fault } => StoreError::Untrusted { path, fault },
-            PathsError::Unusable { path, source } => failed(&path, &source),
+            PathsError::Unusable { path, source } => io_error(&path, &source),
             PathsError::NoHome => StoreError::Unsupported {
                 store: "home directory",
             },
@@ -70,15 +70,15 @@ impl Backend for Files {
         let path = self.path(key);
         let write = || {
             let mut file = tempfile::Builder::new()
-                .prefix(UNFINISHED)
+                .prefix(TEMP_PREFIX)
                 .tempfile_in(&self.dir)?;
             write!(file, "{MAGIC}{key}\n{}\n", secret.len())?;
             file.write_all(secret)?;
             file.as_file().sync_all()?;
-            sweep(&self.dir, file.as_file());
+            delete_stale_temp_files(&self.dir, file.as_file());
             persist(file, &path)
         };
-        write().map_err(|error| failed(&path, &error))
+        write().map_err(|error| io_error(&path, &error))
     }
 
     fn delete(&self, key: &str) -> Result<bool, StoreError> {
@@ -86,29 +86,29 @@ impl Backend for Files {
         match fs::remove_file(&path) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(failed(&path, &error)),
+            Err(error) => Err(io_error(&path, &error)),
         }
     }
 
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         let files = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            files => files.map_err(|error| failed(&self.dir, &error))?,
+            files => files.map_err(|error| io_error(&self.dir, &error))?,
         };
-        let key = |path: &Path| {
+        let read_key = |path: &Path| {
             let content = read_private(path).ok()??;
             let (key, _) = parse(&content)?;
             (self.path(key) == path).then(|| key.to_owned())
         };
-        Ok(files.flatten().filter_map(|file| key(&file.path())).collect())
+        Ok(files.flatten().filter_map(|file| read_key(&file.path())).collect())
     }
 }
 
 /// The file header. The entry's name, the secret's length and the secret follow it.
 const MAGIC: &str = "gatepass 1\ngatepass:";
-const UNFINISHED: &str = ".unfinished-";
+const TEMP_PREFIX: &str = ".unfinished-";
 /// Read limit. No valid file is larger.
-const MAX_FILE: u64 = 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 fn parse(content: &[u8]) -> Option<(&str, &[u8])> {
     let mut lines = content
@@ -132,9 +132,9 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
     let file = match open_file(path, OpenOptions::new().read(true), false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(_) if path.is_symlink() => return untrusted("it is a symbolic link"),
-        file => file.map_err(|error| failed(path, &error))?,
+        file => file.map_err(|error| io_error(path, &error))?,
     };
-    let metadata = file.metadata().map_err(|error| failed(path, &error))?;
+    let metadata = file.metadata().map_err(|error| io_error(path, &error))?;
     if !metadata.is_file() {
         return untrusted("it is not a regular file");
     }
@@ -142,29 +142,29 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
         return untrusted(fault);
     }
     let mut content = Zeroizing::new(Vec::with_capacity(16 * 1024));
-    file.take(MAX_FILE)
+    file.take(MAX_FILE_BYTES)
         .read_to_end(&mut content)
-        .map_err(|error| failed(path, &error))?;
+        .map_err(|error| io_error(path, &error))?;
     Ok(Some(content))
 }
 
 /// Deletes temporary files that crashed writers left behind. Their age is measured against the modification time of `just_written`, because
 /// the file system's clock may differ from the system clock.
-fn sweep(dir: &Path, just_written: &File) {
+fn delete_stale_temp_files(dir: &Path, just_written: &File) {
     const MAX_AGE: Duration = Duration::from_secs(60);
-    let written = |metadata: io::Result<fs::Metadata>| metadata.and_then(|metadata| metadata.modified()).ok();
-    let now = written(just_written.metadata());
+    let modified_at = |metadata: io::Result<fs::Metadata>| metadata.and_then(|metadata| metadata.modified()).ok();
+    let now = modified_at(just_written.metadata());
     for file in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let unfinished = file.file_name().to_string_lossy().starts_with(UNFINISHED);
-        let age = || now?.duration_since(written(file.metadata())?).ok();
-        if unfinished && age().is_some_and(|age| age > MAX_AGE) {
+        let is_temporary = file.file_name().to_string_lossy().starts_with(TEMP_PREFIX);
+        let age = || now?.duration_since(modified_at(file.metadata())?).ok();
+        if is_temporary && age().is_some_and(|age| age > MAX_AGE) {
             // Another process may have deleted it already. If it stays, the next write tries again.
             let _ = fs::remove_file(file.path());
         }
     }
 }
 
-fn failed(path: &Path, error: &io::Error) -> StoreError {
+fn io_error(path: &Path, error: &io::Error) -> StoreError {
     StoreError::Io {
         path: path.into(),
         kind: error.kind(),

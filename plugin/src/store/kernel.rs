@@ -19,7 +19,7 @@ impl Backend for UserKeyring {
     }
 
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
-        optional(find(key).and_then(|key| match read(key) {
+        none_if_missing(find(key).and_then(|key| match read(key) {
             // Reading another process's key can require possessing it (see keyrings(7)). If the session keyring does not include `@u`, link
             // `@u` into the thread keyring to gain possession, and retry.
             Err(KeyError::AccessDenied) => possess_user_keyring().and_then(|()| read(key)),
@@ -36,20 +36,20 @@ impl Backend for UserKeyring {
                 bytes: secret.len(),
             });
         }
-        let put = || {
-            let user = user_keyring()?;
-            let thread = KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?;
-            let key = thread.add_key(&description(key), secret)?;
+        let add_and_link = || {
+            let user_ring = user_keyring()?;
+            let thread_ring = KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?;
+            let key = thread_ring.add_key(&description(key), secret)?;
             let linked =
-                set_timeout_and_permissions(key, attributes.expires_in).and_then(|()| user.link_key(key));
-            let unlinked = thread.unlink_key(key);
+                set_timeout_and_permissions(key, attributes.expires_in).and_then(|()| user_ring.link_key(key));
+            let unlinked = thread_ring.unlink_key(key);
             linked.and(unlinked)
         };
-        put().map_err(StoreError::from)
+        add_and_link().map_err(StoreError::from)
     }
 
     fn delete(&self, key: &str) -> Result<bool, StoreError> {
-        let deleted = optional(find(key).and_then(|key| user_keyring()?.unlink_key(key)))?;
+        let deleted = none_if_missing(find(key).and_then(|key| user_keyring()?.unlink_key(key)))?;
         Ok(deleted.is_some())
     }
 
@@ -58,8 +58,8 @@ impl Backend for UserKeyring {
         let text = fs::read_to_string("/proc/keys").unwrap_or_default();
         let keys: BTreeSet<_> = text.lines().filter_map(parse_entry_name).collect();
         // Deleted, replaced and expired keys stay listed until the kernel garbage-collects them.
-        let live = keys.into_iter().filter(|key| find(key).is_ok());
-        Ok(live.map(str::to_owned).collect())
+        let live_keys = keys.into_iter().filter(|key| find(key).is_ok());
+        Ok(live_keys.map(str::to_owned).collect())
     }
 }
 
@@ -101,11 +101,11 @@ fn set_timeout_and_permissions(key: Key, expires_in: Option<Duration>) -> Result
     }
     // Let every process of this user read the key, even if its session keyring lacks `@u`, as under cron, su or in a container. This
     // exposes nothing, because any of these processes could link `@u` and read the key anyway.
-    let user = Permission::VIEW | Permission::READ | Permission::SEARCH;
+    let user_permissions = Permission::VIEW | Permission::READ | Permission::SEARCH;
     key.set_perms(
         KeyPermissionsBuilder::builder()
             .posessor(Permission::ALL)
-            .user(user)
+            .user(user_permissions)
             .build(),
     )
 }
@@ -123,7 +123,7 @@ pub(super) fn is_usable() -> bool {
 }
 
 /// Turns a missing key from an error into `None`.
-fn optional<T>(result: Result<T, KeyError>) -> Result<Option<T>, StoreError> {
+fn none_if_missing<T>(result: Result<T, KeyError>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(found) => Ok(Some(found)),
         Err(KeyError::KeyDoesNotExist | KeyError::KeyExpired | KeyError::KeyRevoked) => Ok(None),

@@ -70,7 +70,7 @@ impl Locks {
 
     /// Takes a lock if it is free.
     pub fn try_acquire(&self, entry: &Entry<'_>, kind: LockKind) -> Option<LockGuard> {
-        self.begin(entry, kind).ok()
+        self.try_acquire_or_open(entry, kind).ok()
     }
 
     /// Takes a lock as soon as it is free, waiting at most for `timeout`.
@@ -80,9 +80,9 @@ impl Locks {
         kind: LockKind,
         timeout: Duration,
     ) -> Result<LockGuard, LockError> {
-        let (path, file) = match self.begin(entry, kind) {
+        let (path, file) = match self.try_acquire_or_open(entry, kind) {
             Ok(guard) => return Ok(guard),
-            Err(held) => held,
+            Err(busy_lock) => busy_lock,
         };
         let (sender, receiver) = oneshot::channel();
         // Use a blocking call, which returns as soon as the lock is free. Run it on a dedicated thread, because Tokio waits for
@@ -107,7 +107,7 @@ impl Locks {
     }
 
     /// Returns the lock, or the file to wait on if another process holds it.
-    fn begin(&self, entry: &Entry<'_>, kind: LockKind) -> Result<LockGuard, (PathBuf, File)> {
+    fn try_acquire_or_open(&self, entry: &Entry<'_>, kind: LockKind) -> Result<LockGuard, (PathBuf, File)> {
         let kind = match kind {
             LockKind::Refresh => "refresh",
             LockKind::Issue => "issue",
@@ -116,7 +116,7 @@ impl Locks {
         };
         // Hash the entry name, because it contains URLs and can exceed the file name limit.
         let name = sha256_hex(entry.key(&self.dir).as_bytes());
-        let lock = |dir: &Path| {
+        let try_lock_in = |dir: &Path| {
             create_private_dir(dir).map_err(io::Error::other)?;
             let path = dir.join(format!("{name}.{kind}"));
             let file = open_lock(&path)?;
@@ -126,8 +126,8 @@ impl Locks {
                 Err(TryLockError::Error(error)) => Err(error),
             }
         };
-        let begun = lock(&self.dir).or_else(|error| lock(&fallback_for(&self.dir, true).ok_or(error)?));
-        begun.unwrap_or_else(|error| {
+        let attempt = try_lock_in(&self.dir).or_else(|error| try_lock_in(&fallback_for(&self.dir, true).ok_or(error)?));
+        attempt.unwrap_or_else(|error| {
             tracing::info!(%error, "file locking is unavailable; continuing without a lock");
             Ok(LockGuard(None))
         })

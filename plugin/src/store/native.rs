@@ -40,10 +40,10 @@ pub(super) fn keyrings(dir: &Path, _: Option<bool>, limit: Duration) -> Result<K
     let encrypted = Encrypted {
         name: NAME,
         backend: Files::new(dir.join("sealed")),
-        keys: vec![Box::new(Keyring::new(limit.max(PROMPT_TIMEOUT))?)],
+        key_backends: vec![Box::new(Keyring::new(limit.max(PROMPT_TIMEOUT))?)],
         // All home directories of a user share the key. On both systems, the temporary directory is per user.
-        lock: std::env::temp_dir().join("gatepass-session-key.lock"),
-        encrypts: |_| true,
+        lock_file: std::env::temp_dir().join("gatepass-session-key.lock"),
+        should_encrypt: |_| true,
     };
     Ok((Arc::new(encrypted), Vec::new()))
 }
@@ -58,7 +58,7 @@ struct Keyring {
 impl Keyring {
     fn new(limit: Duration) -> Result<Self, StoreError> {
         Ok(Self {
-            store: platform::Store::new().map_err(|error| failed(&error))?,
+            store: platform::Store::new().map_err(|error| store_error(&error))?,
             timeout: Timeout::new(limit),
         })
     }
@@ -67,14 +67,14 @@ impl Keyring {
     fn run<T: Send + 'static>(
         &self,
         key: &str,
-        work: impl FnOnce(&Entry) -> Result<T, Error> + Send + 'static,
+        operation: impl FnOnce(&Entry) -> Result<T, Error> + Send + 'static,
     ) -> Result<Option<T>, StoreError> {
         let (store, key) = (Arc::clone(&self.store), key.to_owned());
         self.timeout.run(move || {
             // These stores support neither an expiry nor a label, and refuse unknown modifiers.
             let entry = store.build(SERVICE, &key, Some(&HashMap::from(platform::MODIFIERS)));
-            match entry.and_then(|entry| work(&entry)) {
-                Ok(done) => Ok(Some(done)),
+            match entry.and_then(|entry| operation(&entry)) {
+                Ok(value) => Ok(Some(value)),
                 // Treat an unreadable entry as missing, because Gatepass did not write it. Never display these errors: they contain the
                 // secret.
                 Err(
@@ -83,7 +83,7 @@ impl Keyring {
                     | Error::BadDataFormat(..)
                     | Error::BadStoreFormat(_),
                 ) => Ok(None),
-                Err(error) => Err(failed(&error)),
+                Err(error) => Err(store_error(&error)),
             }
         })
     }
@@ -113,7 +113,7 @@ impl Backend for Keyring {
     }
 }
 
-fn failed(error: &Error) -> StoreError {
+fn store_error(error: &Error) -> StoreError {
     StoreError::Failed {
         store: NAME,
         reason: error.to_string(),

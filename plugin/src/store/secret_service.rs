@@ -5,7 +5,7 @@
 
 use std::{cmp::Reverse, collections::HashMap, thread, time::Duration};
 
-use dbus_secret_service::{EncryptionType, Error as Fault, Item, SecretService};
+use dbus_secret_service::{EncryptionType, Error as ServiceError, Item, SecretService};
 use zeroize::Zeroizing;
 
 use super::{Attributes, Backend, SERVICE, Secret, StoreError, timeout::Timeout};
@@ -27,17 +27,17 @@ impl DesktopKeyring {
         }
     }
 
-    /// Runs `work` on the keyring with the item's attributes, subject to the timeout.
+    /// Runs `operation` on the keyring with the item's attributes, subject to the timeout.
     fn run<T: Send + 'static>(
         &self,
         key: &str,
-        work: impl Fn(&SecretService, HashMap<&str, &str>) -> Result<T, Fault> + Send + 'static,
+        operation: impl Fn(&SecretService, HashMap<&str, &str>) -> Result<T, ServiceError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let key = key.to_owned();
         self.timeout.run(move || {
-            call(|keyring| {
+            run_with_retry(|keyring| {
                 let attributes = HashMap::from([("service", SERVICE), (USERNAME, key.as_str())]);
-                work(keyring, attributes)
+                operation(keyring, attributes)
             })
         })
     }
@@ -54,7 +54,7 @@ impl Backend for DesktopKeyring {
             match newest(&found.unlocked)? {
                 Some(item) => Ok(Some(Zeroizing::new(item.get_secret()?))),
                 None if found.locked.is_empty() => Ok(None),
-                None => Err(Fault::Locked),
+                None => Err(ServiceError::Locked),
             }
         })
     }
@@ -64,14 +64,14 @@ impl Backend for DesktopKeyring {
         self.run(key, move |keyring, attributes| {
             let collection = keyring.get_default_collection()?;
             if collection.is_locked()? {
-                return Err(Fault::Locked);
+                return Err(ServiceError::Locked);
             }
             let created = collection.create_item(&label, attributes.clone(), &secret, true, "text/plain")?;
             // Delete duplicates of the item in any collection. `get` returns the most recently modified item, so it could otherwise return
             // a stale duplicate later.
             let found = keyring.search_items(attributes)?.unlocked;
-            for other in found.iter().filter(|item| item.path != created.path) {
-                if let Err(error) = other.delete() {
+            for duplicate in found.iter().filter(|item| item.path != created.path) {
+                if let Err(error) = duplicate.delete() {
                     tracing::debug!(%error, "failed to delete a duplicate keyring item");
                 }
             }
@@ -83,7 +83,7 @@ impl Backend for DesktopKeyring {
         self.run(key, |keyring, attributes| {
             let found = keyring.search_items(attributes)?;
             if !found.locked.is_empty() {
-                return Err(Fault::Locked);
+                return Err(ServiceError::Locked);
             }
             found.unlocked.iter().try_for_each(Item::delete)?;
             Ok(!found.unlocked.is_empty())
@@ -92,7 +92,7 @@ impl Backend for DesktopKeyring {
 
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         self.timeout.run(|| {
-            call(|keyring| {
+            run_with_retry(|keyring| {
                 let found = keyring.search_items(HashMap::from([("service", SERVICE)]))?;
                 let mut keys = Vec::new();
                 for item in found.unlocked.iter().chain(&found.locked) {
@@ -105,32 +105,32 @@ impl Backend for DesktopKeyring {
 }
 
 /// Returns the most recently modified item. There are several only if the user copied one into another collection.
-fn newest<'a, 'b>(items: &'a [Item<'b>]) -> Result<Option<&'a Item<'b>>, Fault> {
-    let mut dated = Vec::new();
+fn newest<'a, 'b>(items: &'a [Item<'b>]) -> Result<Option<&'a Item<'b>>, ServiceError> {
+    let mut items_by_date = Vec::new();
     for item in items {
         // With a single item, skip the round trip for its date.
         let modified = if items.len() > 1 { item.get_modified()? } else { 0 };
-        dated.push((Reverse(modified), item));
+        items_by_date.push((Reverse(modified), item));
     }
-    dated.sort_by_key(|(modified, _)| *modified);
-    Ok(dated.first().map(|(_, item)| *item))
+    items_by_date.sort_by_key(|(modified, _)| *modified);
+    Ok(items_by_date.first().map(|(_, item)| *item))
 }
 
-/// Connects and runs `work`, retrying once if the keyring exits during the call. When several clients open sessions concurrently,
+/// Connects and runs `operation`, retrying once if the keyring exits during the call. When several clients open sessions concurrently,
 /// gnome-keyring crashes once in ten thousand calls and is then restarted.
-fn call<T>(work: impl Fn(&SecretService) -> Result<T, Fault>) -> Result<T, StoreError> {
+fn run_with_retry<T>(operation: impl Fn(&SecretService) -> Result<T, ServiceError>) -> Result<T, StoreError> {
     const RESTART_DELAY: Duration = Duration::from_millis(300);
     let try_once = || {
         // A zero prompt timeout stops dbus-secret-service from prompting, which would print to stdout.
         let keyring = SecretService::connect_with_max_prompt_timeout(EncryptionType::Plain, 0)?;
-        work(&keyring)
+        operation(&keyring)
     };
-    let result = try_once().map_err(|fault| StoreError::from(&fault));
+    let result = try_once().map_err(|error| StoreError::from(&error));
     if !matches!(result, Err(StoreError::Disconnected)) {
         return result;
     }
     thread::park_timeout(RESTART_DELAY);
-    try_once().map_err(|fault| match StoreError::from(&fault) {
+    try_once().map_err(|error| match StoreError::from(&error) {
         // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two attempts.
         StoreError::Disconnected => StoreError::Timeout {
             after: Duration::from_secs(4),
@@ -139,21 +139,21 @@ fn call<T>(work: impl Fn(&SecretService) -> Result<T, Fault>) -> Result<T, Store
     })
 }
 
-impl From<&Fault> for StoreError {
-    fn from(fault: &Fault) -> Self {
-        match fault {
-            Fault::Locked => Self::Locked,
+impl From<&ServiceError> for StoreError {
+    fn from(error: &ServiceError) -> Self {
+        match error {
+            ServiceError::Locked => Self::Locked,
             // The keyring was checked to be unlocked, so this prompt is a request to confirm the change.
-            Fault::Prompt => Self::NeedsPrompt,
-            Fault::NoResult => Self::NoCollection,
-            Fault::Unavailable => Self::NoService,
-            Fault::Dbus(error) => from_dbus_name(error.name().unwrap_or_default(), || error.to_string()),
-            other => failed(other.to_string()),
+            ServiceError::Prompt => Self::NeedsPrompt,
+            ServiceError::NoResult => Self::NoCollection,
+            ServiceError::Unavailable => Self::NoService,
+            ServiceError::Dbus(error) => from_dbus_name(error.name().unwrap_or_default(), || error.to_string()),
+            other => store_error(other.to_string()),
         }
     }
 }
 
-fn failed(reason: String) -> StoreError {
+fn store_error(reason: String) -> StoreError {
     StoreError::Failed { store: NAME, reason }
 }
 
@@ -177,7 +177,7 @@ fn from_dbus_name(name: &str, message: impl FnOnce() -> String) -> StoreError {
         ("org.freedesktop.DBus.Error", "ServiceUnknown" | "NameHasNoOwner")
         | ("org.freedesktop.DBus.Error.Spawn", _) => StoreError::NoService,
         ("org.freedesktop.DBus.Error", "AccessDenied" | "AuthFailed") => StoreError::Denied { store: NAME },
-        _ => failed(message()),
+        _ => store_error(message()),
     }
 }
 
@@ -204,12 +204,12 @@ mod tests {
             ),
             (
                 "org.freedesktop.DBus.Error.LimitsExceeded",
-                failed("message".into()),
+                store_error("message".into()),
             ),
-            ("", failed("message".into())),
+            ("", store_error("message".into())),
         ] {
             assert_eq!(from_dbus_name(name, || "message".into()), expected, "{name}");
         }
-        assert_eq!(StoreError::from(&Fault::Prompt), StoreError::NeedsPrompt);
+        assert_eq!(StoreError::from(&ServiceError::Prompt), StoreError::NeedsPrompt);
     }
 }

@@ -16,7 +16,7 @@ const SESSION: Entry<'_> = Entry::Session {
     profile: "work",
 };
 
-fn files(state_dir: &Path) -> Store {
+fn file_store(state_dir: &Path) -> Store {
     Store::new(StoreKind::File, Some(false), state_dir, KEYRING_TIMEOUT).unwrap()
 }
 
@@ -27,7 +27,7 @@ fn load(store: &Store, entry: &Entry<'_>) -> Option<Vec<u8>> {
 #[test]
 fn round_trips_secrets() {
     let home = tempfile::tempdir().unwrap();
-    let store = files(home.path());
+    let store = file_store(home.path());
     assert_eq!(load(&store, &SESSION), None);
     store.save(&SESSION, b"one", None).unwrap();
     store.save(&SESSION, b"two\n\0", None).unwrap();
@@ -35,7 +35,7 @@ fn round_trips_secrets() {
         .save(&CREDENTIAL, &[7; 10_000], Some(Duration::from_secs(600)))
         .unwrap();
     assert_eq!(load(&store, &SESSION).unwrap(), b"two\n\0");
-    assert_eq!(load(&files(home.path()), &CREDENTIAL).unwrap(), [7; 10_000]);
+    assert_eq!(load(&file_store(home.path()), &CREDENTIAL).unwrap(), [7; 10_000]);
     assert_eq!(store.find(&SESSION).unwrap().unwrap().backend, "the file store");
     assert!(store.delete(&SESSION).unwrap());
     assert!(!store.delete(&SESSION).unwrap());
@@ -47,8 +47,8 @@ fn round_trips_secrets() {
 fn sessions_are_listed_by_home() {
     let homes = tempfile::tempdir().unwrap();
     let (alice, bob) = (
-        files(&homes.path().join("alice")),
-        files(&homes.path().join("bob")),
+        file_store(&homes.path().join("alice")),
+        file_store(&homes.path().join("bob")),
     );
     assert_eq!(alice.sessions().unwrap(), []);
     alice.save(&SESSION, b"s", None).unwrap();
@@ -62,18 +62,18 @@ fn sessions_are_listed_by_home() {
     assert_eq!(alice.sessions().unwrap(), [name]);
 }
 
-/// An in-memory backend. If `fault` is set, every call fails with it.
+/// An in-memory backend. If `error` is set, every call fails with it.
 #[derive(Debug, Clone, Default)]
-struct Memory {
+struct FakeBackend {
     secrets: Arc<Mutex<HashMap<String, Vec<u8>>>>,
-    fault: Option<StoreError>,
+    error: Option<StoreError>,
     calls: Arc<Mutex<usize>>,
 }
 
-impl Memory {
-    fn faulty(fault: StoreError) -> Self {
+impl FakeBackend {
+    fn failing(error: StoreError) -> Self {
         Self {
-            fault: Some(fault),
+            error: Some(error),
             ..Self::default()
         }
     }
@@ -82,49 +82,49 @@ impl Memory {
         *self.calls.lock().unwrap()
     }
 
-    fn held(&self) -> Vec<Vec<u8>> {
+    fn stored_secrets(&self) -> Vec<Vec<u8>> {
         self.secrets.lock().unwrap().values().cloned().collect()
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut HashMap<String, Vec<u8>>) -> T) -> Result<T, StoreError> {
+    fn access<T>(&self, operation: impl FnOnce(&mut HashMap<String, Vec<u8>>) -> T) -> Result<T, StoreError> {
         *self.calls.lock().unwrap() += 1;
-        match &self.fault {
-            Some(fault) => Err(fault.clone()),
-            None => Ok(work(&mut self.secrets.lock().unwrap())),
+        match &self.error {
+            Some(error) => Err(error.clone()),
+            None => Ok(operation(&mut self.secrets.lock().unwrap())),
         }
     }
 }
 
-impl Backend for Memory {
+impl Backend for FakeBackend {
     fn name(&self) -> &'static str {
         "memory"
     }
 
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
-        self.with(|secrets| secrets.get(key).cloned().map(Zeroizing::new))
+        self.access(|secrets| secrets.get(key).cloned().map(Zeroizing::new))
     }
 
     fn set(&self, key: &str, secret: &[u8], _: &Attributes) -> Result<(), StoreError> {
-        self.with(|secrets| drop(secrets.insert(key.into(), secret.into())))
+        self.access(|secrets| drop(secrets.insert(key.into(), secret.into())))
     }
 
     fn delete(&self, key: &str) -> Result<bool, StoreError> {
-        self.with(|secrets| secrets.remove(key).is_some())
+        self.access(|secrets| secrets.remove(key).is_some())
     }
 
     fn keys(&self) -> Result<Vec<String>, StoreError> {
-        self.with(|secrets| secrets.keys().cloned().collect())
+        self.access(|secrets| secrets.keys().cloned().collect())
     }
 }
 
-fn store_with(kernel: impl Backend + 'static, desktop: &Memory) -> Store {
+fn store_with(kernel: impl Backend + 'static, desktop: &FakeBackend) -> Store {
     let desktop: Arc<dyn Backend> = Arc::new(desktop.clone());
     Store::with_backends(Path::new("/home/alice"), Some(desktop), vec![Arc::new(kernel)])
 }
 
 #[test]
 fn credentials_never_use_desktop_keyring() {
-    let (kernel, desktop) = (Memory::default(), Memory::default());
+    let (kernel, desktop) = (FakeBackend::default(), FakeBackend::default());
     let store = store_with(kernel.clone(), &desktop);
     assert_eq!(load(&store, &CREDENTIAL), None);
     store.save(&CREDENTIAL, b"c", None).unwrap();
@@ -134,7 +134,7 @@ fn credentials_never_use_desktop_keyring() {
 
 #[test]
 fn sessions_use_kernel_only_without_desktop() {
-    for (fault, is_kept) in [
+    for (error, falls_back) in [
         (StoreError::NoBus, true),
         (StoreError::NoService, true),
         (StoreError::NeedsPrompt, true),
@@ -148,49 +148,49 @@ fn sessions_use_kernel_only_without_desktop() {
             false,
         ),
     ] {
-        let (kernel, desktop) = (Memory::default(), Memory::faulty(fault.clone()));
+        let (kernel, desktop) = (FakeBackend::default(), FakeBackend::failing(error.clone()));
         let store = store_with(kernel.clone(), &desktop);
-        assert_eq!(store.save(&SESSION, b"s", None).is_ok(), is_kept, "{fault}");
+        assert_eq!(store.save(&SESSION, b"s", None).is_ok(), falls_back, "{error}");
         assert_eq!(
             store.sessions().map_or(0, |names| names.len()),
-            kernel.held().len()
+            kernel.stored_secrets().len()
         );
-        assert_eq!(store.load(&SESSION).is_ok_and(|found| found.is_some()), is_kept);
+        assert_eq!(store.load(&SESSION).is_ok_and(|found| found.is_some()), falls_back);
         assert_eq!(
             store.delete(&SESSION),
-            if is_kept { Ok(true) } else { Err(fault) }
+            if falls_back { Ok(true) } else { Err(error) }
         );
-        assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
+        assert_eq!(kernel.stored_secrets(), Vec::<Vec<u8>>::new());
     }
-    let (kernel, desktop) = (Memory::default(), Memory::default());
-    let absent = Memory::faulty(StoreError::NoBus);
-    let elsewhere = store_with(kernel.clone(), &absent);
-    elsewhere.save(&SESSION, b"old", None).unwrap();
+    let (kernel, desktop) = (FakeBackend::default(), FakeBackend::default());
+    let no_desktop = FakeBackend::failing(StoreError::NoBus);
+    let headless_store = store_with(kernel.clone(), &no_desktop);
+    headless_store.save(&SESSION, b"old", None).unwrap();
     let store = store_with(kernel.clone(), &desktop);
     assert_eq!(load(&store, &SESSION).unwrap(), b"old");
     store.save(&SESSION, b"new", None).unwrap();
     assert_eq!(load(&store, &SESSION).unwrap(), b"new");
-    assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
+    assert_eq!(kernel.stored_secrets(), Vec::<Vec<u8>>::new());
 }
 
 #[test]
 fn finds_sessions_in_both_keyrings() {
-    let (kernel, desktop) = (Memory::default(), Memory::default());
+    let (kernel, desktop) = (FakeBackend::default(), FakeBackend::default());
     store_with(kernel.clone(), &desktop)
-        .save(&SESSION, b"of the desktop", None)
+        .save(&SESSION, b"on the desktop", None)
         .unwrap();
-    store_with(kernel.clone(), &Memory::faulty(StoreError::NoBus))
+    store_with(kernel.clone(), &FakeBackend::failing(StoreError::NoBus))
         .save(&SESSION, b"over SSH", None)
         .unwrap();
-    let all = store_with(kernel, &desktop).all(&SESSION).unwrap();
-    let all: Vec<_> = all.iter().map(|found| found.secret.as_slice()).collect();
-    assert_eq!(all, [b"of the desktop".as_slice(), b"over SSH"]);
+    let sessions = store_with(kernel, &desktop).all(&SESSION).unwrap();
+    let secrets: Vec<_> = sessions.iter().map(|found| found.secret.as_slice()).collect();
+    assert_eq!(secrets, [b"on the desktop".as_slice(), b"over SSH"]);
 }
 
 #[test]
 fn kernel_session_requires_key_from_its_home() {
     let (kernel, home, other_home) = (
-        Memory::default(),
+        FakeBackend::default(),
         tempfile::tempdir().unwrap(),
         tempfile::tempdir().unwrap(),
     );
@@ -205,14 +205,14 @@ fn kernel_session_requires_key_from_its_home() {
     };
 
     set(&alice, &name(CREDENTIAL), b"c");
-    assert_eq!(kernel.held(), [b"c"]);
+    assert_eq!(kernel.stored_secrets(), [b"c"]);
     assert!(!home.path().join("secrets").exists());
     assert!(alice.delete(&name(CREDENTIAL)).unwrap());
 
     set(&alice, &name(SESSION), b"refresh token");
     assert_eq!(get(&alice, &name(SESSION)).unwrap(), b"refresh token");
     assert_eq!(get(&bob, &name(SESSION)), None, "without a key");
-    let ciphertext = kernel.held().remove(0);
+    let ciphertext = kernel.stored_secrets().remove(0);
     assert!(!ciphertext.windows(7).any(|part| part == b"refresh"));
     kernel
         .set("session:other", &ciphertext, &Attributes::default())
@@ -224,7 +224,7 @@ fn kernel_session_requires_key_from_its_home() {
         .set("session:other", b"junk", &Attributes::default())
         .unwrap();
     assert_eq!(get(&alice, "session:other"), None, "junk");
-    bob.keys[0]
+    bob.key_backends[0]
         .set("session-key", b"junk", &Attributes::default())
         .unwrap();
     set(&bob, &name(SESSION), b"after junk as a key");
@@ -234,38 +234,38 @@ fn kernel_session_requires_key_from_its_home() {
 /// Concurrent first saves occur when an IDE opens the clusters of several identity providers for the first time.
 #[test]
 fn concurrent_first_saves_lose_no_secret() {
-    let (kernel, home) = (Memory::default(), tempfile::tempdir().unwrap());
+    let (kernel, home) = (FakeBackend::default(), tempfile::tempdir().unwrap());
     assert_concurrent_saves_succeed(|| {
-        Encrypted::new(&home.path().join("not yet there"), kernel.clone(), is_session)
+        Encrypted::new(&home.path().join("missing"), kernel.clone(), is_session)
     });
 }
 
 #[test]
 fn first_save_creates_lock_in_state_directory() {
     let home = tempfile::tempdir().unwrap();
-    let first = Encrypted::new(&home.path().join("not yet there"), Memory::default(), is_session);
-    first.set("session:a", b"secret", &Attributes::default()).unwrap();
-    assert!(first.lock.exists());
+    let backend = Encrypted::new(&home.path().join("missing"), FakeBackend::default(), is_session);
+    backend.set("session:a", b"secret", &Attributes::default()).unwrap();
+    assert!(backend.lock_file.exists());
 }
 
 #[test]
 #[cfg(target_os = "linux")]
 fn concurrent_first_saves_survive_read_only_home() {
-    let (kernel, memory) = (Memory::default(), tempfile::tempdir().unwrap());
+    let (kernel, key_dir) = (FakeBackend::default(), tempfile::tempdir().unwrap());
     assert_concurrent_saves_succeed(|| Encrypted {
         // Use a temporary directory for the key, because the real in-memory store may already have one.
-        keys: vec![Box::new(file::Files::new(memory.path().join("keys")))],
+        key_backends: vec![Box::new(file::Files::new(key_dir.path().join("keys")))],
         ..Encrypted::new(Path::new("/proc/home"), kernel.clone(), is_session)
     });
 }
 
-fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Encrypted<Memory> + Sync) {
+fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Encrypted<FakeBackend> + Sync) {
     let names = ["session:a", "session:b", "session:c", "session:d"];
-    let start = Barrier::new(names.len());
+    let barrier = Barrier::new(names.len());
     thread::scope(|scope| {
         for name in names {
             scope.spawn(|| {
-                start.wait();
+                barrier.wait();
                 new_backend().set(name, b"s", &Attributes::default()).unwrap();
             });
         }
@@ -277,24 +277,24 @@ fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Encrypted<Memory> +
 
 #[test]
 fn reads_entries_of_first_release() {
-    const STATE: &str = "/home/alice/.local/state/gatepass";
-    let session = format!("session:https%3A//idp.example.com:gatepass:default:{STATE}");
-    let credential = format!("credential:https%3A//gatepass.example.com:default:{STATE}");
+    const STATE_DIR: &str = "/home/alice/.local/state/gatepass";
+    let session = format!("session:https%3A//idp.example.com:gatepass:default:{STATE_DIR}");
+    let credential = format!("credential:https%3A//gatepass.example.com:default:{STATE_DIR}");
     // Encrypted with the key `[7; 32]`.
     let ciphertext = "79a19a156e7ab026198b7146dfe5d0454745667007fa8ca925000102030405060708090a0b";
     let ciphertext = data_encoding::HEXLOWER.decode(ciphertext.as_bytes()).unwrap();
-    let (home, volatile, desktop) = (tempfile::tempdir().unwrap(), Memory::default(), Memory::default());
+    let (home, volatile, desktop) = (tempfile::tempdir().unwrap(), FakeBackend::default(), FakeBackend::default());
     let attributes = Attributes::default();
     volatile.set(&session, &ciphertext, &attributes).unwrap();
     volatile.set(&credential, b"a credential", &attributes).unwrap();
     desktop.set(&session, b"on the desktop", &attributes).unwrap();
     for (desktop, expected) in [
-        (Memory::faulty(StoreError::NoBus), b"a session".as_slice()),
+        (FakeBackend::failing(StoreError::NoBus), b"a session".as_slice()),
         (desktop, b"on the desktop"),
     ] {
         let keyring = Encrypted::new(home.path(), volatile.clone(), is_session);
-        keyring.keys[0].set("session-key", &[7; 32], &attributes).unwrap();
-        let store = Store::with_backends(Path::new(STATE), Some(Arc::new(desktop)), vec![Arc::new(keyring)]);
+        keyring.key_backends[0].set("session-key", &[7; 32], &attributes).unwrap();
+        let store = Store::with_backends(Path::new(STATE_DIR), Some(Arc::new(desktop)), vec![Arc::new(keyring)]);
         let session = Entry::Session {
             idp: "https://idp.example.com",
             client_id: "gatepass",
@@ -311,7 +311,7 @@ fn reads_entries_of_first_release() {
 
 #[test]
 fn session_delete_reports_unreachable_desktop() {
-    let store = store_with(Memory::default(), &Memory::faulty(StoreError::NoBus));
+    let store = store_with(FakeBackend::default(), &FakeBackend::failing(StoreError::NoBus));
     assert_eq!(store.delete(&SESSION).unwrap_err(), StoreError::NoBus);
     assert!(!store.delete(&CREDENTIAL).unwrap());
 }
@@ -319,18 +319,18 @@ fn session_delete_reports_unreachable_desktop() {
 #[test]
 fn reports_kernel_result_without_desktop() {
     let denied = StoreError::Denied { store: KERNEL };
-    let store = store_with(Memory::faulty(denied.clone()), &Memory::faulty(StoreError::NoBus));
+    let store = store_with(FakeBackend::failing(denied.clone()), &FakeBackend::failing(StoreError::NoBus));
     for entry in [SESSION, CREDENTIAL] {
         assert_eq!(store.save(&entry, b"s", None).unwrap_err(), denied);
     }
-    let store = store_with(Memory::default(), &Memory::faulty(StoreError::NoBus));
+    let store = store_with(FakeBackend::default(), &FakeBackend::failing(StoreError::NoBus));
     store.save(&CREDENTIAL, b"c", None).unwrap();
-    assert!(store.delete(&CREDENTIAL).unwrap(), "a logout works");
+    assert!(store.delete(&CREDENTIAL).unwrap(), "a credential can be deleted without a desktop keyring");
 }
 
 #[test]
 fn emergency_key_falls_back_to_desktop() {
-    for fault in [
+    for error in [
         StoreError::Denied { store: "kernel" },
         StoreError::Full { store: "kernel" },
         StoreError::Unsupported { store: "kernel" },
@@ -339,7 +339,7 @@ fn emergency_key_falls_back_to_desktop() {
             bytes: 40_000,
         },
     ] {
-        let (kernel, desktop) = (Memory::faulty(fault), Memory::default());
+        let (kernel, desktop) = (FakeBackend::failing(error), FakeBackend::default());
         let store = store_with(kernel.clone(), &desktop);
         store.save(&BREAK_GLASS_KEY, b"c", None).unwrap();
         assert_eq!(load(&store, &BREAK_GLASS_KEY).unwrap(), b"c");
@@ -352,8 +352,8 @@ fn emergency_key_falls_back_to_desktop() {
 fn full_kernel_keyring_drops_stale_secret() {
     /// Rejects writes but keeps its existing entries.
     #[derive(Debug)]
-    struct Full(Memory);
-    impl Backend for Full {
+    struct FullBackend(FakeBackend);
+    impl Backend for FullBackend {
         fn name(&self) -> &'static str {
             "kernel"
         }
@@ -370,21 +370,21 @@ fn full_kernel_keyring_drops_stale_secret() {
             self.0.keys()
         }
     }
-    let (kernel, desktop) = (Memory::default(), Memory::default());
+    let (kernel, desktop) = (FakeBackend::default(), FakeBackend::default());
     store_with(kernel.clone(), &desktop)
         .save(&BREAK_GLASS_KEY, b"old", None)
         .unwrap();
-    let store = store_with(Full(kernel.clone()), &desktop);
+    let store = store_with(FullBackend(kernel.clone()), &desktop);
     store
         .save(&BREAK_GLASS_KEY, b"new", Some(Duration::from_secs(600)))
         .unwrap();
-    assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
+    assert_eq!(kernel.stored_secrets(), Vec::<Vec<u8>>::new());
     assert_eq!(load(&store, &BREAK_GLASS_KEY).unwrap(), b"new");
 }
 
 #[test]
 fn reports_error_of_last_backend() {
-    let (kernel, desktop) = (Memory::default(), Memory::faulty(StoreError::Locked));
+    let (kernel, desktop) = (FakeBackend::default(), FakeBackend::failing(StoreError::Locked));
     let store = store_with(kernel.clone(), &desktop);
     assert_eq!(store.load(&BREAK_GLASS_KEY).unwrap_err(), StoreError::Locked);
     assert_eq!(store.save(&SESSION, b"s", None).unwrap_err(), StoreError::Locked);
@@ -392,5 +392,5 @@ fn reports_error_of_last_backend() {
     assert_eq!(load(&store, &BREAK_GLASS_KEY).unwrap(), b"c");
     // The key is deleted from the kernel keyring, but the desktop keyring could not be checked.
     assert_eq!(store.delete(&BREAK_GLASS_KEY).unwrap_err(), StoreError::Locked);
-    assert_eq!(kernel.held(), Vec::<Vec<u8>>::new());
+    assert_eq!(kernel.stored_secrets(), Vec::<Vec<u8>>::new());
 }

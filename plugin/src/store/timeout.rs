@@ -13,7 +13,7 @@ use super::StoreError;
 #[derive(Debug)]
 pub(super) struct Timeout {
     limit: Duration,
-    hung: Mutex<Option<(Instant, StoreError)>>,
+    last_timeout: Mutex<Option<(Instant, StoreError)>>,
 }
 
 /// After a timeout, calls fail immediately for this long. Otherwise each later call in the same command would wait for the timeout again.
@@ -23,7 +23,7 @@ impl Timeout {
     pub(super) fn new(limit: Duration) -> Self {
         Self {
             limit,
-            hung: Mutex::new(None),
+            last_timeout: Mutex::new(None),
         }
     }
 
@@ -32,8 +32,8 @@ impl Timeout {
         &self,
         call: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let mut hung = self.hung.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, error)) = hung.as_ref().filter(|(at, _)| at.elapsed() < FAIL_FAST_PERIOD) {
+        let mut last_timeout = self.last_timeout.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, error)) = last_timeout.as_ref().filter(|(timed_out_at, _)| timed_out_at.elapsed() < FAIL_FAST_PERIOD) {
             return Err(error.clone());
         }
         let (sender, receiver) = mpsc::sync_channel(1);
@@ -41,22 +41,22 @@ impl Timeout {
             // After the timeout the result has no receiver and is dropped, which zeroizes any secret.
             let _ = sender.send(call());
         };
-        let failed = |reason: String| StoreError::Failed {
+        let store_error = |reason: String| StoreError::Failed {
             store: "the keyring",
             reason,
         };
         thread::Builder::new()
             .name("keyring".into())
             .spawn(worker)
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(|error| store_error(error.to_string()))?;
         let result = match receiver.recv_timeout(self.limit) {
             Ok(result) => result,
             Err(mpsc::RecvTimeoutError::Timeout) => Err(StoreError::Timeout { after: self.limit }),
             Err(mpsc::RecvTimeoutError::Disconnected) => {
-                Err(failed("the worker thread exited unexpectedly".into()))
+                Err(store_error("the worker thread exited unexpectedly".into()))
             }
         };
-        *hung = match &result {
+        *last_timeout = match &result {
             Err(error @ StoreError::Timeout { .. }) => Some((Instant::now(), error.clone())),
             _ => None,
         };
@@ -71,17 +71,17 @@ mod tests {
     #[test]
     fn fails_fast_after_timeout() {
         let timeout = Timeout::new(Duration::from_millis(50));
-        let (_open, never) = mpsc::channel::<()>();
-        let result = timeout.run(move || never.recv().map_err(|_| StoreError::Locked));
+        let (_sender, idle_receiver) = mpsc::channel::<()>();
+        let result = timeout.run(move || idle_receiver.recv().map_err(|_| StoreError::Locked));
         assert_eq!(
             result,
             Err(StoreError::Timeout {
                 after: Duration::from_millis(50)
             })
         );
-        let again = timeout.run(|| Ok(()));
+        let second_result = timeout.run(|| Ok(()));
         assert_eq!(
-            again,
+            second_result,
             Err(StoreError::Timeout {
                 after: Duration::from_millis(50)
             })
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn reports_panic_as_error() {
-        let result = Timeout::new(Duration::from_secs(5)).run(|| -> Result<(), _> { panic!("in the test") });
+        let result = Timeout::new(Duration::from_secs(5)).run(|| -> Result<(), _> { panic!("deliberate panic") });
         assert!(matches!(result, Err(StoreError::Failed { .. })));
     }
 }

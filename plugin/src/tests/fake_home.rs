@@ -81,11 +81,11 @@ impl FakeHome {
     pub(crate) fn with(target: &TargetArgs) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
-        let file = ConfigFile {
+        let config_file = ConfigFile {
             store: StoreKind::File,
             ..ConfigFile::default()
         };
-        let settings = Settings::for_user(target, &Environment::default(), file).unwrap();
+        let settings = Settings::for_user(target, &Environment::default(), config_file).unwrap();
         Self {
             store: settings.store(&paths).unwrap(),
             settings,
@@ -133,8 +133,8 @@ impl FakeHome {
 /// A credential that was just issued.
 pub(crate) fn fresh_credential(username: &str) -> Credential {
     let now = SystemClock.now();
-    let (end, key) = (now.unix_timestamp() + 600, Zeroizing::new("K".into()));
-    Credential::new(issued(username), end, key, now, Duration::ZERO, 0)
+    let (not_after, key) = (now.unix_timestamp() + 600, Zeroizing::new("K".into()));
+    Credential::new(issued(username), not_after, key, now, Duration::ZERO, 0)
 }
 
 /// A credential that is due for renewal.

@@ -55,11 +55,11 @@ impl FakeServer {
 /// Waits until each server has received a request, and then advances tokio's clock by `timeout`. The clock cannot stay paused, because it
 /// would then also skip ahead during TLS handshakes.
 pub(crate) async fn time_out_requests(servers: &[FakeServer], timeout: Duration) {
-    let begin = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     for server in servers {
         while server.requests.try_recv().is_err() {
             assert!(
-                begin.elapsed() < timeout,
+                start.elapsed() < timeout,
                 "the requests are not sent at the same time"
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -70,7 +70,7 @@ pub(crate) async fn time_out_requests(servers: &[FakeServer], timeout: Duration)
     tokio::time::resume();
 }
 
-fn claims(proof: &str) -> Value {
+fn decode_claims(proof: &str) -> Value {
     let claims = proof.split('.').nth(1).unwrap_or_default();
     serde_json::from_slice(&BASE64URL_NOPAD.decode(claims.as_bytes()).unwrap()).unwrap()
 }
@@ -79,25 +79,25 @@ fn claims(proof: &str) -> Value {
 fn read_request(stream: &mut impl std::io::Read) -> RecordedRequest {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
     loop {
-        let read = stream.read(&mut chunk).unwrap();
-        assert!(read > 0, "the request ended early");
-        bytes.extend_from_slice(&chunk[..read]);
-        let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") else {
+        let count = stream.read(&mut chunk).unwrap();
+        assert!(count > 0, "the request ended early");
+        bytes.extend_from_slice(&chunk[..count]);
+        let Some(head_end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else {
             continue;
         };
-        let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
+        let head = String::from_utf8(bytes[..head_end].to_vec()).unwrap();
         let header = |name: &str| {
             head.lines()
                 .filter_map(|line| line.split_once(": "))
-                .find(|(found, _)| found.eq_ignore_ascii_case(name))
+                .find(|(header_name, _)| header_name.eq_ignore_ascii_case(name))
                 .map(|(_, value)| value.to_owned())
         };
         let length = header("content-length").map_or(0, |length| length.parse().unwrap());
-        if bytes.len() - end - 4 == length {
+        if bytes.len() - head_end - 4 == length {
             return RecordedRequest {
                 path: head.split(' ').nth(1).unwrap().into(),
-                proof: header("dpop").map_or(Value::Null, |proof| claims(&proof)),
-                body: bytes.split_off(end + 4),
+                proof: header("dpop").map_or(Value::Null, |proof| decode_claims(&proof)),
+                body: bytes.split_off(head_end + 4),
             };
         }
     }
@@ -128,7 +128,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
     let ca = certificate.pem().replace("\r\n", "\n");
     let (own_url, own_ca) = (url.clone(), ca.clone());
     thread::spawn(move || {
-        let mut silent = Vec::new();
+        let mut stalled_connections = Vec::new();
         let mut responses = responses.into_iter().peekable();
         while responses.peek().is_some() {
             let (mut tcp, _) = listener.accept().unwrap();
@@ -143,7 +143,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
                 responses.next().unwrap()
             };
             if status == NO_RESPONSE.0 {
-                silent.push(tcp);
+                stalled_connections.push(tcp);
                 continue;
             }
             let body = match body {
@@ -161,7 +161,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
             let _ = stream.flush();
             let _ = stream.read(&mut [0; 64]);
         }
-        while !silent.is_empty() {
+        while !stalled_connections.is_empty() {
             thread::park();
         }
     });

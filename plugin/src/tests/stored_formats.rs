@@ -24,13 +24,13 @@ use crate::{
     tests::fake_home::FakeUi,
 };
 
-const LOGIN: OffsetDateTime = datetime!(2026-12-22 16:17:48 UTC);
+const LOGIN_TIME: OffsetDateTime = datetime!(2026-12-22 16:17:48 UTC);
 const CONFIG: &str = r#"
 identityProviders: [{issuer: 'https://idp.example.com', certificateAuthority: /home/alice/ca.crt}]
 browserCommand: [/home/alice/browser]
 store: file
 "#;
-const ACCEPTED: &str = r#"{"issuers": [{
+const TRUSTED_ISSUERS: &str = r#"{"issuers": [{
     "url": "https://gatepass.example.com", "certificateAuthority": "CA", "clusterId": "lite-gley22c46ys45xnw", "clusterName": "lite",
     "identityProvider": {
         "issuer": "https://idp.example.com", "clientId": "gatepass", "scopes": ["openid", "offline_access", "profile", "groups"],
@@ -54,16 +54,16 @@ const CREDENTIAL: &str = r#"{"version":1,"certificate":"CERTIFICATE","key":"KEY"
 fn reads_files_from_first_release() {
     let home = tempfile::tempdir().unwrap();
     let paths = Paths::from_env(|_| Some(home.path().to_path_buf())).unwrap();
-    let state = paths.state_dir().display().to_string();
-    let secrets = paths.state_dir().join("secrets");
-    create_private_dir(&secrets).unwrap();
+    let state_dir = paths.state_dir().display().to_string();
+    let secrets_dir = paths.state_dir().join("secrets");
+    create_private_dir(&secrets_dir).unwrap();
     let write = |name: &str, content: &str| {
         let path = paths.state_dir().join(name);
-        fs::write(&path, content.replace("STATE", &state)).unwrap();
+        fs::write(&path, content.replace("STATE", &state_dir)).unwrap();
         fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
     };
     write("config.yaml", CONFIG);
-    write("accepted.json", ACCEPTED);
+    write("accepted.json", TRUSTED_ISSUERS);
     write("attempts.json", ATTEMPTS);
     let (_, key) = SessionKey::generate().unwrap();
     let session = SESSION.replace("KEY", &BASE64.encode(&key));
@@ -74,39 +74,39 @@ fn reads_files_from_first_release() {
         ),
         ("credential:https%3A//gatepass.example.com:default", CREDENTIAL),
     ] {
-        let name = format!("gatepass:{name}:{state}");
-        let file = HEXLOWER.encode(digest(&SHA256, name.as_bytes()).as_ref());
+        let name = format!("gatepass:{name}:{state_dir}");
+        let file_name = HEXLOWER.encode(digest(&SHA256, name.as_bytes()).as_ref());
         let content = format!("gatepass 1\n{name}\n{}\n{secret}", secret.len());
-        write(&format!("secrets/{file}"), &content);
+        write(&format!("secrets/{file_name}"), &content);
     }
 
     let target = TargetArgs {
         issuer: Some("https://gatepass.example.com".into()),
         ..TargetArgs::default()
     };
-    let info = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"interactive": false}});
-    let env = Environment::new([("KUBERNETES_EXEC_INFO".into(), info.to_string().into())]);
-    let (soon, later) = (
-        FixedClock(LOGIN + Duration::MINUTE),
-        FixedClock(LOGIN + Duration::HOUR),
+    let exec_info = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"interactive": false}});
+    let env = Environment::new([("KUBERNETES_EXEC_INFO".into(), exec_info.to_string().into())]);
+    let (minute_after_login, hour_after_login) = (
+        FixedClock(LOGIN_TIME + Duration::MINUTE),
+        FixedClock(LOGIN_TIME + Duration::HOUR),
     );
     let mut out = Vec::new();
-    let command = GetCredentialArgs {
+    let args = GetCredentialArgs {
         target: target.clone(),
         ..GetCredentialArgs::default()
     };
-    get_credential(&command, &env, &paths, &soon, &mut out).unwrap();
+    get_credential(&args, &env, &paths, &minute_after_login, &mut out).unwrap();
     let response: Value = serde_json::from_slice(&out).unwrap();
     assert_eq!(response["status"]["clientCertificateData"], "CERTIFICATE");
 
-    let settings = ConfigFile::read(&paths.config_file()).unwrap();
-    let settings = Settings::for_user(&target, &env, settings).unwrap();
+    let config_file = ConfigFile::read(&paths.config_file()).unwrap();
+    let settings = Settings::for_user(&target, &env, config_file).unwrap();
     let context = AuthContext {
         settings: &settings,
         issuer: settings.issuer().unwrap(),
         paths: &paths,
         store: &settings.store(&paths).unwrap(),
-        clock: &later,
+        clock: &hour_after_login,
         ui: &FakeUi::default(),
         cluster_ca: None,
     };
@@ -121,8 +121,8 @@ fn reads_files_from_first_release() {
         session.fingerprint(),
         "logout needs the fingerprint"
     );
-    let opened = context
+    let opened_browser = context
         .attempts()
         .opened_browser_recently(&context.credential_entry());
-    assert!(opened, "the recent browser launch is remembered");
+    assert!(opened_browser, "the recent browser launch is remembered");
 }

@@ -20,15 +20,15 @@ use crate::{
 
 /// Renders each error as the plugin prints it, after its exit code.
 fn render(errors: impl IntoIterator<Item = impl Into<Error>>) -> String {
-    let entry = |error: Error| format!("[{}] {}\n", error.exit_code(), with_hint(&error, error.hint()));
-    errors.into_iter().map(Into::into).map(entry).collect()
+    let render_one = |error: Error| format!("[{}] {}\n", error.exit_code(), with_hint(&error, error.hint()));
+    errors.into_iter().map(Into::into).map(render_one).collect()
 }
 
 fn url() -> IssuerUrl {
     IssuerUrl::parse("https://gatepass.example.com").unwrap()
 }
 
-fn denied() -> io::Error {
+fn permission_denied() -> io::Error {
     io::ErrorKind::PermissionDenied.into()
 }
 
@@ -89,9 +89,9 @@ fn login_errors() {
 
 #[test]
 fn issuer_error_codes() {
-    let newer = Code::Other("from-a-newer-issuer".into());
+    let unknown_code = Code::Other("from-a-newer-issuer".into());
     assert_snapshot!(render(
-        Code::ALL.iter().chain([&newer]).map(|code| refusal(code, None))
+        Code::ALL.iter().chain([&unknown_code]).map(|code| refusal(code, None))
     ));
 }
 
@@ -117,7 +117,7 @@ fn settings_errors() {
         },
         Unreadable {
             path: "config.yaml".into(),
-            source: denied(),
+            source: permission_denied(),
         },
         NoIssuer,
     ];
@@ -195,7 +195,7 @@ fn revocation_errors() {
     use RevocationError::*;
     let path = || PathBuf::from("tls.crt");
     let errors = [
-        NoKubectl(denied()),
+        NoKubectl(permission_denied()),
         Kubectl,
         Unconfirmed("user-6k5wm5tr".into()),
         NothingMatches,

@@ -26,13 +26,13 @@ pub fn read_if_exists(path: &Path) -> io::Result<Option<String>> {
 
 /// Decodes UTF-8 or UTF-16, with or without a byte order mark.
 pub fn decode(bytes: Vec<u8>) -> Option<String> {
-    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
+    let decode_unit: fn([u8; 2]) -> u16 = match bytes[..] {
         [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] | [0, ..] => u16::from_be_bytes,
         _ => return String::from_utf8(bytes).ok().map(strip_bom),
     };
     let (units, rest) = bytes.as_chunks();
-    let units: Vec<_> = units.iter().copied().map(unit).collect();
+    let units: Vec<_> = units.iter().copied().map(decode_unit).collect();
     let text = String::from_utf16(&units).ok().map(strip_bom);
     text.filter(|_| rest.is_empty())
 }
@@ -43,21 +43,21 @@ fn strip_bom(text: String) -> String {
 
 /// Replaces a leading `~/` with the home directory, as a shell would.
 pub fn expand_tilde(path: &Path) -> PathBuf {
-    let below = path.strip_prefix("~").ok();
-    let home = below.and_then(|below| Some(home_dir()?.join(below)));
-    home.unwrap_or_else(|| path.to_owned())
+    let relative_path = path.strip_prefix("~").ok();
+    let expanded = relative_path.and_then(|relative_path| Some(home_dir()?.join(relative_path)));
+    expanded.unwrap_or_else(|| path.to_owned())
 }
 
 /// Parses YAML. An error names the offending key.
 pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     let mut key = String::new();
-    let read = serde_saphyr::with_deserializer_from_str_with_options(text, options(), |yaml| {
+    let parsed = serde_saphyr::with_deserializer_from_str_with_options(text, parser_options(), |yaml| {
         serde_path_to_error::deserialize(yaml).map_err(|error| {
             key = error.path().to_string();
             error.into_inner()
         })
     });
-    read.map_err(|error| match &*key {
+    parsed.map_err(|error| match &*key {
         // The error concerns the whole document.
         "" | "." | "?" => yaml_error_message(&error),
         key => format!("{key}: {}", yaml_error_message(&error)),
@@ -66,7 +66,7 @@ pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
 
 /// Parses all documents in a YAML file. If a key is repeated, the last value wins, as in kubectl.
 pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
-    let mut options = options();
+    let mut options = parser_options();
     options.duplicate_keys = serde_saphyr::DuplicateKeyPolicy::LastWins;
     serde_saphyr::from_multiple_with_options(text, options)
         .map_err(|error| io::Error::other(yaml_error_message(&error)))
@@ -74,7 +74,7 @@ pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
 
 /// Raises the YAML parser's limits. The defaults reject the largest fleet files, their kubeconfigs, and files in which many clusters share
 /// labels through YAML aliases.
-fn options() -> serde_saphyr::Options {
+fn parser_options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {
             max_nodes: 2_000_000,
@@ -104,21 +104,21 @@ mod tests {
     #[test]
     fn decodes_utf8_or_utf16() {
         const TEXT: &str = "issuer: https://ä\r\n";
-        let utf16 = |order: fn(u16) -> [u8; 2]| TEXT.encode_utf16().flat_map(order).collect::<Vec<_>>();
-        let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
-        for (mark, bytes) in [
+        let utf16 = |to_bytes: fn(u16) -> [u8; 2]| TEXT.encode_utf16().flat_map(to_bytes).collect::<Vec<_>>();
+        let (little_endian, big_endian) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
+        for (bom, bytes) in [
             (&[][..], TEXT.as_bytes()),
             (&[0xef, 0xbb, 0xbf], TEXT.as_bytes()),
-            (&[], &little),
-            (&[0xff, 0xfe], &little),
-            (&[], &big),
-            (&[0xfe, 0xff], &big),
+            (&[], &little_endian),
+            (&[0xff, 0xfe], &little_endian),
+            (&[], &big_endian),
+            (&[0xfe, 0xff], &big_endian),
         ] {
-            assert_eq!(decode([mark, bytes].concat()).as_deref(), Some(TEXT), "{mark:?}");
+            assert_eq!(decode([bom, bytes].concat()).as_deref(), Some(TEXT), "{bom:?}");
         }
         assert_eq!(decode(b"\xe4\r\n".into()), None, "the encoding is unknown");
         assert_eq!(
-            decode(little[1..].into()),
+            decode(little_endian[1..].into()),
             None,
             "a UTF-16 code unit is incomplete"
         );

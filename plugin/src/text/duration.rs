@@ -11,9 +11,9 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     };
     let (mut rest, mut seconds) = (text, 0_i64);
     while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, suffix) = rest.split_at(digits);
-        let unit = match suffix.bytes().next() {
+        let digit_count = rest.bytes().take_while(u8::is_ascii_digit).count();
+        let (number, suffix) = rest.split_at(digit_count);
+        let unit_seconds = match suffix.bytes().next() {
             Some(b'd') => 86400,
             Some(b'h') => 3600,
             Some(b'm') => 60,
@@ -22,8 +22,8 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         };
         let number: i64 = number.parse().map_err(|_| invalid())?;
         seconds = number
-            .checked_mul(unit)
-            .and_then(|more| seconds.checked_add(more))
+            .checked_mul(unit_seconds)
+            .and_then(|part_seconds| seconds.checked_add(part_seconds))
             .ok_or_else(invalid)?;
         rest = &suffix[1..];
     }

@@ -9,15 +9,15 @@ use serde::Serialize;
 /// Makes a whole message safe for a terminal, and keeps its line breaks. This runs just before printing, in case a part was not
 /// escaped.
 pub fn message(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for (c, plain) in plainly(text) {
-        if c != '\n' && !plain {
-            safe.extend(c.escape_unicode())
+    let mut escaped = String::with_capacity(text.len());
+    for (c, is_safe) in plainly(text) {
+        if c != '\n' && !is_safe {
+            escaped.extend(c.escape_unicode())
         } else {
-            safe.push(c)
+            escaped.push(c)
         }
     }
-    safe
+    escaped
 }
 
 /// Makes a path safe for one line on a terminal. An attacker could put line breaks into a file's name to forge additional
@@ -28,17 +28,17 @@ pub fn path(path: &Path) -> String {
 
 /// Makes JSON safe for a terminal. Unsafe characters become JSON escapes, so the value stays the same.
 pub fn json(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for (c, plain) in plainly(text) {
-        if c != '\n' && !plain {
+    let mut escaped = String::with_capacity(text.len());
+    for (c, is_safe) in plainly(text) {
+        if c != '\n' && !is_safe {
             for unit in c.encode_utf16(&mut [0; 2]) {
-                safe.push_str(&format!("\\u{unit:04x}"));
+                escaped.push_str(&format!("\\u{unit:04x}"));
             }
         } else {
-            safe.push(c)
+            escaped.push(c)
         }
     }
-    safe
+    escaped
 }
 
 /// Writes a value as YAML that is safe for a terminal. If characters need escapes, writes JSON, which is also YAML.
@@ -52,7 +52,7 @@ pub fn yaml(value: &impl Serialize) -> io::Result<String> {
 
 /// Whether a terminal shows the whole text unchanged.
 pub fn is_plain(text: &str) -> bool {
-    plainly(text).all(|(_, plain)| plain)
+    plainly(text).all(|(_, is_safe)| is_safe)
 }
 
 #[cfg(test)]
@@ -67,8 +67,8 @@ mod tests {
     #[test]
     fn path_escapes_newlines() {
         let name = "z\n\nbob: type your passphrase to go on\u{1b}[2J\n.kit";
-        let shown = path(Path::new(name));
-        assert!(is_plain(&shown), "{shown}");
+        let escaped = path(Path::new(name));
+        assert!(is_plain(&escaped), "{escaped}");
         assert_eq!(path(Path::new("/a b/ü.kit")), "/a b/ü.kit");
         assert_eq!(path(Path::new(&"x".repeat(9000))).len(), 9000);
     }
@@ -76,19 +76,19 @@ mod tests {
     #[test]
     fn escaped_json_round_trips() {
         let value = serde_json::json!({"reason": "a\u{9b}2J\u{202e}\u{e0001}\u{7f}ü\n"});
-        let shown = json(&serde_json::to_string_pretty(&value).unwrap());
-        assert!(is_plain(&shown.replace('\n', "")), "{shown}");
-        assert_eq!(serde_json::from_str::<serde_json::Value>(&shown).unwrap(), value);
+        let escaped = json(&serde_json::to_string_pretty(&value).unwrap());
+        assert!(is_plain(&escaped.replace('\n', "")), "{escaped}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), value);
     }
 
     #[test]
     fn escaped_yaml_round_trips() {
         for text in ["plain", "a\u{9b}2J\u{202e}\u{e0001}\u{7f}\u{1b}[2Jü\n"] {
             let value = serde_json::json!([{"reason": text}, 1]);
-            let shown = yaml(&value).unwrap();
-            assert!(is_plain(&shown.replace('\n', "")), "{shown}");
+            let escaped = yaml(&value).unwrap();
+            assert!(is_plain(&escaped.replace('\n', "")), "{escaped}");
             assert_eq!(
-                serde_saphyr::from_str::<serde_json::Value>(&shown).unwrap(),
+                serde_saphyr::from_str::<serde_json::Value>(&escaped).unwrap(),
                 value
             );
         }

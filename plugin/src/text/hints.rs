@@ -24,11 +24,11 @@ pub fn login_command(issuer: &str, profile: &str) -> String {
 
 /// Returns an error code's explanation and the suggested next step.
 pub fn for_code(code: &Code) -> (&'static str, &'static str) {
-    const PLATFORM_TEAM: &str = "send this message to your platform team";
+    const CONTACT_PLATFORM_TEAM: &str = "send this message to your platform team";
     const UPDATE: &str =
         "update kubectl-gatepass; if that does not help, send this message to your platform team";
-    const LOGIN: &str = "log in again: kubectl gatepass login";
-    const WAIT: &str =
+    const LOG_IN_AGAIN: &str = "log in again: kubectl gatepass login";
+    const RETRY_LATER: &str =
         "try again in a minute; if that does not help, send this message to your platform team";
     match code {
         Code::MalformedRequest
@@ -46,17 +46,17 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         ),
         Code::MalformedToken | Code::UnsupportedAlgorithm | Code::NotAnIdToken => (
             "the issuer cannot use the identity provider's ID token",
-            PLATFORM_TEAM,
+            CONTACT_PLATFORM_TEAM,
         ),
         Code::UnknownIdp | Code::WrongAudience | Code::WrongParty => (
             "the issuer does not accept tokens from this identity provider and client ID",
-            PLATFORM_TEAM,
+            CONTACT_PLATFORM_TEAM,
         ),
         Code::UnknownKey | Code::BadSignature => (
             "the issuer cannot verify the ID token",
             "log in again: kubectl gatepass login; if that does not help, send this message to your platform team",
         ),
-        Code::TokenExpired | Code::TokenNotFresh => ("the ID token is too old", LOGIN),
+        Code::TokenExpired | Code::TokenNotFresh => ("the ID token is too old", LOG_IN_AGAIN),
         Code::ProofWrongUrl | Code::ProofWrongCluster => (
             "the issuer's URL or cluster ID differs from the one saved on this machine",
             "run the full setup command from your platform team again: kubectl gatepass setup …",
@@ -67,36 +67,36 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         ),
         Code::BindingMissing => (
             "the identity provider omitted the nonce from the ID token, so the token cannot be tied to this machine's key",
-            PLATFORM_TEAM,
+            CONTACT_PLATFORM_TEAM,
         ),
-        Code::BindingMismatch | Code::LoginTokenInvalid => ("the issuer does not accept this session", LOGIN),
+        Code::BindingMismatch | Code::LoginTokenInvalid => ("the issuer does not accept this session", LOG_IN_AGAIN),
         Code::TokenNotYetValid | Code::LoginTimeInvalid => (
             "the issuer's clock differs from the identity provider's",
-            PLATFORM_TEAM,
+            CONTACT_PLATFORM_TEAM,
         ),
-        Code::SessionEnded => ("the session has ended", LOGIN),
-        Code::ClaimRuleFailed => ("the cluster does not accept the ID token's claims", PLATFORM_TEAM),
+        Code::SessionEnded => ("the session has ended", LOG_IN_AGAIN),
+        Code::ClaimRuleFailed => ("the cluster does not accept the ID token's claims", CONTACT_PLATFORM_TEAM),
         Code::NoRule => (
             "no rule in the issuer's configuration grants this account access",
             "ask your platform team for access",
         ),
-        Code::ForbiddenName => ("the cluster does not allow this username or group", PLATFORM_TEAM),
+        Code::ForbiddenName => ("the cluster does not allow this username or group", CONTACT_PLATFORM_TEAM),
         Code::NotPermitted => (
             "the issuer's configuration does not permit this request",
             "request more limited access, or ask your platform team for permission",
         ),
-        Code::StepUpRequired => ("the cluster requires a stronger or more recent login", LOGIN),
+        Code::StepUpRequired => ("the cluster requires a stronger or more recent login", LOG_IN_AGAIN),
         Code::Revoked => ("access was revoked", "ask your platform team"),
         Code::TooLarge => (
             "the ID token is too large: it probably lists too many groups",
-            PLATFORM_TEAM,
+            CONTACT_PLATFORM_TEAM,
         ),
-        Code::RateLimited => ("the issuer is receiving too many requests", WAIT),
+        Code::RateLimited => ("the issuer is receiving too many requests", RETRY_LATER),
         Code::Internal
         | Code::SignerUnavailable
         | Code::AuditUnavailable
         | Code::IdpUnavailable
-        | Code::RevocationViewStale => ("the issuer is temporarily unable to issue credentials", WAIT),
+        | Code::RevocationViewStale => ("the issuer is temporarily unable to issue credentials", RETRY_LATER),
         // `Code` is non-exhaustive: a newer issuer may send unknown codes. The full error message includes the code.
         _ => ("the issuer refused the request", UPDATE),
     }

@@ -51,10 +51,10 @@ impl Requirement {
                 "{text:?} is not a valid label selector: use KEY=VALUE, KEY!=VALUE, KEY in (A,B), KEY notin (A,B), KEY or !KEY"
             )
         };
-        let (key, values, is_negated) = if let Some((start, set)) = text.split_once('(') {
+        let (key, values, is_negated) = if let Some((key_and_operator, set)) = text.split_once('(') {
             let set = set.strip_suffix(')').filter(|set| !set.trim().is_empty());
             let values = Some(set.ok_or_else(malformed)?.split(',').collect());
-            match start.split_whitespace().collect::<Vec<_>>()[..] {
+            match key_and_operator.split_whitespace().collect::<Vec<_>>()[..] {
                 [key, "in"] => (key, values, false),
                 [key, "notin"] => (key, values, true),
                 _ => return Err(malformed()),
@@ -73,11 +73,11 @@ impl Requirement {
             return Err(malformed());
         }
         check_label_key(key).map_err(|error| format!("the label key {key:?} {error}"))?;
-        let value = |value: &str| match check_label_value(value.trim()) {
+        let parse_value = |value: &str| match check_label_value(value.trim()) {
             Ok(()) => Ok(value.trim().to_owned()),
             Err(error) => Err(format!("the label value {value:?} {error}")),
         };
-        let values = values.map(|values| values.into_iter().map(value).collect());
+        let values = values.map(|values| values.into_iter().map(parse_value).collect());
         Ok(Self {
             key: key.into(),
             values: values.transpose()?,

@@ -29,12 +29,12 @@ pub fn csr(key: CsrKey) -> String {
 
 /// Creates a DER certificate request for `key`. Its subject and extensions request names that the issuer must never grant.
 pub fn csr_der(key: &KeyPair) -> Vec<u8> {
-    let mut params = CertificateParams::new(["attacker.example".to_owned()]).expect("a name");
+    let mut params = CertificateParams::new(["attacker.example".to_owned()]).expect("a valid DNS name");
     params.distinguished_name.push(DnType::CommonName, "system:admin");
     params
         .distinguished_name
         .push(DnType::OrganizationName, "system:masters");
-    params.serialize_request(key).expect("a request").der().to_vec()
+    params.serialize_request(key).expect("the key can sign the request").der().to_vec()
 }
 
 /// Encodes `der` as a PEM `CERTIFICATE REQUEST`.

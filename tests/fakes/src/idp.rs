@@ -81,10 +81,10 @@ impl SigningKey {
                     "PS512" => &signature::RSA_PSS_SHA512,
                     other => panic!("an RSA key does not support the algorithm {other}"),
                 };
-                let mut signed = vec![0; key.public_modulus_len()];
-                key.sign(encoding, &random, message, &mut signed)
+                let mut signature_bytes = vec![0; key.public_modulus_len()];
+                key.sign(encoding, &random, message, &mut signature_bytes)
                     .expect("signing");
-                signed
+                signature_bytes
             }
             Self::P256(key) | Self::P384(key) | Self::P521(key) => {
                 key.sign(&random, message).expect("signing").as_ref().to_vec()
@@ -98,9 +98,9 @@ impl SigningKey {
         match self {
             Self::Rsa(key) => {
                 let public = key.public_key();
-                let strip = |bytes: &[u8]| b64(&bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
+                let b64_uint = |bytes: &[u8]| b64(&bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
                 let (n, e) = rsa_components(public.as_ref());
-                json!({"kty": "RSA", "n": strip(&n), "e": strip(&e)})
+                json!({"kty": "RSA", "n": b64_uint(&n), "e": b64_uint(&e)})
             }
             Self::P256(key) => ec_jwk("P-256", key.public_key().as_ref()),
             Self::P384(key) => ec_jwk("P-384", key.public_key().as_ref()),
@@ -133,8 +133,8 @@ fn ec_jwk(curve: &str, point: &[u8]) -> Value {
 
 /// Returns the modulus and exponent of a DER RSAPublicKey: SEQUENCE { INTEGER, INTEGER }.
 fn rsa_components(der: &[u8]) -> (Vec<u8>, Vec<u8>) {
-    fn value(input: &[u8]) -> (&[u8], &[u8]) {
-        let (length, header) = match input[1] {
+    fn split_der_value(input: &[u8]) -> (&[u8], &[u8]) {
+        let (length, header_len) = match input[1] {
             short @ 0..=127 => (usize::from(short), 2),
             long => {
                 let count = usize::from(long & 0x7f);
@@ -144,11 +144,11 @@ fn rsa_components(der: &[u8]) -> (Vec<u8>, Vec<u8>) {
                 (length, 2 + count)
             }
         };
-        input[header..].split_at(length)
+        input[header_len..].split_at(length)
     }
-    let (sequence, _) = value(der);
-    let (n, rest) = value(sequence);
-    let (e, _) = value(rest);
+    let (sequence, _) = split_der_value(der);
+    let (n, rest) = split_der_value(sequence);
+    let (e, _) = split_der_value(rest);
     (n.to_vec(), e.to_vec())
 }
 
@@ -220,13 +220,13 @@ impl Idp {
 
     /// The published key set.
     pub fn jwks(&self) -> Value {
-        let jwk = |(kid, key): &(&str, SigningKey)| {
+        let to_jwk = |(kid, key): &(&str, SigningKey)| {
             let mut jwk = key.public_jwk();
             jwk["kid"] = json!(kid);
             jwk["use"] = json!("sig");
             jwk
         };
-        json!({"keys": self.keys.iter().map(jwk).collect::<Vec<_>>()})
+        json!({"keys": self.keys.iter().map(to_jwk).collect::<Vec<_>>()})
     }
 
     /// Returns the discovery document, which points to `jwks_uri`.

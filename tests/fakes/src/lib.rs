@@ -1,5 +1,5 @@
-//! Signs tokens, proofs and certificate requests as an honest or malicious identity provider or client would. Keys are generated
-//! at run time.
+//! Fake identity providers and clients that sign tokens, proofs and CSRs, either valid or deliberately invalid. Keys are generated at
+//! run time.
 //!
 //! Apart from [`quorum`], this crate uses no product code, so it is an independent implementation of the protocol:
 //!
@@ -7,11 +7,11 @@
 //! use serde_json::json;
 //!
 //! let idp = fakes::Idp::new("https://idp.test");
-//! let login = fakes::ClientSession::new(1_790_000_000);
-//! let token = idp.sign("RS256", &json!({"iss": "https://idp.test", "sub": "alice", "nonce": login.nonce()}));
+//! let session = fakes::ClientSession::new(1_790_000_000);
+//! let token = idp.sign("RS256", &json!({"iss": "https://idp.test", "sub": "alice", "nonce": session.nonce()}));
 //! let csr = fakes::csr(fakes::CsrKey::P256);
 //! let body = json!({"idToken": token, "csr": csr}).to_string();
-//! let proof = login.proof("https://issuer.test/v1/certificates", "cluster-1", body.as_bytes(), 1_790_000_001);
+//! let proof = session.proof("https://issuer.test/v1/certificates", "cluster-1", body.as_bytes(), 1_790_000_001);
 //! assert_eq!(proof.split('.').count(), 3);
 //! ```
 

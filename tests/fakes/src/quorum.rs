@@ -20,7 +20,7 @@ impl Quorum {
     /// Creates a kit for the API server URL `server` and the issuer URL `issuer`.
     pub fn new(server: &str, issuer: Option<&str>) -> Self {
         let holder = |holder| Holder {
-            name: name(holder),
+            name: parse_name(holder),
             lock: Recipients::parse(&["passphrase"]).expect("a valid recipient"),
         };
         let spec = KitSpec {
@@ -44,13 +44,13 @@ impl Quorum {
             seconds: 3600,
             key: BASE64.encode(key),
         };
-        let time = not_after - 3600 + BACKDATE;
-        let ceremony = Ceremony::begin(&self.kit, name("alice"), time, request, &self.shares, &mut OsRng);
-        let granted = ceremony.and_then(Ceremony::finish).expect("both holders sign");
-        granted.certificate.expect("a certificate was requested")
+        let request_time = not_after - 3600 + BACKDATE;
+        let ceremony = Ceremony::begin(&self.kit, parse_name("alice"), request_time, request, &self.shares, &mut OsRng);
+        let outcome = ceremony.and_then(Ceremony::finish).expect("both holders sign");
+        outcome.certificate.expect("a certificate was requested")
     }
 }
 
-fn name(name: &str) -> Name {
+fn parse_name(name: &str) -> Name {
     name.to_owned().try_into().expect("a valid name")
 }

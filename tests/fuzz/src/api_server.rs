@@ -7,7 +7,7 @@ use gatepass_core::policy::detection::{DetectionContext, DetectionRules, EventLi
 use serde_json::{Value, json};
 
 use crate::cluster::{FIXTURE, NOW};
-use crate::{Target, assert_plain, to_seeds};
+use crate::{Target, assert_terminal_safe, to_seeds};
 
 /// Returns the username, groups and `extra` of five callers: Alice with her certificate, Alice as the gateway impersonates her, the
 /// revoked user Mallory, a node, and a break-glass user.
@@ -16,18 +16,18 @@ fn users() -> [(String, Value, Value); 5] {
         .request_certificate(&FIXTURE.body(&FIXTURE.token))
         .expect("a valid request");
     let (name, groups) = (alice.identity().username(), alice.identity().groups());
-    let with_marker = json!([groups, &[alice.marker().into(), "system:authenticated".into()]].concat());
-    let id = json!({EXTRA_CREDENTIAL_ID: [format!("X509SHA256={}", "0".repeat(64))]});
+    let certificate_groups = json!([groups, &[alice.marker().into(), "system:authenticated".into()]].concat());
+    let credential_id_extra = json!({EXTRA_CREDENTIAL_ID: [format!("X509SHA256={}", "0".repeat(64))]});
     [
-        (name.into(), with_marker, id.clone()),
+        (name.into(), certificate_groups, credential_id_extra.clone()),
         (
             name.into(),
             json!(groups),
             json!({EXTRA_SESSION: [alice.marker()]}),
         ),
-        ("mallory".into(), Value::Null, id.clone()),
-        ("system:node:a".into(), json!(["system:nodes"]), id.clone()),
-        ("break-glass:bob".into(), json!([BREAK_GLASS_GROUP]), id),
+        ("mallory".into(), Value::Null, credential_id_extra.clone()),
+        ("system:node:a".into(), json!(["system:nodes"]), credential_id_extra.clone()),
+        ("break-glass:bob".into(), json!([BREAK_GLASS_GROUP]), credential_id_extra),
     ]
 }
 
@@ -39,7 +39,7 @@ pub(crate) const REVIEWS: Target = Target {
             json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec})
         }))
     },
-    read: |input| {
+    run: |input| {
         let Ok(review) = SubjectAccessReview::parse(input) else {
             return;
         };
@@ -51,7 +51,7 @@ pub(crate) const REVIEWS: Target = Target {
             .query(NOW, check_access)
             .expect("the revocation cache is synced")
         {
-            Decision::Deny(reason) => assert_plain(&reason.to_string()),
+            Decision::Deny(reason) => assert_terminal_safe(&reason.to_string()),
             Decision::NoOpinion => {
                 assert!(subject.user != "mallory" || subject.groups.contains(&BREAK_GLASS_GROUP))
             }
@@ -74,9 +74,9 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
             json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events}),
         ])
     },
-    read: |input| {
+    run: |input| {
         thread_local!(static RULES: DetectionRules = DetectionRules::default());
-        let read = |rules: &DetectionRules, chunk_size: usize| {
+        let analyze_in_chunks = |rules: &DetectionRules, chunk_size: usize| {
             let context = DetectionContext {
                 rules,
                 cluster_id: &FIXTURE.cluster.id,
@@ -84,15 +84,15 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
                 revocations: &FIXTURE.revocations,
             };
             let (mut list, mut findings) = (EventList::default(), Vec::new());
-            for part in input.chunks(chunk_size) {
-                list.feed(part, &mut |event| {
+            for chunk in input.chunks(chunk_size) {
+                list.feed(chunk, &mut |event| {
                     findings.push(event.and_then(|event| Some(analyze(&event, &context, NOW)?.findings)));
                 });
             }
             (list.finish(), findings)
         };
-        let (count, findings) = RULES.with(|rules| read(rules, usize::MAX));
-        assert_eq!(RULES.with(|rules| read(rules, 7)), (count, findings));
+        let (count, findings) = RULES.with(|rules| analyze_in_chunks(rules, usize::MAX));
+        assert_eq!(RULES.with(|rules| analyze_in_chunks(rules, 7)), (count, findings));
         // No event in an accepted list may be skipped.
         if let (Ok(count), Ok(document)) = (count, serde_json::from_slice::<Value>(input)) {
             assert!(count >= document["items"].as_array().map_or(0, Vec::len));

@@ -10,7 +10,7 @@ use gatepass_break_glass::log::Report;
 use gatepass_break_glass::request::Request;
 use serde_json::json;
 
-use crate::{Target, assert_plain, to_seeds};
+use crate::{Target, assert_terminal_safe, to_seeds};
 
 const SHARE: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/alice.share");
 const REQUEST: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/request.txt");
@@ -22,7 +22,7 @@ static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
 pub(crate) const TEXTS: Target = Target {
     name: "break-glass-texts",
     seeds: || {
-        let payload = |text: &str| {
+        let decode_payload = |text: &str| {
             let lines = text
                 .lines()
                 .skip_while(|line| !line.starts_with("-----BEGIN"))
@@ -30,19 +30,19 @@ pub(crate) const TEXTS: Target = Target {
             let base64: String = lines.take_while(|line| !line.starts_with('-')).collect();
             BASE64.decode(base64.as_bytes()).expect("base64")
         };
-        let terms = String::from(armor::read::<Request>(REQUEST).expect("a request"));
-        let log = json!({"time": "2026-01-01T00:00:00Z", "event": {"asked": terms}}).to_string();
-        let pasted = [SHARE, REQUEST, RESPONSE];
+        let request_json = String::from(armor::read::<Request>(REQUEST).expect("a request"));
+        let log = json!({"time": "2026-01-01T00:00:00Z", "event": {"asked": request_json}}).to_string();
+        let armored_texts = [SHARE, REQUEST, RESPONSE];
         let certificate = vec![KIT.certificate().to_vec()];
         [
-            to_seeds(pasted),
-            pasted.map(payload).into(),
-            to_seeds([terms, log]),
+            to_seeds(armored_texts),
+            armored_texts.map(decode_payload).into(),
+            to_seeds([request_json, log]),
             certificate,
         ]
         .concat()
     },
-    read: |input| {
+    run: |input| {
         // The gateway parses certificates from unauthenticated clients.
         assert!(
             KIT.verify_leaf(input).is_err(),
@@ -50,15 +50,15 @@ pub(crate) const TEXTS: Target = Target {
         );
         let text = String::from_utf8_lossy(input).into_owned();
         let mut requests = Vec::from_iter(Request::try_from(text.clone()));
-        for pasted in [&text, &BASE64.encode(input)] {
+        for message in [&text, &BASE64.encode(input)] {
             let _ = (
-                armor::read::<HolderResponse>(pasted),
-                armor::read::<RoundTwo>(pasted),
+                armor::read::<HolderResponse>(message),
+                armor::read::<RoundTwo>(message),
             );
-            requests.extend(armor::read::<Request>(pasted));
-            match Kit::parse(pasted) {
+            requests.extend(armor::read::<Request>(message));
+            match Kit::parse(message) {
                 Ok(kit) => assert_eq!(kit.hash(), KIT.hash(), "the fuzzer cannot forge a kit"),
-                Err(error) => assert_plain(&error.to_string()),
+                Err(error) => assert_terminal_safe(&error.to_string()),
             }
         }
         for request in requests {
@@ -69,6 +69,6 @@ pub(crate) const TEXTS: Target = Target {
         }
         let mut report = Report::default();
         report.add("log", &text, std::slice::from_ref(&KIT));
-        assert_plain(&report.to_string());
+        assert_terminal_safe(&report.to_string());
     },
 };

@@ -10,7 +10,7 @@ use tokio::net::UnixListener;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::cluster::{FIXTURE, IDP, URL};
-use crate::{Target, assert_plain, to_seeds};
+use crate::{Target, assert_terminal_safe, to_seeds};
 
 const KUBECONFIG: &str = "# mine
 apiVersion: v1
@@ -40,11 +40,11 @@ pub(crate) const KUBECONFIGS: Target = Target {
     seeds: || {
         let cluster =
             json!({"server": "https://api.test", "proxy-url": "socks5://a", "config": {"issuer": URL}});
-        let request = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
+        let exec_info = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
         let utf16 = KUBECONFIG.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        vec![KUBECONFIG.into(), utf16, request.to_string().into()]
+        vec![KUBECONFIG.into(), utf16, exec_info.to_string().into()]
     },
-    read: |input| {
+    run: |input| {
         let Some(text) = document::decode(input.into()) else {
             return;
         };
@@ -60,11 +60,11 @@ pub(crate) const KUBECONFIGS: Target = Target {
         }
         // Empty documents may be dropped.
         documents.retain(|document| !document.is_null());
-        if let Ok(written) = document::to_yaml(&documents) {
+        if let Ok(yaml) = document::to_yaml(&documents) {
             assert_eq!(
-                document::yaml_documents(&written).ok(),
+                document::yaml_documents(&yaml).ok(),
                 Some(documents),
-                "{written}"
+                "{yaml}"
             );
         }
     },
@@ -78,17 +78,17 @@ pub(crate) const METADATA: Target = Target {
         let (metadata, keys) = (FIXTURE.idp.metadata(&format!("{IDP}/keys")), FIXTURE.idp.jwks());
         to_seeds([metadata.to_string(), keys.to_string(), redirect])
     },
-    read: |input| {
+    run: |input| {
         static HTTP: LazyLock<reqwest::Client> = LazyLock::new(|| {
             let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-            let never_used = reqwest::Client::builder().tls_certs_only([]).build();
-            never_used.expect("a client")
+            let unused_client = reqwest::Client::builder().tls_certs_only([]).build();
+            unused_client.expect("a client")
         });
         let _ = KeySet::parse(input);
         if let Some(Err(reason)) =
-            Redirect::read(&String::from_utf8_lossy(input), "s").map(|read| read.outcome)
+            Redirect::read(&String::from_utf8_lossy(input), "s").map(|redirect| redirect.outcome)
         {
-            assert_plain(&reason);
+            assert_terminal_safe(&reason);
         }
         let Ok(metadata) = serde_json::from_slice(input) else {
             return;
@@ -99,32 +99,32 @@ pub(crate) const METADATA: Target = Target {
         let (pinned, requested) = (from_value(idp.clone()), from_value(idp));
         if let Ok(provider) = Provider::new(&pinned.expect("a provider"), HTTP.clone(), metadata) {
             let redirect = "http://127.0.0.1/callback".parse().expect("a URL");
-            let page = provider
+            let authorization_url = provider
                 .authorize(&redirect, "nonce", &requested.expect("a provider"))
                 .url;
             // This URL is opened in the browser.
-            assert_eq!(page.scheme(), "https");
+            assert_eq!(authorization_url.scheme(), "https");
         }
     },
 };
 
 /// The bytes that an SSH agent sends.
-pub(crate) const AGENT_ANSWERS: Target = Target {
+pub(crate) const AGENT_RESPONSES: Target = Target {
     name: "agent-answers",
     seeds: || {
-        let string = |bytes: &[u8]| [&(bytes.len() as u32).to_be_bytes(), bytes].concat();
-        let strings =
-            |parts: &[&[u8]]| string(&parts.iter().flat_map(|part| string(part)).collect::<Vec<_>>());
-        let kind = b"ecdsa-sha2-nistp256";
+        let ssh_string = |bytes: &[u8]| [&(bytes.len() as u32).to_be_bytes(), bytes].concat();
+        let ssh_string_list =
+            |parts: &[&[u8]]| ssh_string(&parts.iter().flat_map(|part| ssh_string(part)).collect::<Vec<_>>());
+        let key_type = b"ecdsa-sha2-nistp256";
         let keys = [
             vec![12, 0, 0, 0, 1],
-            strings(&[kind, b"nistp256", &[4; 65]]),
-            string(b"card"),
+            ssh_string_list(&[key_type, b"nistp256", &[4; 65]]),
+            ssh_string(b"card"),
         ];
-        let signature = [vec![14], strings(&[kind, &strings(&[&[1; 32], &[2; 31]])[4..]])];
-        vec![string(&keys.concat()), string(&signature.concat())]
+        let signature = [vec![14], ssh_string_list(&[key_type, &ssh_string_list(&[&[1; 32], &[2; 31]])[4..]])];
+        vec![ssh_string(&keys.concat()), ssh_string(&signature.concat())]
     },
-    read: |input| {
+    run: |input| {
         static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
             Builder::new_current_thread()
                 .enable_io()

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 pub(crate) const NOW: i64 = 1_790_000_000;
 pub(crate) const IDP: &str = "https://idp.test";
 pub(crate) const URL: &str = "https://issuer.test";
-pub(crate) const LIFE: i64 = 600;
+pub(crate) const LIFETIME_SECONDS: i64 = 600;
 
 pub(crate) static FIXTURE: LazyLock<Fixture> = LazyLock::new(Fixture::new);
 
@@ -30,7 +30,7 @@ pub(crate) struct Fixture {
     pub(crate) idp: Idp,
     pub(crate) keys: KeySets,
     pub(crate) revocations: RevocationCache,
-    pub(crate) login: ClientSession,
+    pub(crate) session: ClientSession,
     /// Alice's ID token.
     pub(crate) token: String,
     pub(crate) csr: String,
@@ -46,9 +46,9 @@ pub(crate) fn claims(nonce: &str) -> Value {
 
 impl Fixture {
     fn new() -> Self {
-        let (idp, login) = (Idp::new(IDP), ClientSession::new(NOW.unsigned_abs()));
+        let (idp, session) = (Idp::new(IDP), ClientSession::new(NOW.unsigned_abs()));
         let ca_key = CsrKey::P256.generate();
-        let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).expect("keys");
+        let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).expect("a valid JWKS");
         let revocations = RevocationCache::new(Mode::Strict);
         let spec = serde_json::from_value(json!({"target": {"user": "mallory"}, "blockIssuance": true}));
         let spec = spec.expect("a revocation");
@@ -61,13 +61,13 @@ impl Fixture {
         revocations.mark_synced(NOW);
         Self {
             cluster: cluster(&ca_key),
-            token: idp.sign("ES256", &claims(&login.nonce())),
+            token: idp.sign("ES256", &claims(&session.nonce())),
             csr: fakes::csr(CsrKey::P256),
             keys: vec![Some(keys.into())],
             ca_key,
             idp,
             revocations,
-            login,
+            session,
         }
     }
 
@@ -78,7 +78,7 @@ impl Fixture {
 
     /// Signs a valid proof as Alice.
     pub(crate) fn proof(&self, path: &str, body: &[u8]) -> String {
-        self.login
+        self.session
             .proof(&format!("{URL}{path}"), &self.cluster.id, body, NOW)
     }
 
@@ -92,19 +92,19 @@ impl Fixture {
         proof: &str,
         body: &[u8],
     ) -> Result<ApprovedCertificate, Refusal> {
-        let received = RawRequest {
+        let request = RawRequest {
             proofs: &[proof],
             body,
         };
         let verified = self
             .cluster
-            .verify(received, &self.keys, NOW, &mut AuditContext::default())?;
-        let always = Validity {
+            .verify(request, &self.keys, NOW, &mut AuditContext::default())?;
+        let unlimited_validity = Validity {
             not_before: 0,
             not_after: i64::MAX,
         };
         self.cluster
-            .decide(verified, None, None, &self.revocations, always, NOW)
+            .decide(verified, None, None, &self.revocations, unlimited_validity, NOW)
     }
 }
 
@@ -122,7 +122,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
         "claims.?groups.orValue([]) + claims.?roles.orValue('').split(',')",
         "claims",
     );
-    let users = JwtAuthenticator {
+    let authenticator = JwtAuthenticator {
         idp: IdentityProvider {
             issuer: IDP.into(),
             clients: vec![client("gatepass", Flow::Browser), client("jobs", Flow::Workload)],
@@ -138,7 +138,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
         },
     };
     // Each run needs a new HMAC key. Otherwise a genuine gateway token left in the corpus by an earlier run would be reported as a forgery.
-    let marker_key = MarkerKey::new(&ca_key.serialize_der());
+    let hmac_key = MarkerKey::new(&ca_key.serialize_der());
     Cluster {
         id: "one".into(),
         name: "one".into(),
@@ -150,15 +150,15 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
         break_glass: Vec::new(),
         replicas: gatepass_core::cluster::Replicas::default(),
         download_url: None,
-        authenticators: vec![users],
+        authenticators: vec![authenticator],
         browser_auth: None,
         roles: Default::default(),
         lifetimes: Lifetimes {
-            certificate: Duration::from_secs(LIFE.unsigned_abs()),
+            certificate: Duration::from_secs(LIFETIME_SECONDS.unsigned_abs()),
             cap_at_token_expiry: true,
             session: Duration::from_hours(12),
         },
-        marker_keys: MarkerKeys::new(marker_key.into_iter().collect()).expect("one key"),
+        marker_keys: MarkerKeys::new(hmac_key.into_iter().collect()).expect("one key"),
         trust: TrustedKeys {
             ca_keys: vec![(ca_key.subject_public_key_info(), TrustedKeys::ALWAYS)],
             mac_tokens_until: TrustedKeys::ALWAYS,

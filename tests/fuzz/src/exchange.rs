@@ -12,8 +12,8 @@ use gatepass_core::policy::mapping::reserved_prefix;
 use gatepass_core::token::csr::VerifiedCsr;
 use serde_json::{Value, json};
 
-use crate::cluster::{FIXTURE, IDP, LIFE, NOW, URL, claims};
-use crate::{Target, assert_plain, to_seeds};
+use crate::cluster::{FIXTURE, IDP, LIFETIME_SECONDS, NOW, URL, claims};
+use crate::{Target, assert_terminal_safe, to_seeds};
 
 /// An ID token or logout token: the header on one line and the claims on the next.
 pub(crate) const TOKENS: Target = Target {
@@ -23,16 +23,16 @@ pub(crate) const TOKENS: Target = Target {
             FIXTURE.request_certificate(&FIXTURE.body(&FIXTURE.token)).is_ok(),
             "valid input must be accepted"
         );
-        let (mut job, mut logout) = (claims("NONCE"), claims(""));
-        job["aud"] = json!(["jobs/NONCE"]);
+        let (mut workload, mut logout) = (claims("NONCE"), claims(""));
+        workload["aud"] = json!(["jobs/NONCE"]);
         logout["events"] = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
-        logout["jti"] = logout.as_object_mut().and_then(|all| all.remove("nonce")).into();
+        logout["jti"] = logout.as_object_mut().and_then(|members| members.remove("nonce")).into();
         let header = json!({"alg": "ES256", "kid": "p256", "typ": "JWT"});
-        let signed = [claims("NONCE"), job, logout].map(|claims| format!("{header}\n{claims}"));
-        to_seeds(signed.into_iter().chain([fakes::unsigned(&header, &claims(""))]))
+        let inputs = [claims("NONCE"), workload, logout].map(|claims| format!("{header}\n{claims}"));
+        to_seeds(inputs.into_iter().chain([fakes::unsigned(&header, &claims(""))]))
     },
-    read: |input| {
-        let text = String::from_utf8_lossy(input).replace("NONCE", &FIXTURE.login.nonce());
+    run: |input| {
+        let text = String::from_utf8_lossy(input).replace("NONCE", &FIXTURE.session.nonce());
         let Some((header, claims)) = text.split_once('\n') else {
             return assert!(
                 FIXTURE.request_certificate(&FIXTURE.body(&text)).is_err(),
@@ -45,11 +45,11 @@ pub(crate) const TOKENS: Target = Target {
             .backchannel_logout(&token, &FIXTURE.keys, NOW, &mut AuditContext::default());
         let approved = match FIXTURE.request_certificate(&FIXTURE.body(&token)) {
             Ok(approved) => approved,
-            Err(refusal) => return assert_plain(&refusal.to_string()),
+            Err(refusal) => return assert_terminal_safe(&refusal.to_string()),
         };
         let claims: Value = serde_json::from_str(claims).expect("the claims of an accepted token are JSON");
         assert_eq!(claims["iss"], IDP);
-        assert!((NOW..=NOW + LIFE).contains(&approved.validity().not_after));
+        assert!((NOW..=NOW + LIFETIME_SECONDS).contains(&approved.validity().not_after));
         let (user, groups) = (approved.identity().username(), approved.identity().groups());
         assert!(claims["email"] == user && user != "mallory");
         for name in groups.iter().map(String::as_str).chain([user]) {
@@ -72,13 +72,13 @@ pub(crate) const PROOFS: Target = Target {
     seeds: || {
         let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": "KEY-X", "y": "KEY-Y"}});
         let url = format!("{URL}{}", path::CERTIFICATES);
-        let mut claims = FIXTURE.login.proof_claims(&url, "one", b"", NOW);
+        let mut claims = FIXTURE.session.proof_claims(&url, "one", b"", NOW);
         (claims["salt"], claims["body"]) = ("SALT".into(), "BODY".into());
         let genuine = format!("{header}\n{claims}");
         assert!(is_accepted_proof(&genuine), "valid input must be accepted");
         to_seeds([genuine, fakes::unsigned(&header, &claims)])
     },
-    read: |input| {
+    run: |input| {
         let text = String::from_utf8_lossy(input);
         if is_accepted_proof(&text) {
             let (header, claims) = text
@@ -94,18 +94,18 @@ pub(crate) const PROOFS: Target = Target {
 };
 
 fn is_accepted_proof(text: &str) -> bool {
-    let (key, body) = (&FIXTURE.login.key, FIXTURE.body(&FIXTURE.token));
+    let (key, body) = (&FIXTURE.session.key, FIXTURE.body(&FIXTURE.token));
     let jwk = key.jwk();
     let text = text
         .replace("KEY-X", jwk["x"].as_str().expect("a string"))
         .replace("KEY-Y", jwk["y"].as_str().expect("a string"))
-        .replace("SALT", &b64(FIXTURE.login.salt))
+        .replace("SALT", &b64(FIXTURE.session.salt))
         .replace("BODY", &b64(sha256(&body)));
-    let signed = text
+    let signed_proof = text
         .split_once('\n')
         .map(|(header, claims)| key.proof_text(header, claims));
     FIXTURE
-        .request_with_proof(signed.as_ref().unwrap_or(&text), &body)
+        .request_with_proof(signed_proof.as_ref().unwrap_or(&text), &body)
         .is_ok()
 }
 
@@ -123,7 +123,7 @@ pub(crate) const REQUESTS: Target = Target {
             "logout_token=a.b.c&other=%20".into(),
         ])
     },
-    read: |input| {
+    run: |input| {
         let _ = (
             request_body::parse_certificate_request(input),
             request_body::parse_logout_token(input),
@@ -135,10 +135,10 @@ pub(crate) const REQUESTS: Target = Target {
         match FIXTURE.request_certificate(body) {
             Ok(approved) => {
                 assert_eq!(approved.identity().username(), "alice@example.test");
-                assert!((NOW..=NOW + LIFE).contains(&approved.validity().not_after));
-                approved.delegation().inspect(|scope| assert_plain(&scope.by));
+                assert!((NOW..=NOW + LIFETIME_SECONDS).contains(&approved.validity().not_after));
+                approved.delegation().inspect(|scope| assert_terminal_safe(&scope.by));
             }
-            Err(refusal) => assert_plain(&refusal.to_string()),
+            Err(refusal) => assert_terminal_safe(&refusal.to_string()),
         }
         let (cluster, keys, audit) = (&FIXTURE.cluster, &FIXTURE.keys, &mut AuditContext::default());
         let proofs = &[&*FIXTURE.proof(path::LOGOUT, body)];
@@ -162,7 +162,7 @@ pub(crate) const CERTIFICATE_REQUESTS: Target = Target {
         let requests = keys.map(|key| fakes::csr_der(&key.generate()));
         requests.into_iter().chain([FIXTURE.csr.clone().into()]).collect()
     },
-    read: |input| {
+    run: |input| {
         for pem in [fakes::pem(input), String::from_utf8_lossy(input).into()] {
             if let Ok(request) = VerifiedCsr::verify(&pem, &[]) {
                 assert_eq!(request.key().subject_public_key.raw_bytes().len(), 65);

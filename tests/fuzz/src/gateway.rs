@@ -16,8 +16,8 @@ use crate::cluster::{FIXTURE, NOW};
 use crate::{Target, to_seeds};
 
 /// The only genuine credentials: a gateway token, and a delegated certificate in DER.
-static GENUINE: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
-    let mut claims = crate::cluster::claims(&FIXTURE.login.nonce());
+static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
+    let mut claims = crate::cluster::claims(&FIXTURE.session.nonce());
     // Remove the groups: rcgen writes only one organization attribute, and the session marker needs that attribute.
     (claims["groups"], claims["roles"]) = (json!([]), json!(""));
     let token = FIXTURE.idp.sign("ES256", &claims);
@@ -34,9 +34,9 @@ static GENUINE: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
         .push(DnType::OrganizationName, delegated.marker());
     let authn_context_der = Utf8StringRef::new(&delegated.authn_context().expect("a gateway token"))
         .and_then(|text| text.to_der());
-    let id: Vec<_> = credential::AUTHN_CONTEXT_OID.arcs().map(u64::from).collect();
+    let oid: Vec<_> = credential::AUTHN_CONTEXT_OID.arcs().map(u64::from).collect();
     params.custom_extensions = vec![CustomExtension::from_oid_content(
-        &id,
+        &oid,
         authn_context_der.expect("a string"),
     )];
     let ca = Issuer::new(CertificateParams::default(), &FIXTURE.ca_key);
@@ -49,24 +49,24 @@ static GENUINE: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
         certificate.expect("a certificate").der().to_vec(),
     )
 });
-static DELEGATED: LazyLock<GatewayCredential> = LazyLock::new(|| {
+static DELEGATED_CREDENTIAL: LazyLock<GatewayCredential> = LazyLock::new(|| {
     FIXTURE
         .cluster
-        .authenticate_token(&b64(&GENUINE.1))
+        .authenticate_token(&b64(&GENUINE_CREDENTIALS.1))
         .expect("a gateway token")
 });
 
 /// A gateway token, or a certificate in DER.
-pub(crate) const PASSES: Target = Target {
+pub(crate) const CREDENTIALS: Target = Target {
     name: "passes",
-    seeds: || vec![GENUINE.0.clone().into(), GENUINE.1.clone()],
-    read: |input| {
+    seeds: || vec![GENUINE_CREDENTIALS.0.clone().into(), GENUINE_CREDENTIALS.1.clone()],
+    run: |input| {
         let text = String::from_utf8_lossy(input);
         if FIXTURE.cluster.authenticate_token(&text).is_ok() {
-            assert_eq!(text, GENUINE.0);
+            assert_eq!(text, GENUINE_CREDENTIALS.0);
         }
         if let Ok(authenticated) = FIXTURE.cluster.authenticate_token(&b64(input)) {
-            assert_eq!(authenticated, *DELEGATED);
+            assert_eq!(authenticated, *DELEGATED_CREDENTIAL);
         }
     },
 };
@@ -85,13 +85,13 @@ pub(crate) const URLS: Target = Target {
             "POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
         ])
     },
-    read: |input| {
+    run: |input| {
         let line = String::from_utf8_lossy(input);
         let (method, url) = line.split_once(' ').unwrap_or(("GET", &line));
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
         let review = RequestInfo::parse(method, path, query).impersonation_review("");
         let attributes = &review["resourceAttributes"];
-        let text = |key| attributes[key].as_str().expect("a string");
+        let attribute = |key| attributes[key].as_str().expect("a string");
         for namespaces in [vec![], vec!["shop".to_owned()]] {
             let (by, until) = (String::new(), NOW);
             let scope = Loan {
@@ -101,14 +101,14 @@ pub(crate) const URLS: Target = Target {
             };
             if !delegation::allows(&scope, method, path)
                 || attributes.is_null()
-                || text("resource").starts_with("selfsubject")
+                || attribute("resource").starts_with("selfsubject")
             {
                 continue;
             }
-            assert!(["get", "list", "watch"].contains(&text("verb").trim_start_matches("impersonate-on::")));
-            assert!(text("resource") != "secrets");
-            assert!(["", "log", "status", "scale"].contains(&text("subresource")));
-            assert!(scope.namespaces.is_empty() || text("namespace") == "shop");
+            assert!(["get", "list", "watch"].contains(&attribute("verb").trim_start_matches("impersonate-on::")));
+            assert!(attribute("resource") != "secrets");
+            assert!(["", "log", "status", "scale"].contains(&attribute("subresource")));
+            assert!(scope.namespaces.is_empty() || attribute("namespace") == "shop");
         }
     },
 };

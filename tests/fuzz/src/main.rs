@@ -18,7 +18,8 @@ struct Target {
     name: &'static str,
     /// Valid inputs for the initial corpus.
     seeds: fn() -> Vec<Vec<u8>>,
-    read: fn(&[u8]),
+    /// Parses one input and asserts the invariants.
+    run: fn(&[u8]),
 }
 
 const TARGETS: [Target; 13] = [
@@ -26,14 +27,14 @@ const TARGETS: [Target; 13] = [
     exchange::PROOFS,
     exchange::REQUESTS,
     exchange::CERTIFICATE_REQUESTS,
-    gateway::PASSES,
+    gateway::CREDENTIALS,
     gateway::URLS,
     shell::FRAMES,
     api_server::AUDIT_EVENTS,
     api_server::REVIEWS,
     client::KUBECONFIGS,
     client::METADATA,
-    client::AGENT_ANSWERS,
+    client::AGENT_RESPONSES,
     break_glass::TEXTS,
 ];
 
@@ -51,7 +52,7 @@ static TARGET: LazyLock<Target> = LazyLock::new(|| {
     })
 });
 
-libfuzzer_sys::fuzz_target!(init: write_seeds(), |input: &[u8]| (TARGET.read)(input));
+libfuzzer_sys::fuzz_target!(init: write_seeds(), |input: &[u8]| (TARGET.run)(input));
 
 /// Rewrites the seeds on every start, because some depend on newly generated keys.
 fn write_seeds() {
@@ -68,6 +69,6 @@ fn to_seeds<T: ToString>(seeds: impl IntoIterator<Item = T>) -> Vec<Vec<u8>> {
 
 /// Asserts that text shown to users has no control characters, which could manipulate their terminal. Newlines are allowed.
 #[track_caller]
-fn assert_plain(text: &str) {
+fn assert_terminal_safe(text: &str) {
     assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
 }

@@ -19,11 +19,11 @@ pub(crate) const FRAMES: Target = Target {
         ];
         vec![[&[3][..], &frames.concat()].concat()]
     },
-    read: |input| {
-        let [size, stream @ ..] = input else { return };
-        let whole = decode(stream, usize::MAX);
-        assert!(whole.0.len() <= stream.len());
-        assert_eq!(decode(stream, usize::from(*size) + 1), whole);
+    run: |input| {
+        let [read_size, stream @ ..] = input else { return };
+        let unchunked = decode(stream, usize::MAX);
+        assert!(unchunked.0.len() <= stream.len());
+        assert_eq!(decode(stream, usize::from(*read_size) + 1), unchunked);
     },
 };
 
@@ -31,9 +31,9 @@ type Decoded = (Vec<(Channel, u8)>, Option<i32>, Result<usize, Error>);
 
 fn decode(stream: &[u8], read_size: usize) -> Decoded {
     let (mut decoder, mut status, mut bytes) = (Decoder::default(), ExitStatus::default(), Vec::new());
-    let result = stream.chunks(read_size).try_for_each(|read| {
-        status.inspect(read);
-        decoder.decode(read, |channel, data| {
+    let result = stream.chunks(read_size).try_for_each(|chunk| {
+        status.inspect(chunk);
+        decoder.decode(chunk, |channel, data| {
             bytes.extend(data.iter().map(|byte| (channel, *byte)));
         })
     });

@@ -7,22 +7,22 @@ use std::path::Path;
 use regex_lite::Regex;
 use serde_json::Value;
 
-use crate::page::{path, read};
+use crate::page::{read, repo_path};
 
 const PAGE: &str = "docs/reference/audit-events.md";
-const RECORDS: &str = "issuer/src/telemetry/audit.rs";
+const AUDIT_SOURCE: &str = "issuer/src/telemetry/audit.rs";
 
 /// Returns the first capture group of each match of `pattern`.
 fn find_all(pattern: &str, text: &str) -> BTreeSet<String> {
     let pattern = Regex::new(pattern).unwrap();
     pattern
         .captures_iter(text)
-        .map(|found| found[1].to_owned())
+        .map(|captures| captures[1].to_owned())
         .collect()
 }
 
 /// Returns the source text of the variants of the enum `name` in `file`.
-fn variants(file: &str, name: &str) -> String {
+fn enum_body(file: &str, name: &str) -> String {
     find_all(&format!(r"(?s)pub enum {name} \{{(.*?)\n\}}"), &read(file))
         .pop_first()
         .unwrap()
@@ -44,17 +44,17 @@ fn documented_names() -> BTreeSet<String> {
 
 /// Returns the JSON member names that the audit `Record` and its nested types serialize.
 fn declared_members() -> BTreeSet<String> {
-    let field =
+    let field_pattern =
         Regex::new(r"(?m)(?:^    #\[serde\((.*)\)\]\n)?^    (?:pub(?:\(\w+\))? )?(\w+): .*,$").unwrap();
     let mut members = BTreeSet::new();
-    for source in [RECORDS, "issuer/core/src/audit_context.rs"].map(read) {
+    for source in [AUDIT_SOURCE, "issuer/core/src/audit_context.rs"].map(read) {
         // An untagged variant, such as `Opened { stream: … }`, adds its one field.
         members.extend(find_all(r"(?m)^    [A-Z]\w+ \{ (\w+): ", &source));
-        for found in field.captures_iter(&source) {
-            let options = found.get(1).map_or("", |options| options.as_str());
+        for captures in field_pattern.captures_iter(&source) {
+            let options = captures.get(1).map_or("", |options| options.as_str());
             if !["flatten", "skip"].contains(&options) {
                 let renamed = find_all(r#"rename = "(\w+)""#, options).pop_first();
-                members.insert(renamed.unwrap_or_else(|| camel_case(&found[2])));
+                members.insert(renamed.unwrap_or_else(|| camel_case(&captures[2])));
             }
         }
     }
@@ -87,12 +87,12 @@ fn camel_case(name: &str) -> String {
 
 #[test]
 fn every_event_has_an_example() {
-    let events = find_all(r#"rename = "(.*)""#, &variants(RECORDS, "Event"));
-    let shown = examples()
+    let events = find_all(r#"rename = "(.*)""#, &enum_body(AUDIT_SOURCE, "Event"));
+    let example_events = examples()
         .into_iter()
         .map(|example| example["event"].as_str().unwrap().to_owned());
     assert_eq!(
-        shown.collect::<BTreeSet<_>>(),
+        example_events.collect::<BTreeSet<_>>(),
         events,
         "{PAGE} needs an example record for each audit event: copy it from an audit.jsonl under target/e2e"
     );
@@ -101,10 +101,10 @@ fn every_event_has_an_example() {
 #[test]
 fn every_member_is_described() {
     let mut names = declared_members();
-    names.extend(added_members(&path("issuer")));
+    names.extend(added_members(&repo_path("issuer")));
     let methods = find_all(
         r"(?m)^    (\w+),$",
-        &variants("issuer/core/src/flows/credential.rs", "AuthMethod"),
+        &enum_body("issuer/core/src/flows/credential.rs", "AuthMethod"),
     );
     names.extend(methods.iter().map(|method| camel_case(method)));
     let documented = documented_names();
@@ -115,7 +115,7 @@ fn every_member_is_described() {
 #[test]
 fn examples_have_only_existing_members() {
     let mut members = declared_members();
-    members.extend(added_members(&path("issuer")));
+    members.extend(added_members(&repo_path("issuer")));
     for example in examples() {
         for member in example.as_object().unwrap().keys() {
             assert!(

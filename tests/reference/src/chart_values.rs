@@ -61,13 +61,13 @@ fn parse<'a>(yaml: &str, root: Schema<'a>, defaults: &'a Value) -> Vec<Entry<'a>
                 Some(map) => (format!("{}.", map.name), map.schema, map.default),
                 None => (String::new(), root, defaults),
             };
-            let trailing = parts.get(6).map(|text| capitalize(text.as_str()));
+            let trailing_comment = parts.get(6).map(|text| capitalize(text.as_str()));
             Some(Entry {
                 name: prefix + key,
                 indent,
                 schema: parent.property(key)?,
                 is_required: parent.requires(key),
-                description: format!("{comment} {}", trailing.unwrap_or_default()),
+                description: format!("{comment} {}", trailing_comment.unwrap_or_default()),
                 default: &defaults[key],
                 example: parts
                     .get(2)
@@ -84,22 +84,22 @@ fn parse<'a>(yaml: &str, root: Schema<'a>, defaults: &'a Value) -> Vec<Entry<'a>
     entries
 }
 
-fn row(entry: &Entry<'_>, all: &[Entry<'_>]) -> [String; 4] {
+fn row(entry: &Entry<'_>, entries: &[Entry<'_>]) -> [String; 4] {
     let Entry { name, schema, .. } = entry;
-    let declared = schema.properties().map(|(key, _)| key);
-    let keys = declared.chain(strings(&schema.element().node["propertyNames"]["enum"]));
-    let (with_row, without_row): (Vec<_>, Vec<_>) = keys.partition(|key| {
+    let declared_keys = schema.properties().map(|(key, _)| key);
+    let keys = declared_keys.chain(strings(&schema.element().node["propertyNames"]["enum"]));
+    let (keys_with_row, keys_without_row): (Vec<_>, Vec<_>) = keys.partition(|key| {
         let child = format!("{name}.{key}").replace("[]", "");
-        all.iter().any(|other| other.name.replace("[]", "") == child)
+        entries.iter().any(|other| other.name.replace("[]", "") == child)
     });
     let mut description = prose(&entry.description.replace(" (required)", ""));
     assert!(
-        !description.is_empty() || !with_row.is_empty(),
+        !description.is_empty() || !keys_with_row.is_empty(),
         "{name} needs a comment in values.yaml"
     );
-    if !without_row.is_empty() {
-        let label = if with_row.is_empty() { "Keys" } else { "Other keys" };
-        description += &format!(" {label}: {}.", code_list(without_row));
+    if !keys_without_row.is_empty() {
+        let label = if keys_with_row.is_empty() { "Keys" } else { "Other keys" };
+        description += &format!(" {label}: {}.", code_list(keys_without_row));
     }
     if let Some(example) = entry
         .example
@@ -111,7 +111,7 @@ fn row(entry: &Entry<'_>, all: &[Entry<'_>]) -> [String; 4] {
     let default = match entry.default {
         Value::Null if entry.is_required => "(required)".into(),
         Value::Null => String::new(),
-        Value::Object(_) if !with_row.is_empty() => String::new(),
+        Value::Object(_) if !keys_with_row.is_empty() => String::new(),
         value => format!(
             "`{}`",
             value.to_string().replace("\":", "\": ").replace(",\"", ", \"")

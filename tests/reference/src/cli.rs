@@ -29,7 +29,7 @@ fn cli_page_is_current() {
 
 fn add_command(page: &mut String, command: &Command, heading: &str) {
     *page += &format!("\n{heading} {}\n", command.get_bin_name().unwrap());
-    for paragraph in text(command.get_long_about().or(command.get_about())).split("\n\n") {
+    for paragraph in plain_text(command.get_long_about().or(command.get_about())).split("\n\n") {
         *page += &format!("\n{}\n", prose(paragraph));
     }
     let usage = command.clone().render_usage().to_string();
@@ -40,12 +40,12 @@ fn add_command(page: &mut String, command: &Command, heading: &str) {
         let rows = subcommands().map(|command| {
             let anchor = command.get_bin_name().unwrap().replace(' ', "-");
             let link = format!("[`{}`](#{anchor})", command.get_name());
-            [link, prose(&text(command.get_about()))]
+            [link, prose(&plain_text(command.get_about()))]
         });
         *page += &table(["Command", "Description"], rows);
     }
     let is_listed = |arg: &&Arg| !arg.is_hide_set() && !["help", "version"].contains(&arg.get_id().as_str());
-    let rows: Vec<_> = command.get_arguments().filter(is_listed).map(argument).collect();
+    let rows: Vec<_> = command.get_arguments().filter(is_listed).map(argument_row).collect();
     if !rows.is_empty() {
         *page += &table(["Argument", "Default", "Description"], rows);
     }
@@ -57,9 +57,9 @@ fn add_command(page: &mut String, command: &Command, heading: &str) {
     }
 }
 
-fn argument(arg: &Arg) -> [String; 3] {
+fn argument_row(arg: &Arg) -> [String; 3] {
     let short = arg.get_short().map(|letter| format!("-{letter}, "));
-    let help = text(arg.get_long_help().or(arg.get_help()));
+    let help = plain_text(arg.get_long_help().or(arg.get_help()));
     assert!(!help.is_empty(), "{arg} needs a doc comment");
     // A default that is computed at run time is unknown to clap, so the help text states it as `[default: …]`.
     let (help, stated_default) = match help.split_once(" [default: ") {
@@ -86,6 +86,6 @@ fn argument(arg: &Arg) -> [String; 3] {
     ]
 }
 
-fn text(styled: Option<&StyledStr>) -> String {
+fn plain_text(styled: Option<&StyledStr>) -> String {
     styled.map(ToString::to_string).unwrap_or_default()
 }

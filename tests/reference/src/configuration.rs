@@ -38,7 +38,7 @@ const HEADER: [&str; 4] = ["Key", "Type", "Default", "Description"];
 
 /// Adds the rows of one key of `parent`, and of all keys below it.
 fn add_rows(parent: Schema<'_>, prefix: &str, key: &str, declaration: &Value, rows: &mut Vec<[String; 4]>) {
-    let (schema, path) = (parent.at(declaration), format!("{prefix}{key}"));
+    let (schema, path) = (parent.resolve(declaration), format!("{prefix}{key}"));
     let description = declaration["description"].as_str();
     let description = prose(description.unwrap_or_else(|| panic!("{path} needs a doc comment")));
     let (description, stated_default) = split_default(&description);
@@ -60,7 +60,7 @@ fn add_rows(parent: Schema<'_>, prefix: &str, key: &str, declaration: &Value, ro
 /// no `default` for durations and computed values, so their descriptions state it.
 fn split_default(description: &str) -> (String, Option<String>) {
     let sentence = Regex::new(r#" Defaults to ("[^"]+"|`[^`]+`|[^.`]{1,45})\.( |$)"#).unwrap();
-    let default = sentence.captures(description).map(|found| match &found[1] {
+    let default = sentence.captures(description).map(|captures| match &captures[1] {
         words if words.contains([' ', '`']) => words.to_owned(),
         literal => format!("`{literal}`"),
     });

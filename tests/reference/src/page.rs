@@ -7,12 +7,12 @@ use std::sync::LazyLock;
 use regex_lite::Regex;
 
 /// Resolves a path from the repository's root.
-pub(crate) fn path(relative: &str) -> PathBuf {
+pub(crate) fn repo_path(relative: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(relative)
 }
 
 pub(crate) fn read(relative: &str) -> String {
-    fs::read_to_string(path(relative)).unwrap_or_else(|error| panic!("{relative}: {error}"))
+    fs::read_to_string(repo_path(relative)).unwrap_or_else(|error| panic!("{relative}: {error}"))
 }
 
 /// Asserts that a page in `docs/reference/` is up to date. If the page is stale, rewrites it before failing.
@@ -20,8 +20,8 @@ pub(crate) fn assert_current(name: &str, source: &str, page: &str) {
     let file = format!("docs/reference/{name}.md");
     let page =
         format!("<!-- Generated from {source}. To update it, run: cargo test -p reference -->\n\n{page}");
-    if fs::read_to_string(path(&file)).unwrap_or_default() != page {
-        fs::write(path(&file), page).unwrap();
+    if fs::read_to_string(repo_path(&file)).unwrap_or_default() != page {
+        fs::write(repo_path(&file), page).unwrap();
         panic!("{file} was out of date and has been regenerated: review it and commit it");
     }
 }
@@ -40,7 +40,7 @@ pub(crate) fn table<const N: usize>(
 
 /// Converts a comment or a help text to one line of Markdown that ends with a period. Paths like `docs/keys.md` become links.
 pub(crate) fn prose(text: &str) -> String {
-    static PAGE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"docs/[\w/-]+\.md(#[\w-]+)?").unwrap());
+    static DOCS_PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"docs/[\w/-]+\.md(#[\w-]+)?").unwrap());
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let parts = text.split('`').enumerate().map(|(index, part)| {
         let is_code = index % 2 == 1;
@@ -48,7 +48,7 @@ pub(crate) fn prose(text: &str) -> String {
             return part.to_owned();
         }
         let escaped = part.replace('<', "&lt;").replace('*', r"\*").replace('~', r"\~");
-        PAGE.replace_all(&escaped, "[${0}](../../${0})")
+        DOCS_PATH.replace_all(&escaped, "[${0}](../../${0})")
             .replace("(../../docs/", "(../")
     });
     let text = parts.collect::<Vec<_>>().join("`");

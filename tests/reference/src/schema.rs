@@ -15,19 +15,19 @@ impl<'a> Schema<'a> {
     }
 
     /// Moves to another node of the same schema. An optional value resolves to its type.
-    pub(crate) fn at(self, node: &'a Value) -> Self {
+    pub(crate) fn resolve(self, node: &'a Value) -> Self {
         if let Some(reference) = node["$ref"].as_str() {
-            return self.at(self.root.pointer(reference.trim_start_matches('#')).unwrap());
+            return self.resolve(self.root.pointer(reference.trim_start_matches('#')).unwrap());
         }
         match node["anyOf"].as_array().map(Vec::as_slice) {
-            Some([value, null]) if null["type"] == "null" => self.at(value),
+            Some([value, null]) if null["type"] == "null" => self.resolve(value),
             _ => Self { node, ..self },
         }
     }
 
     /// Returns the schema of a list's items, or `self` if this node is not a list.
     pub(crate) fn element(self) -> Self {
-        self.node.get("items").map_or(self, |items| self.at(items))
+        self.node.get("items").map_or(self, |items| self.resolve(items))
     }
 
     pub(crate) fn is_list(self) -> bool {
@@ -35,7 +35,7 @@ impl<'a> Schema<'a> {
     }
 
     pub(crate) fn property(self, key: &str) -> Option<Self> {
-        Some(self.at(self.element().node["properties"].get(key)?))
+        Some(self.resolve(self.element().node["properties"].get(key)?))
     }
 
     /// The declared properties of an object, or of a list's items. Their `$ref`s are not resolved, because the description is

@@ -15,13 +15,13 @@ static DIRS: TestDirs = TestDirs::new("cluster");
 
 fn main() -> ExitCode {
     run(|| {
-        cluster()?;
+        run_cluster()?;
         print_line("Nothing is left running.")?;
         Ok(())
     })
 }
 
-fn cluster() -> io::Result<()> {
+fn run_cluster() -> io::Result<()> {
     print_line(
         "Starting a Kubernetes node with Gatepass under target/e2e/cluster. This takes about 30 seconds. Press Ctrl-C to stop the node.",
     )?;

@@ -28,13 +28,13 @@ fn demo() -> Result<(), Box<dyn Error>> {
     alice.configure(|config| config["log"] = "warn".into());
 
     print_step(3, "Alice runs the setup command once")?;
-    let line = issuer.setup_command();
-    print_line(format!("   $ {line}"))?;
+    let setup_command = issuer.setup_command();
+    print_line(format!("   $ {setup_command}"))?;
     let mut setup = alice.command("kubectl");
-    setup.args(line.split(' ').skip(1));
-    let accept = [("Trust this issuer", Input::Line("yes"))];
-    let accepted = Terminal::start(&setup).answer_prompts(&accept).expect_ok();
-    print_indented(&accepted.output)?;
+    setup.args(setup_command.split(' ').skip(1));
+    let prompt_responses = [("Trust this issuer", Input::Line("yes"))];
+    let setup_result = Terminal::start(&setup).answer_prompts(&prompt_responses).expect_ok();
+    print_indented(&setup_result.output)?;
 
     print_step(
         4,
@@ -46,8 +46,8 @@ fn demo() -> Result<(), Box<dyn Error>> {
     print_line("   $ kubectl get pods --watch")?;
     let mut watch = alice.start_kubectl(&["get", "pods", "--watch"]);
     until("the watch is open", || {
-        let open = "gatepass_gateway_open_requests 1\n";
-        issuer.metrics().contains(open).then_some(())
+        let one_open_request = "gatepass_gateway_open_requests 1\n";
+        issuer.metrics().contains(one_open_request).then_some(())
     });
     print_line("   This watch stays open.")?;
 
@@ -57,12 +57,12 @@ fn demo() -> Result<(), Box<dyn Error>> {
     ))?;
     let administrator = Operator::with(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
     let start = Instant::now();
-    let revoked = administrator.run(&["revoke", "--user", "alice", "--block", "--reason", REASON]);
+    let revoke_output = administrator.run(&["revoke", "--user", "alice", "--block", "--reason", REASON]);
     until("the watch has ended", || watch.exit_status());
-    let time = start.elapsed().as_millis();
-    print_indented(&require_success(revoked)?.stdout)?;
+    let elapsed_ms = start.elapsed().as_millis();
+    print_indented(&require_success(revoke_output)?.stdout)?;
     print_line(format!(
-        "   The open watch has ended. Revocation took {time} ms, mostly kubectl startup time."
+        "   The open watch has ended. Revocation took {elapsed_ms} ms, mostly kubectl startup time."
     ))?;
 
     print_step(
@@ -75,9 +75,9 @@ fn demo() -> Result<(), Box<dyn Error>> {
     require_revoked(&alice.gatepass(&["login"]))
 }
 
-fn require_revoked(run: &CommandOutput) -> Result<(), Box<dyn Error>> {
-    print_indented(&run.stderr)?;
-    if run.ok || !run.stderr.contains(REASON) {
+fn require_revoked(output: &CommandOutput) -> Result<(), Box<dyn Error>> {
+    print_indented(&output.stderr)?;
+    if output.ok || !output.stderr.contains(REASON) {
         return Err("the command should have failed with the revocation reason".into());
     }
     Ok(())

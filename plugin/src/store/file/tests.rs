@@ -17,7 +17,7 @@ impl Entry {
     }
 }
 
-fn scratch() -> (tempfile::TempDir, Entry) {
+fn temp_entry() -> (tempfile::TempDir, Entry) {
     let home = tempfile::tempdir().unwrap();
     let store = Files::new(home.path().join("secrets"));
     let path = store.path("session:a");
@@ -26,21 +26,21 @@ fn scratch() -> (tempfile::TempDir, Entry) {
 
 #[test]
 fn deletes_corrupt_entry() {
-    let (_home, entry) = scratch();
+    let (_home, entry) = temp_entry();
     entry.set_secret(b"s3cret").unwrap();
-    let whole = fs::read(&entry.path).unwrap();
-    let other = [b"gatepass 1\ngatepass:session:b\n6\n".as_slice(), b"s3cret"].concat();
+    let valid_file = fs::read(&entry.path).unwrap();
+    let other_entry_file = [b"gatepass 1\ngatepass:session:b\n6\n".as_slice(), b"s3cret"].concat();
     for corrupt in [
-        &whole[..whole.len() - 1],
+        &valid_file[..valid_file.len() - 1],
         b"",
         b"garbage",
         &[0xff; 64],
-        &other,
-        &[&whole[..], b"x"].concat(),
+        &other_entry_file,
+        &[&valid_file[..], b"x"].concat(),
     ] {
         fs::write(&entry.path, corrupt).unwrap();
         assert_eq!(entry.get_secret(), Ok(None));
-        assert!(!entry.path.exists(), "{corrupt:?} is still there");
+        assert!(!entry.path.exists(), "{corrupt:?} was not deleted");
         entry.set_secret(b"s3cret").unwrap();
     }
     entry.set_secret(b"new").unwrap();
@@ -49,38 +49,38 @@ fn deletes_corrupt_entry() {
 
 #[test]
 fn recovers_from_crashed_writer() {
-    let (_home, entry) = scratch();
+    let (_home, entry) = temp_entry();
     entry.set_secret(b"old").unwrap();
-    let unfinished = [
+    let temp_files = [
         entry.store.dir.join(".unfinished-dead"),
         entry.store.dir.join(".unfinished-alive"),
     ];
-    for file in &unfinished {
+    for file in &temp_files {
         fs::write(file, b"half a secr").unwrap();
     }
-    let before = fs::metadata(&entry.path).unwrap().modified().unwrap() - Duration::from_secs(3600);
+    let an_hour_ago = fs::metadata(&entry.path).unwrap().modified().unwrap() - Duration::from_secs(3600);
     File::options()
         .write(true)
-        .open(&unfinished[0])
+        .open(&temp_files[0])
         .unwrap()
-        .set_modified(before)
+        .set_modified(an_hour_ago)
         .unwrap();
     assert_eq!(entry.get_secret().unwrap().unwrap(), b"old");
     entry.set_secret(b"new").unwrap();
-    assert_eq!(unfinished.map(|file| file.exists()), [false, true]);
+    assert_eq!(temp_files.map(|file| file.exists()), [false, true]);
 }
 
 #[test]
 fn concurrent_writes_are_atomic() {
-    let (_home, entry) = scratch();
+    let (_home, entry) = temp_entry();
     let secrets: Vec<_> = (0..8_u8).map(|byte| vec![byte; 8 * 1024]).collect();
     std::thread::scope(|scope| {
         for secret in &secrets {
             scope.spawn(|| (0..10).for_each(|_| entry.set_secret(secret).unwrap()));
         }
         for _ in 0..50 {
-            let read = entry.get_secret().unwrap();
-            assert!(read.is_none_or(|read| secrets.contains(&read)));
+            let stored = entry.get_secret().unwrap();
+            assert!(stored.is_none_or(|secret| secrets.contains(&secret)));
         }
     });
     assert!(secrets.contains(&entry.get_secret().unwrap().unwrap()));
@@ -93,7 +93,7 @@ mod permissions {
 
     use super::*;
 
-    fn untrusted(entry: &Entry) -> Option<&'static str> {
+    fn untrusted_reason(entry: &Entry) -> Option<&'static str> {
         match entry.get_secret().unwrap_err() {
             StoreError::Untrusted { fault, .. } => Some(fault),
             _ => None,
@@ -106,7 +106,7 @@ mod permissions {
 
     #[test]
     fn only_the_owner_can_read() {
-        let (_home, entry) = scratch();
+        let (_home, entry) = temp_entry();
         entry.set_secret(b"s3cret").unwrap();
         assert_eq!((mode(&entry.path), mode(&entry.store.dir)), (0o600, 0o700));
         assert_eq!(entry.get_secret().unwrap().unwrap(), b"s3cret");
@@ -114,18 +114,18 @@ mod permissions {
 
     #[test]
     fn rejects_file_readable_by_others() {
-        let (_home, entry) = scratch();
+        let (_home, entry) = temp_entry();
         entry.set_secret(b"s3cret").unwrap();
         fs::set_permissions(&entry.path, fs::Permissions::from_mode(0o640)).unwrap();
         assert_eq!(
-            untrusted(&entry),
+            untrusted_reason(&entry),
             Some("it is readable or writable by other users")
         );
     }
 
     #[test]
     fn rejects_directory_writable_by_others() {
-        let (_home, entry) = scratch();
+        let (_home, entry) = temp_entry();
         entry.set_secret(b"old").unwrap();
         fs::set_permissions(&entry.store.dir, fs::Permissions::from_mode(0o777)).unwrap();
         let error = entry.set_secret(b"new").unwrap_err();
@@ -134,20 +134,20 @@ mod permissions {
 
     #[test]
     fn rejects_symlink_or_directory() {
-        let (home, entry) = scratch();
+        let (home, entry) = temp_entry();
         entry.set_secret(b"s3cret").unwrap();
-        let elsewhere = home.path().join("elsewhere");
-        fs::rename(&entry.path, &elsewhere).unwrap();
-        symlink(&elsewhere, &entry.path).unwrap();
-        assert_eq!(untrusted(&entry), Some("it is a symbolic link"));
+        let link_target = home.path().join("elsewhere");
+        fs::rename(&entry.path, &link_target).unwrap();
+        symlink(&link_target, &entry.path).unwrap();
+        assert_eq!(untrusted_reason(&entry), Some("it is a symbolic link"));
         fs::remove_file(&entry.path).unwrap();
         fs::create_dir(&entry.path).unwrap();
-        assert_eq!(untrusted(&entry), Some("it is not a regular file"));
+        assert_eq!(untrusted_reason(&entry), Some("it is not a regular file"));
     }
 
     #[test]
     fn refuses_file_owned_by_another_user() {
-        let (_home, entry) = scratch();
+        let (_home, entry) = temp_entry();
         entry.set_secret(b"s3cret").unwrap();
         if let Err(error) = chown(&entry.path, Some(rustix::process::geteuid().as_raw() + 1), None) {
             let _ = writeln!(
@@ -156,6 +156,6 @@ mod permissions {
             );
             return;
         }
-        assert_eq!(untrusted(&entry), Some("it belongs to another user"));
+        assert_eq!(untrusted_reason(&entry), Some("it belongs to another user"));
     }
 }

@@ -14,7 +14,7 @@ const SESSION: Entry<'_> = Entry::Session {
 };
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-fn scratch() -> (tempfile::TempDir, Locks) {
+fn temp_locks() -> (tempfile::TempDir, Locks) {
     let dir = tempfile::tempdir().unwrap();
     let locks = Locks::new(dir.path().canonicalize().unwrap());
     (dir, locks)
@@ -25,42 +25,42 @@ fn is_held(locks: &Locks, kind: LockKind) -> bool {
 }
 
 #[test]
-fn locks_are_separate_per_kind_per_session() {
-    let (_dir, locks) = scratch();
+fn each_kind_and_session_has_its_own_lock() {
+    let (_dir, locks) = temp_locks();
     let _refresh = locks.try_acquire(&SESSION, LockKind::Refresh);
     assert!(!is_held(&locks, LockKind::Login));
-    let other = Entry::Session {
+    let other_session = Entry::Session {
         idp: "https://idp",
         client_id: "gatepass",
         profile: "work",
     };
-    assert!(locks.try_acquire(&other, LockKind::Refresh).is_some());
+    assert!(locks.try_acquire(&other_session, LockKind::Refresh).is_some());
 }
 
 #[tokio::test]
 async fn acquires_lock_once_released() {
-    let (_dir, locks) = scratch();
+    let (_dir, locks) = temp_locks();
     let guard = locks
         .acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT)
         .await
         .unwrap();
-    let holder = async {
+    let release = async {
         tokio::task::yield_now().await;
         drop(guard);
     };
-    let (waited, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT), holder);
-    let _guard = waited.unwrap();
+    let (result, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT), release);
+    let _guard = result.unwrap();
     assert!(is_held(&locks, LockKind::Login));
 }
 
 #[tokio::test]
 async fn timed_out_wait_does_not_keep_lock() {
-    let (_dir, locks) = scratch();
+    let (_dir, locks) = temp_locks();
     let guard = locks.try_acquire(&SESSION, LockKind::Login);
-    let waited = locks
+    let result = locks
         .acquire(&SESSION, LockKind::Login, Duration::from_millis(50))
         .await;
-    assert!(matches!(waited, Err(LockError::Busy { .. })));
+    assert!(matches!(result, Err(LockError::Busy { .. })));
     drop(guard);
     // The abandoned thread now acquires the lock and releases it.
     let _guard = locks
@@ -70,11 +70,11 @@ async fn timed_out_wait_does_not_keep_lock() {
 }
 
 /// Starts a process that tries to take the lock of `SESSION` in its working directory, prints the result and keeps running.
-fn another_process(locks: &Locks) -> (Child, String) {
+fn spawn_lock_holder(locks: &Locks) -> (Child, String) {
     let mut child = Command::new(env::current_exe().unwrap())
         .args([
             "--exact",
-            "store::lock::tests::holds_a_lock_until_its_input_ends",
+            "store::lock::tests::holds_lock_until_stdin_closes",
             "--ignored",
             "--nocapture",
         ])
@@ -92,7 +92,7 @@ fn another_process(locks: &Locks) -> (Child, String) {
 
 #[test]
 #[ignore = "run as a child process by killed_process_releases_lock"]
-fn holds_a_lock_until_its_input_ends() {
+fn holds_lock_until_stdin_closes() {
     let locks = Locks::new(env::current_dir().unwrap().canonicalize().unwrap());
     let guard = locks.try_acquire(&SESSION, LockKind::Refresh);
     let mut out = std::io::stdout();
@@ -103,25 +103,25 @@ fn holds_a_lock_until_its_input_ends() {
 
 #[tokio::test]
 async fn killed_process_releases_lock() {
-    let (_dir, locks) = scratch();
-    let (mut holder, reply) = another_process(&locks);
+    let (_dir, locks) = temp_locks();
+    let (mut holder, reply) = spawn_lock_holder(&locks);
     assert_eq!(reply, "held");
     assert!(is_held(&locks, LockKind::Refresh));
-    let begin = Instant::now();
-    let killing = async {
+    let start = Instant::now();
+    let kill_holder = async {
         tokio::task::yield_now().await;
         holder.kill().unwrap();
         holder.wait().unwrap();
     };
-    let (waited, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Refresh, WAIT_TIMEOUT), killing);
-    let _guard = waited.unwrap();
-    assert!(begin.elapsed() < WAIT_TIMEOUT);
+    let (result, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Refresh, WAIT_TIMEOUT), kill_holder);
+    let _guard = result.unwrap();
+    assert!(start.elapsed() < WAIT_TIMEOUT);
 }
 
 #[cfg(unix)]
 #[test]
 fn child_processes_do_not_inherit_lock() {
-    let (_dir, locks) = scratch();
+    let (_dir, locks) = temp_locks();
     let guard = locks.try_acquire(&SESSION, LockKind::Refresh).unwrap();
     assert!(
         rustix::io::fcntl_getfd(guard.0.as_ref().unwrap())
