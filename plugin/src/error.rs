@@ -76,9 +76,11 @@ pub enum Error {
     ForbiddenInKubeconfig(&'static str),
     #[error("the clock of {whose} is {difference} {others}; the login was not saved")]
     ClockSkew {
+        /// The server whose clock is wrong: the issuer or the identity provider.
         whose: String,
         /// For example, `90 s behind`.
         difference: String,
+        /// The clocks that it was compared with.
         others: &'static str,
     },
     /// The string is `:N` if the issuer specifies a port, and empty otherwise.
@@ -129,7 +131,7 @@ impl<E: CommandError + 'static> From<E> for Error {
 impl Error {
     /// The suggested next step, if any.
     pub fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::Settings(error) => return error.hint(),
             Self::Trust(error) => return error.hint(),
             Self::Issuer(error) => return error.hint(),
@@ -189,7 +191,7 @@ impl Error {
             #[cfg(not(unix))]
             Self::NeedsUnix => return None,
         };
-        Some(next.into())
+        Some(hint.into())
     }
 
     /// Returns 2 for an error in the command line or the configuration, the child's exit code if a child process failed, and 1 otherwise.

@@ -43,7 +43,7 @@ pub enum HttpError {
     NoSystemCas(#[source] tls::Error),
     #[error("the client certificate or its key is invalid")]
     Identity,
-    #[error("{}", reason(.0))]
+    #[error("{}", describe_error(.0))]
     Request(#[from] reqwest::Error),
     #[error("the response is too large")]
     TooLarge,
@@ -108,16 +108,16 @@ impl HttpError {
 }
 
 /// Describes the innermost error. Unlike reqwest's own message, it names the cause and never contains the URL's query.
-fn reason(error: &reqwest::Error) -> String {
+fn describe_error(error: &reqwest::Error) -> String {
     use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
     if error.is_timeout() {
         return "the request timed out".into();
     }
-    let validity_error = |valid: &str, limit: &UnixTime, now: &UnixTime| {
+    let validity_error = |preposition: &str, limit: &UnixTime, now: &UnixTime| {
         format!(
-            "its certificate is valid {valid} {}; this machine's clock says {}, so check that the clock is correct",
-            utc(limit),
-            utc(now)
+            "its certificate is valid {preposition} {}; this machine's clock says {}, so check that the clock is correct",
+            format_utc(limit),
+            format_utc(now)
         )
     };
     match certificate_error(error) {
@@ -138,19 +138,19 @@ fn reason(error: &reqwest::Error) -> String {
         Some(error) if is_untrusted(error) => {
             "its certificate is from a CA that this machine does not trust".into()
         }
-        _ => innermost(error).to_string(),
+        _ => root_cause(error).to_string(),
     }
 }
 
-fn utc(time: &UnixTime) -> String {
+fn format_utc(time: &UnixTime) -> String {
     let time = i64::try_from(time.as_secs())
         .ok()
-        .and_then(|unix| OffsetDateTime::from_unix_timestamp(unix).ok());
-    let form = format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
-    time.and_then(|time| time.format(form).ok()).unwrap_or_default()
+        .and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
+    let format = format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
+    time.and_then(|time| time.format(format).ok()).unwrap_or_default()
 }
 
-fn innermost(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
+fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
     let mut error: &(dyn std::error::Error + 'static) = error;
     loop {
         // The `source` of an `io::Error` skips the error that it wraps.
@@ -166,7 +166,7 @@ fn innermost(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
 }
 
 fn certificate_error(error: &reqwest::Error) -> Option<&CertificateError> {
-    match innermost(error).downcast_ref()? {
+    match root_cause(error).downcast_ref()? {
         rustls::Error::InvalidCertificate(error) => Some(error),
         _ => None,
     }
@@ -191,7 +191,7 @@ fn is_untrusted(error: &CertificateError) -> bool {
 
 /// Builds a client that trusts these CAs. See [`crate::config::settings::Settings::trust`].
 pub fn client(trust: Trust<'_>) -> Result<Client, HttpError> {
-    build(builder(), trust)
+    build(base_builder(), trust)
 }
 
 fn build(builder: ClientBuilder, trust: Trust<'_>) -> Result<Client, HttpError> {
@@ -220,8 +220,8 @@ pub fn client_with_identity(
         tls.resumption = Resumption::disabled();
     }
     let (builder, url) = match route {
-        Some(route) => route.builder(url).map(|(builder, url)| (builder(), url))?,
-        None => (builder(), url.trim_end_matches('/').into()),
+        Some(route) => route.builder_factory(url).map(|(new_builder, url)| (new_builder(), url))?,
+        None => (base_builder(), url.trim_end_matches('/').into()),
     };
     Ok((builder.tls_backend_preconfigured(tls).build()?, url))
 }
@@ -234,26 +234,26 @@ fn tls_config(trust: Trust<'_>) -> Result<ClientConfig, HttpError> {
     if trust.ca.is_some() {
         return Ok(trust.client_config()?);
     }
-    let mut loaded = WITH_SYSTEM_CAS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = WITH_SYSTEM_CAS.lock().unwrap_or_else(PoisonError::into_inner);
     let key = trust.proxy_ca.map(str::to_owned);
-    if let Some(config) = loaded.get(&key) {
+    if let Some(config) = cache.get(&key) {
         return Ok(config.clone());
     }
     let config = trust.client_config().map_err(|error| match error {
         tls::Error::System(_) => HttpError::NoSystemCas(error),
         error => error.into(),
     })?;
-    Ok(loaded.entry(key).or_insert(config).clone())
+    Ok(cache.entry(key).or_insert(config).clone())
 }
 
 /// Builds a probe that diagnoses the network path to an issuer's gateway.
 pub fn probe(issuer: &str, route: Option<&Route>, trust: Trust<'_>) -> Result<Probe, HttpError> {
     Ok(match route {
         Some(route) => {
-            let (builder, url) = route.builder(issuer)?;
-            Probe::new(&url, builder, trust)?
+            let (new_builder, url) = route.builder_factory(issuer)?;
+            Probe::new(&url, new_builder, trust)?
         }
-        None => Probe::new(issuer, builder, trust)?,
+        None => Probe::new(issuer, base_builder, trust)?,
     })
 }
 
@@ -272,14 +272,14 @@ pub struct Route {
 impl Route {
     /// Returns a client that takes this route, and the URL at which that client reaches `issuer`.
     pub fn client(&self, issuer: &str, trust: Trust<'_>) -> Result<(Client, String), HttpError> {
-        let (builder, url) = self.builder(issuer)?;
-        Ok((build(builder(), trust)?, url))
+        let (new_builder, url) = self.builder_factory(issuer)?;
+        Ok((build(new_builder(), trust)?, url))
     }
 
-    fn builder(&self, issuer: &str) -> Result<(impl Fn() -> ClientBuilder + use<>, String), HttpError> {
+    fn builder_factory(&self, issuer: &str) -> Result<(impl Fn() -> ClientBuilder + use<>, String), HttpError> {
         let proxy = self.proxy.as_deref().map(proxy::read);
         let proxy = proxy
-            .or_else(|| proxy_to(&self.server))
+            .or_else(|| proxy_for_url(&self.server))
             .map(Proxy::all)
             .transpose()?;
         let mut url = Url::parse(issuer).expect("the issuer URL was validated");
@@ -289,17 +289,17 @@ impl Route {
             let _ = url.set_port(self.server.port_or_known_default());
             addresses = self.server.socket_addrs(|| None).unwrap_or_default();
         }
-        let name = url.host_str().unwrap_or_default().to_owned();
-        let builder = move || match &proxy {
-            Some(proxy) => builder().no_proxy().proxy(proxy.clone()),
-            None => builder().no_proxy().resolve_to_addrs(&name, &addresses),
+        let host = url.host_str().unwrap_or_default().to_owned();
+        let new_builder = move || match &proxy {
+            Some(proxy) => base_builder().no_proxy().proxy(proxy.clone()),
+            None => base_builder().no_proxy().resolve_to_addrs(&host, &addresses),
         };
-        Ok((builder, url.as_str().trim_end_matches('/').into()))
+        Ok((new_builder, url.as_str().trim_end_matches('/').into()))
     }
 }
 
 /// The proxy that kubectl would use for this URL.
-fn proxy_to(url: &Url) -> Option<String> {
+fn proxy_for_url(url: &Url) -> Option<String> {
     #[expect(
         clippy::disallowed_methods,
         reason = "otherwise the HTTP client would read these variables itself"
@@ -310,18 +310,18 @@ fn proxy_to(url: &Url) -> Option<String> {
 
 /// Fetches a URL without verifying the server's certificate. Never trust the response: a network attacker may have forged it.
 pub async fn get_unverified(url: &str) -> Result<Vec<u8>, HttpError> {
-    let client = builder().tls_danger_accept_invalid_certs(true).build()?;
+    let client = base_builder().tls_danger_accept_invalid_certs(true).build()?;
     read(client.get(url).send().await?).await
 }
 
-fn builder() -> ClientBuilder {
+fn base_builder() -> ClientBuilder {
     // Ignore the error: it only means that an earlier call has already installed this crypto provider.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     Client::builder()
         .https_only(true)
         // Do not follow redirects, which could leak a token or an authorization code to a server that is not pinned.
         .redirect(redirect::Policy::none())
-        .proxy(Proxy::custom(proxy_to))
+        .proxy(Proxy::custom(proxy_for_url))
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(REQUEST_TIMEOUT)
         // Drop idle connections early: the server may close one while the user logs in, and the next request on it would fail.
@@ -379,7 +379,7 @@ mod tests {
     use crate::tests::fake_issuer::{NO_RESPONSE, fake_server};
 
     /// Returns the error of a GET request to a server that handles its first connection with `respond`.
-    async fn error_of(respond: impl FnOnce(std::net::TcpStream) + Send + 'static) -> HttpError {
+    async fn request_error(respond: impl FnOnce(std::net::TcpStream) + Send + 'static) -> HttpError {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = std::thread::spawn(move || respond(listener.accept().unwrap().0));
@@ -393,7 +393,7 @@ mod tests {
 
     #[tokio::test]
     async fn explains_wrong_host_or_untrusted_ca() {
-        for (host, is_known, expected) in [
+        for (host, trusts_ca, expected) in [
             (
                 "localhost",
                 true,
@@ -406,9 +406,9 @@ mod tests {
             ),
         ] {
             let server = fake_server(vec![NO_RESPONSE]);
-            let client = client(Trust::only(is_known.then_some(&server.ca))).unwrap();
-            let sent = client.get(server.url.replace("127.0.0.1", host)).send().await;
-            assert_eq!(HttpError::from(sent.unwrap_err()).to_string(), expected);
+            let client = client(Trust::only(trusts_ca.then_some(&server.ca))).unwrap();
+            let result = client.get(server.url.replace("127.0.0.1", host)).send().await;
+            assert_eq!(HttpError::from(result.unwrap_err()).to_string(), expected);
         }
     }
 
@@ -427,19 +427,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waits_for_the_second_name_server() {
+    async fn tolerates_slow_dns_lookup() {
         let server = fake_server(vec![NO_RESPONSE]);
         let client = build(
-            builder().dns_resolver(SlowResolver),
+            base_builder().dns_resolver(SlowResolver),
             Trust::only(Some(&server.ca)),
         )
         .unwrap();
-        let sent = client
+        let result = client
             .get(server.url.replace("127.0.0.1", "localhost"))
             .send()
             .await;
         // The request got as far as the server's certificate, which names only its IP address.
-        let error = HttpError::from(sent.unwrap_err()).to_string();
+        let error = HttpError::from(result.unwrap_err()).to_string();
         assert!(
             error.starts_with("its certificate is not for localhost"),
             "{error}"
@@ -463,8 +463,8 @@ mod tests {
         let [server, proxy, unrelated] = [2, 2, 1].map(|count| fake_server(vec![(200, "ok".into()); count]));
         let get = async |ca, url: &str| {
             let proxy_ca = Some(proxy.ca.as_str());
-            let sent = client(Trust { ca, proxy_ca }).unwrap().get(url).send().await;
-            sent.map(drop)
+            let result = client(Trust { ca, proxy_ca }).unwrap().get(url).send().await;
+            result.map(drop)
                 .map_err(|error| HttpError::from(error).is_unknown_ca())
         };
         let ca = Some(server.ca.as_str());
@@ -478,16 +478,16 @@ mod tests {
 
     #[tokio::test]
     async fn hangup_is_transient_but_plain_http_is_not() {
-        let closed = error_of(|stream| {
+        let closed = request_error(|stream| {
             // Read first: closing with unread bytes would cause a reset, which is tested separately.
             io::Read::read(&mut &stream, &mut [0; 4096]).unwrap();
             stream.shutdown(Shutdown::Both).unwrap();
         });
         let closed = closed.await;
         assert!(closed.is_transient(), "{closed}");
-        let reset = error_of(drop).await;
+        let reset = request_error(drop).await;
         assert!(reset.is_transient(), "{reset}");
-        let plain = error_of(|stream| {
+        let plain = request_error(|stream| {
             io::Read::read(&mut &stream, &mut [0; 4096]).unwrap();
             io::Write::write_all(&mut &stream, b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
         });

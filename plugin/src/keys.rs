@@ -170,8 +170,8 @@ mod tests {
     #[test]
     fn proof_contains_only_public_key() {
         let (key, pkcs8) = SessionKey::generate().unwrap();
-        let again = SessionKey::read(&pkcs8).unwrap();
-        assert_eq!(key.thumbprint, again.thumbprint);
+        let reloaded = SessionKey::read(&pkcs8).unwrap();
+        assert_eq!(key.thumbprint, reloaded.thumbprint);
         assert_eq!(key.thumbprint.len(), 43);
 
         let claims = ProofClaims {
@@ -183,7 +183,7 @@ mod tests {
             salt: "s".into(),
             body: "b".into(),
         };
-        let proof = again.signing_input(&claims);
+        let proof = reloaded.signing_input(&claims);
         let header = BASE64URL_NOPAD
             .decode(proof.split('.').next().unwrap().as_bytes())
             .unwrap();
@@ -196,13 +196,13 @@ mod tests {
 
     #[test]
     fn each_credential_has_its_own_key() {
-        let (one, two) = (
+        let (first, second) = (
             CredentialKey::generate().unwrap(),
             CredentialKey::generate().unwrap(),
         );
-        assert_ne!(*one.pem(), *two.pem());
+        assert_ne!(*first.pem(), *second.pem());
         assert!(
-            one.csr()
+            first.csr()
                 .unwrap()
                 .starts_with("-----BEGIN CERTIFICATE REQUEST-----")
         );

@@ -108,7 +108,7 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
     {
         return Err(Error::ForbiddenInKubeconfig(command));
     }
-    let paths = || {
+    let load_paths = || {
         let paths = Paths::from_env(|name| env.var(name).map(PathBuf::from))?;
         if let Some(home) = env.var(HOME) {
             let ci_variables = ["CI", "GATEPASS_ID_TOKEN", "GATEPASS_ID_TOKEN_FILE"];
@@ -119,17 +119,17 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         }
         Ok::<_, Error>(paths)
     };
-    let settings = |target: TargetArgs, paths: &Paths| {
+    let load_settings = |target: TargetArgs, paths: &Paths| {
         let settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
         logging::start(settings.log_level());
         Ok::<_, Error>(settings)
     };
-    let prepare = |target: TargetArgs| {
-        let paths = paths()?;
-        settings(target, &paths).map(|settings| (paths, settings))
+    let paths_and_settings = |target: TargetArgs| {
+        let paths = load_paths()?;
+        load_settings(target, &paths).map(|settings| (paths, settings))
     };
     let fleet = || {
-        paths().map(|paths| Fleet {
+        load_paths().map(|paths| Fleet {
             env,
             paths,
             clock,
@@ -138,10 +138,10 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
     };
     match command {
         Command::GetCredential(command) => {
-            get_credential::get_credential(&command, env, &paths()?, clock, out)
+            get_credential::get_credential(&command, env, &load_paths()?, clock, out)
         }
         Command::Setup(command) => {
-            let (paths, settings) = prepare(command.target())?;
+            let (paths, settings) = paths_and_settings(command.target())?;
             let ui = &Terminal {
                 interactive: io::stdin().is_terminal(),
                 ..Terminal::INTERACTIVE
@@ -169,11 +169,11 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
             block_on(setup::setup(&command, &ctx, env, out))?
         }
         Command::Login(command) => {
-            let (paths, settings) = prepare(command.target())?;
+            let (paths, settings) = paths_and_settings(command.target())?;
             login::login(&command, &settings, &paths, clock, &Terminal::INTERACTIVE)
         }
         Command::Logout(command) => {
-            let (paths, settings) = prepare(command.target())?;
+            let (paths, settings) = paths_and_settings(command.target())?;
             block_on(logout::logout(
                 &command,
                 &settings,
@@ -184,35 +184,35 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         }
         // Logging stays off, because log lines would corrupt the display of the interactive ssh session.
         #[cfg(unix)]
-        Command::Ssh(command) => commands::ssh::ssh(&command, env, &paths()?, clock),
+        Command::Ssh(command) => commands::ssh::ssh(&command, env, &load_paths()?, clock),
         #[cfg(not(unix))]
         Command::Ssh(_) => Err(Error::NeedsUnix),
         Command::Lend(command) => {
-            Gateway::connect(&command.cluster, env, &paths()?, clock, async |gateway| {
+            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 lend::lend(&command, gateway, env).await
             })
         }
         Command::Sudo(command) => {
-            Gateway::connect(&command.cluster, env, &paths()?, clock, async |gateway| {
+            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 sudo::sudo(&command, gateway, env).await
             })
         }
         Command::Approve(command) => {
-            Gateway::connect(&command.cluster, env, &paths()?, clock, async |gateway| {
+            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 sudo::approve(&command.id, gateway).await
             })
         }
         Command::Requests(command) => {
-            Gateway::connect(&command.cluster, env, &paths()?, clock, async |gateway| {
+            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 sudo::list(command.output, gateway, out).await
             })
         }
         Command::Status(command) => {
-            let (paths, settings) = prepare(TargetArgs::default())?;
+            let (paths, settings) = paths_and_settings(TargetArgs::default())?;
             status::status(command.output, &settings, &paths, clock, out)
         }
         Command::Doctor(command) => {
-            let (paths, settings) = prepare(TargetArgs::default())?;
+            let (paths, settings) = paths_and_settings(TargetArgs::default())?;
             block_on(doctor::doctor(command.output, &settings, env, &paths, clock, out))?
         }
         Command::Revoke(command) if command.selection.is_set() => fleet::revoke(&command, &fleet()?, out),
@@ -228,8 +228,8 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         Command::Unrevoke(command) => revocation::unrevoke(&command),
         Command::Revocations(command) => revocation::revocations(&command),
         Command::BreakGlass { command } => {
-            let paths = paths()?;
-            let settings = settings(TargetArgs::default(), &paths);
+            let paths = load_paths()?;
+            let settings = load_settings(TargetArgs::default(), &paths);
             commands::break_glass::run(command, settings, env, &paths, clock, out)
         }
         Command::Version { path: true } => {

@@ -12,26 +12,26 @@ use crate::{
     text::escape::{self, Escaped},
 };
 
-/// Prints `data` as JSON or YAML, or calls `text` for human-readable output.
+/// Prints `data` as JSON or YAML, or calls `print_text` for human-readable output.
 pub fn print<W: Write>(
-    output: OutputFormat,
+    format: OutputFormat,
     data: &impl Serialize,
     out: &mut W,
-    text: impl FnOnce(&mut W) -> io::Result<()>,
+    print_text: impl FnOnce(&mut W) -> io::Result<()>,
 ) -> Result<(), Error> {
-    let written = match output {
+    let written = match format {
         OutputFormat::Json => serde_json::to_string_pretty(data)
             .map_err(io::Error::from)
             .and_then(|json| writeln!(out, "{}", escape::json(&json))),
         OutputFormat::Yaml => escape::yaml(data).and_then(|yaml| write!(out, "{yaml}")),
-        OutputFormat::Text => text(out),
+        OutputFormat::Text => print_text(out),
     };
     written.map_err(Error::Output)
 }
 
 /// Prints a kubectl-style table. Cells are escaped.
 pub fn table<const N: usize>(
-    head: [&str; N],
+    header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -44,7 +44,7 @@ pub fn table<const N: usize>(
             }
         })
     });
-    let rows: Vec<_> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
+    let rows: Vec<_> = [header.map(str::to_owned)].into_iter().chain(rows).collect();
     let widths: [usize; N] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].width()).max().unwrap_or(0));
     for row in rows {

@@ -133,7 +133,7 @@ const VERSION: u8 = 1;
 pub const MAX_AGE: Duration = Duration::days(30);
 
 /// An ID token is refreshed at this fraction of its maximum age.
-const REFRESH_AT: f64 = 0.8;
+const REFRESH_FRACTION: f64 = 0.8;
 
 impl Session {
     pub fn new(commitment: &Commitment, tokens: Tokens) -> Self {
@@ -186,8 +186,8 @@ impl Session {
     /// The time until the session reaches its maximum age.
     pub fn remaining(&self, now: OffsetDateTime) -> std::time::Duration {
         let age = now.unix_timestamp().saturating_sub(self.login_time());
-        let left = MAX_AGE - Duration::seconds(age);
-        left.max(Duration::ZERO).min(MAX_AGE).unsigned_abs()
+        let remaining = MAX_AGE - Duration::seconds(age);
+        remaining.max(Duration::ZERO).min(MAX_AGE).unsigned_abs()
     }
 
     pub fn key(&self) -> Result<SessionKey, KeyError> {
@@ -234,16 +234,16 @@ impl Session {
     /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that the issuer accepts. `now` is the
     /// issuer's time.
     pub fn needs_refresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
-        let (iat, exp) = self.times();
-        let half = exp.map_or(Duration::MAX, |exp| {
+        let (iat, exp) = self.iat_and_exp();
+        let half_lifetime = exp.map_or(Duration::MAX, |exp| {
             Duration::seconds(exp.saturating_sub(iat)) / 2
         });
-        Duration::seconds(now.unix_timestamp().saturating_sub(iat)) >= half.min(max_token_age * REFRESH_AT)
+        Duration::seconds(now.unix_timestamp().saturating_sub(iat)) >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
     }
 
     /// Whether the latest ID token has expired. `now` is the issuer's time.
     pub fn has_expired(&self, now: OffsetDateTime) -> bool {
-        self.times().1.is_some_and(|exp| exp <= now.unix_timestamp())
+        self.iat_and_exp().1.is_some_and(|exp| exp <= now.unix_timestamp())
     }
 
     /// Whether there is a refresh token that may still work.
@@ -253,15 +253,15 @@ impl Session {
 
     /// Whether the issuer still accepts the latest ID token. `now` is the issuer's time.
     pub fn is_fresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
-        let age = Duration::seconds(now.unix_timestamp().saturating_sub(self.times().0));
+        let age = Duration::seconds(now.unix_timestamp().saturating_sub(self.iat_and_exp().0));
         age <= max_token_age && !self.has_expired(now)
     }
 
-    /// The `wanted` scopes that were not requested at login. Returns `None` if there are none or the requested scopes are unknown.
-    pub fn missing_scopes(&self, wanted: &[String]) -> Option<String> {
-        let lacking = wanted.iter().filter(|scope| !self.scopes.contains(scope));
-        let lacking: Vec<_> = lacking.map(String::as_str).collect();
-        (!self.scopes.is_empty() && !lacking.is_empty()).then(|| lacking.join(" "))
+    /// The `required` scopes that were not requested at login. Returns `None` if there are none or the requested scopes are unknown.
+    pub fn missing_scopes(&self, required: &[String]) -> Option<String> {
+        let missing = required.iter().filter(|scope| !self.scopes.contains(scope));
+        let missing: Vec<_> = missing.map(String::as_str).collect();
+        (!self.scopes.is_empty() && !missing.is_empty()).then(|| missing.join(" "))
     }
 
     /// Whether `other` comes from the same login. Every login has a unique salt.
@@ -280,11 +280,11 @@ impl Session {
     }
 
     /// `iat` and `exp` of the latest ID token.
-    fn times(&self) -> (i64, Option<i64>) {
-        let login = (self.login_token_iat, self.login_token_exp);
+    fn iat_and_exp(&self) -> (i64, Option<i64>) {
+        let login_claims = (self.login_token_iat, self.login_token_exp);
         self.refreshed
             .as_ref()
-            .map_or(login, |latest| (latest.iat, latest.exp))
+            .map_or(login_claims, |latest| (latest.iat, latest.exp))
     }
 }
 
@@ -329,18 +329,18 @@ mod tests {
 
     #[test]
     fn round_trips_through_serialization() {
-        let one = session();
-        let two = Session::read(&one.write(), NOW).unwrap();
-        assert_eq!(one.nonce().unwrap(), two.nonce().unwrap());
-        assert_eq!(two.login_time(), 1000);
+        let original = session();
+        let parsed = Session::read(&original.write(), NOW).unwrap();
+        assert_eq!(original.nonce().unwrap(), parsed.nonce().unwrap());
+        assert_eq!(parsed.login_time(), 1000);
     }
 
     #[test]
     fn reads_session_of_older_version() {
         let text = String::from_utf8(session().write().to_vec()).unwrap();
         let text = text.replace(r#","loginTokenExp":null,"scopes":[]"#, "");
-        for later in ["revocationEndpoint", "loginTokenExp", "scopes"] {
-            assert!(!text.contains(later), "{text}");
+        for newer_field in ["revocationEndpoint", "loginTokenExp", "scopes"] {
+            assert!(!text.contains(newer_field), "{text}");
         }
         let session = Session::read(text.as_bytes(), NOW).unwrap();
         assert_eq!(
@@ -389,16 +389,16 @@ mod tests {
     #[test]
     fn refreshes_at_half_life_or_80_percent_of_max_age() {
         let mut session = session();
-        let wants = |session: &Session, age| {
+        let is_due = |session: &Session, age| {
             session.needs_refresh(NOW + Duration::seconds(age), Duration::seconds(600))
         };
         assert!(
-            !wants(&session, 479) && wants(&session, 480),
+            !is_due(&session, 479) && is_due(&session, 480),
             "a session without `exp` is refreshed at 80% of the maximum age"
         );
-        for (life, age) in [(3600, 480), (300, 150), (20, 10)] {
-            session.login_token_exp = Some(1000 + life);
-            assert!(!wants(&session, age - 1) && wants(&session, age), "{life}");
+        for (lifetime, age) in [(3600, 480), (300, 150), (20, 10)] {
+            session.login_token_exp = Some(1000 + lifetime);
+            assert!(!is_due(&session, age - 1) && is_due(&session, age), "{lifetime}");
         }
     }
 }

@@ -118,7 +118,7 @@ impl Store {
                 Ok(Self::with_backends(state_dir, Some(desktop), volatile))
             }
             StoreKind::Kernel => match keyrings(state_dir, Some(true), timeout)?.1 {
-                none if none.is_empty() => Err(StoreError::Unsupported {
+                volatile if volatile.is_empty() => Err(StoreError::Unsupported {
                     store: "kernel keyring",
                 }),
                 volatile => Ok(Self::with_backends(state_dir, None, volatile)),
@@ -149,9 +149,9 @@ impl Store {
     /// The directory for the state files and locks that belong to these secrets. If secrets are stored in memory, this directory is in
     /// memory too and is separate for each login user. Administrators who share the root account then do not share locks or login records.
     pub fn metadata_dir(&self) -> PathBuf {
-        let is_separate = (self.volatile.first()).is_some_and(|backend| backend.name() == MEMORY);
-        let separate = is_separate.then(|| fallback_for(&self.state_dir, true));
-        separate.flatten().unwrap_or_else(|| self.state_dir.clone())
+        let is_in_memory = (self.volatile.first()).is_some_and(|backend| backend.name() == MEMORY);
+        let tmpfs_dir = is_in_memory.then(|| fallback_for(&self.state_dir, true));
+        tmpfs_dir.flatten().unwrap_or_else(|| self.state_dir.clone())
     }
 
     /// Returns whether this error's hint was the last one shown, and records it as shown.
@@ -165,30 +165,30 @@ impl Store {
 
     /// Returns an entry's secret, or `None` if there is none.
     pub fn load(&self, entry: &Entry<'_>) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
-        Ok(self.find(entry)?.map(|found| found.secret))
+        Ok(self.find(entry)?.map(|stored| stored.secret))
     }
 
     /// Like [`Store::load`], but also returns the backend's name.
     ///
     /// A fallback backend is read only if the preferred one lacks the entry.
     pub fn find(&self, entry: &Entry<'_>) -> Result<Option<StoredSecret>, StoreError> {
-        self.found(entry).next().transpose()
+        self.read_backends(entry).next().transpose()
     }
 
     /// Returns an entry's secrets from all backends. A user who logged in both on the desktop and over SSH has two sessions.
     pub fn all(&self, entry: &Entry<'_>) -> Result<Vec<StoredSecret>, StoreError> {
-        let mut all = Vec::new();
-        for found in self.found(entry) {
-            match found {
-                Ok(found) => all.push(found),
-                Err(error) if all.is_empty() => return Err(error),
+        let mut secrets = Vec::new();
+        for result in self.read_backends(entry) {
+            match result {
+                Ok(stored) => secrets.push(stored),
+                Err(error) if secrets.is_empty() => return Err(error),
                 Err(error) => tracing::warn!(%error, "failed to read the secret from another backend"),
             }
         }
-        Ok(all)
+        Ok(secrets)
     }
 
-    fn found(&self, entry: &Entry<'_>) -> impl Iterator<Item = Result<StoredSecret, StoreError>> {
+    fn read_backends(&self, entry: &Entry<'_>) -> impl Iterator<Item = Result<StoredSecret, StoreError>> {
         let key = entry.key(&self.state_dir);
         self.backends(entry)
             .filter_map(move |(backend, falls_back)| match backend.get(&key) {
@@ -216,24 +216,24 @@ impl Store {
             label: entry.label(),
             expires_in,
         };
-        let (mut backends, mut refused) = (self.backends(entry), None);
+        let (mut backends, mut previous_error) = (self.backends(entry), None);
         while let Some((backend, falls_back)) = backends.next() {
             match backend.set(&key, secret, &attributes) {
                 Err(error) if falls_back(&error) => {
                     // Delete any stale secret in this backend, because it would shadow the new secret in the fallback.
                     let _ = backend.delete(&key);
                     tracing::debug!(%error, "storing the secret in the next backend");
-                    refused = Some(error);
+                    previous_error = Some(error);
                 }
                 // If this backend is unavailable, report the previous backend's error instead, because its hint is more useful.
-                Err(error) if error.is_unavailable() => return Err(refused.unwrap_or(error)),
-                done => {
+                Err(error) if error.is_unavailable() => return Err(previous_error.unwrap_or(error)),
+                result => {
                     // Delete the session from the fallback backends. A shell without a desktop would otherwise find an older session there,
                     // whose refresh token may already have been used.
-                    if done.is_ok() && matches!(entry, Entry::Session { .. }) {
+                    if result.is_ok() && matches!(entry, Entry::Session { .. }) {
                         backends.for_each(|(backend, _)| drop(backend.delete(&key)));
                     }
-                    return done;
+                    return result;
                 }
             }
         }
@@ -244,19 +244,19 @@ impl Store {
     /// may hold it, is unreachable.
     pub fn delete(&self, entry: &Entry<'_>) -> Result<bool, StoreError> {
         let key = entry.key(&self.state_dir);
-        let (mut outcome, mut absent) = (Ok(false), None);
+        let (mut outcome, mut skipped_error) = (Ok(false), None);
         for (backend, falls_back) in self.backends(entry) {
             outcome = match backend.delete(&key) {
                 Err(error) if falls_back(&error) || error.is_unavailable() && !self.volatile.is_empty() => {
-                    absent = Some(error);
+                    skipped_error = Some(error);
                     outcome
                 }
                 Err(error) => Err(error),
-                Ok(deleted) => outcome.map(|before| before || deleted),
+                Ok(deleted) => outcome.map(|deleted_earlier| deleted_earlier || deleted),
             };
         }
-        match (outcome, absent, entry) {
-            (Ok(false), Some(absent), Entry::Session { .. }) => Err(absent),
+        match (outcome, skipped_error, entry) {
+            (Ok(false), Some(skipped_error), Entry::Session { .. }) => Err(skipped_error),
             (outcome, ..) => outcome,
         }
     }
@@ -297,16 +297,16 @@ impl Store {
                 (persistent.chain(volatile).collect(), self.persistent.is_some())
             }
         };
-        let last = backends.len() - 1;
+        let last_index = backends.len() - 1;
         let backends = backends.into_iter().enumerate();
-        backends.map(move |(at, backend)| {
-            let falls_back = match at {
+        backends.map(move |(index, backend)| {
+            let falls_back = match index {
                 // Do not fall back from a locked or unresponsive desktop keyring: its sessions are usable again once it recovers.
                 0 if starts_persistent => StoreError::is_unavailable,
                 _ => StoreError::allows_fallback,
             };
             (&**backend, move |error: &StoreError| {
-                at < last && falls_back(error)
+                index < last_index && falls_back(error)
             })
         })
     }

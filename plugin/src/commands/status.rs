@@ -102,16 +102,16 @@ pub fn status(
         let profiles = trusted.profiles();
         profiles.map(|profile| {
             let contexts = contexts(&trusted.url, profile);
-            row(trusted, profile, contexts, &store, &attempts, now)
+            build_row(trusted, profile, contexts, &store, &attempts, now)
         })
     });
     let rows: Vec<_> = rows.collect();
     print(output, &rows, out, |out| {
-        text(&rows, out).and_then(|()| break_glass(paths, now, out))
+        print_rows(&rows, out).and_then(|()| print_break_glass(paths, now, out))
     })
 }
 
-fn row(
+fn build_row(
     trusted: &TrustedIssuer,
     profile: &str,
     contexts: Option<Vec<String>>,
@@ -138,9 +138,9 @@ fn row(
         Err(error) => no_session(format!("unknown: {error}; next: {}", error.hint())),
     };
     let entry = trusted.credential_entry(profile);
-    let credential = store.find(&entry).ok().flatten().and_then(|found| {
+    let credential = store.find(&entry).ok().flatten().and_then(|stored| {
         let credential =
-            Credential::read(&found.secret).filter(|cached| cached.freshness(now) != Freshness::Expired)?;
+            Credential::read(&stored.secret).filter(|cached| cached.freshness(now) != Freshness::Expired)?;
         Some(CredentialRow {
             seconds_left: credential.remaining(now).whole_seconds(),
             not_after: rfc3339(credential.not_after)?,
@@ -150,7 +150,7 @@ fn row(
             credential_id: credential.credential_id,
             session: credential.session,
             session_end: credential.session_end,
-            stored_in: found.backend,
+            stored_in: stored.backend,
         })
     });
     Row {
@@ -167,12 +167,12 @@ fn row(
     }
 }
 
-fn rfc3339(unix: i64) -> Option<String> {
-    let time = OffsetDateTime::from_unix_timestamp(unix).ok()?;
+fn rfc3339(unix_seconds: i64) -> Option<String> {
+    let time = OffsetDateTime::from_unix_timestamp(unix_seconds).ok()?;
     time.format(&Rfc3339).ok()
 }
 
-fn text(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
+fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
     if rows.is_empty() {
         writeln!(
             out,
@@ -193,8 +193,8 @@ fn text(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
             &format!("{} as client {}", row.identity_provider, row.client_id),
         )?;
         let mut session = row.session.state.clone();
-        if let Some(since) = &row.session.logged_in {
-            session.push_str(&format!(" since {since}"));
+        if let Some(login_time) = &row.session.logged_in {
+            session.push_str(&format!(" since {login_time}"));
         }
         if row.session.renewable == Some(false) {
             session.push_str(", cannot be renewed without a login");
@@ -205,14 +205,14 @@ fn text(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
         line("session", &session)?;
         match &row.credential {
             None => {
-                let next = match &row.failure {
+                let explanation = match &row.failure {
                     Some(failure) if row.session.renewable.is_some() => {
                         &format!("the last attempt failed: {failure}")
                     }
                     _ if row.session.can_get_credential => "the next kubectl command gets one",
                     _ => "the next kubectl command opens the browser",
                 };
-                line("credential", &format!("none; {next}"))?;
+                line("credential", &format!("none; {explanation}"))?;
             }
             Some(credential) => {
                 line("user", &credential.username)?;
@@ -236,12 +236,12 @@ fn text(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Prints open emergency sessions and any break-glass maintenance that is due, without contacting a server.
-fn break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
-    let found = EmergencySessionStore::new(paths).find(now);
-    for note in &found.warnings {
-        tracing::warn!("{note}");
+fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
+    let sessions = EmergencySessionStore::new(paths).find(now);
+    for warning in &sessions.warnings {
+        tracing::warn!("{warning}");
     }
-    for session in &found.open {
+    for session in &sessions.open {
         writeln!(out, "  {}", message(&session.announcement()))?;
     }
     for health in check_offline(paths).unwrap_or_default() {
@@ -282,7 +282,7 @@ mod tests {
     fn predicts_next_command_without_credential() {
         let home = FakeHome::new(UNREACHABLE_URL, true);
         let trusted = home.trust(|trusted| drop(trusted.shown.insert("default".into(), "login".into())));
-        let shows = |expected: &str| {
+        let assert_status = |expected: &str| {
             let mut out = Vec::new();
             status(
                 OutputFormat::Text,
@@ -292,50 +292,50 @@ mod tests {
                 &mut out,
             )
             .unwrap();
-            let shown = String::from_utf8(out).unwrap();
-            assert!(shown.contains(&format!("none; {expected}")), "{shown}");
+            let output = String::from_utf8(out).unwrap();
+            assert!(output.contains(&format!("none; {expected}")), "{output}");
         };
-        shows("the next kubectl command opens the browser");
+        assert_status("the next kubectl command opens the browser");
         let now = SystemClock.now().unix_timestamp();
         home.save_session(&trusted, &test_session("alice", now, "t"));
-        shows("the next kubectl command gets one");
+        assert_status("the next kubectl command gets one");
         let ctx = home.context();
-        let logs_in = |account| {
+        let record_login = |account| {
             ctx.attempts()
                 .record_login(&ctx.session_entry(&trusted), &test_session(account, now, "t"))
         };
-        logs_in("bob");
-        shows("the next kubectl command opens the browser");
-        logs_in("alice");
+        record_login("bob");
+        assert_status("the next kubectl command opens the browser");
+        record_login("alice");
         let mut session = test_session("alice", now - 601, "t");
         home.save_session(&trusted, &session);
-        shows("the next kubectl command opens the browser");
+        assert_status("the next kubectl command opens the browser");
         session.refresh_token = Some(Token::new("r".into()));
         home.save_session(&trusted, &session);
-        shows("the next kubectl command gets one");
+        assert_status("the next kubectl command gets one");
         session.cannot_refresh = Some("it has ended".into());
         home.save_session(&trusted, &session);
-        shows("the next kubectl command opens the browser");
+        assert_status("the next kubectl command opens the browser");
         ctx.attempts()
             .record_failure(&ctx.credential_entry(), &Error::ChecksFailed(2), false);
-        shows("the last attempt failed: 2 of the checks failed");
+        assert_status("the last attempt failed: 2 of the checks failed");
     }
 
     #[test]
     fn shows_overdue_drills() {
         let dir = tempfile::tempdir().unwrap();
         let (paths, _, _) = home(dir.path());
-        let shown = || {
+        let output = || {
             let mut out = Vec::new();
-            break_glass(&paths, NOW, &mut out).unwrap();
+            print_break_glass(&paths, NOW, &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
-        assert_eq!(shown(), "");
+        assert_eq!(output(), "");
         KitStore::new(&paths).save(&health::tests::kit()).unwrap();
         assert!(
-            shown().contains("not taken part in a drill") && shown().contains("next "),
+            output().contains("not taken part in a drill") && output().contains("next "),
             "{}",
-            shown()
+            output()
         );
     }
 
@@ -350,12 +350,12 @@ mod tests {
             ..ConfigFile::default()
         };
         let settings = Settings::for_user(&TargetArgs::default(), &Environment::default(), file).unwrap();
-        let shown = |output, at| {
+        let status_text = |output, now| {
             let mut out = Vec::new();
-            status(output, &settings, &paths, &FixedClock(at), &mut out).unwrap();
+            status(output, &settings, &paths, &FixedClock(now), &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
-        assert!(shown(OutputFormat::Text, NOW).contains(&session.announcement()));
-        assert!(!shown(OutputFormat::Text, NOW + Duration::hours(2)).contains("BREAK-GLASS"));
+        assert!(status_text(OutputFormat::Text, NOW).contains(&session.announcement()));
+        assert!(!status_text(OutputFormat::Text, NOW + Duration::hours(2)).contains("BREAK-GLASS"));
     }
 }

@@ -67,35 +67,35 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
     let outcome = async {
         let credential_dir = CredentialDir::new(env)?;
         let issued = unless_interrupted(&mut signals, wait_for_token(gateway, &mut request, &key)).await?;
-        let own = gateway.entries["contexts"][0]["name"]
+        let context_name = gateway.entries["contexts"][0]["name"]
             .as_str()
             .unwrap_or_default();
         let role = Escaped(&request.terms.role);
         let kubeconfig = KubeconfigSpec {
             source_entries: &gateway.entries,
-            name: &format!("sudo-{role}@{own}"),
+            name: &format!("sudo-{role}@{context_name}"),
             namespace: None,
             is_for_container: false,
         };
         credential_dir.write_all(&kubeconfig, &key, &issued)?;
-        let until = gateway.local_time(&issued.not_after)?;
+        let expiry = gateway.local_time(&issued.not_after)?;
         let approved_by = match request.approved_by.as_slice() {
             [] => String::new(),
             names => format!("approved by {}: ", Escaped(names.join(" and "))),
         };
-        let (ctx, cluster, name) = (
+        let (ctx, cluster, program_name) = (
             &gateway.context,
             Escaped(&gateway.issuer.cluster_name),
             program.name(),
         );
         ctx.say(&format!(
-            "{approved_by}you have the role {role} in {cluster} until {}, or until {name} exits",
-            time_of_day(until)
+            "{approved_by}you have the role {role} in {cluster} until {}, or until {program_name} exits",
+            time_of_day(expiry)
         ));
         let announce_expiry = async {
-            sleep(ctx.clock, until - ctx.clock.now()).await;
+            sleep(ctx.clock, expiry - ctx.clock.now()).await;
             ctx.say(&format!(
-                "the role {role} has expired; exit {name} to continue with your normal permissions"
+                "the role {role} has expired; exit {program_name} to continue with your normal permissions"
             ));
         };
         program.run(&credential_dir, &mut signals, announce_expiry).await
@@ -128,13 +128,13 @@ async fn wait_for_token(
             )
         };
         let link = request.has_page.then(link);
-        let how_many = if request.needed == 1 {
+        let approval_count = if request.needed == 1 {
             "1 approval".into()
         } else {
             format!("{} approvals", request.needed)
         };
         gateway.context.say(&format!(
-            "waiting for {how_many} from {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  kubectl gatepass \
+            "waiting for {approval_count} from {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  kubectl gatepass \
              approve {}{}",
             Escaped(request.approvers.join(" or ")),
             Escaped(&request.id),
@@ -145,12 +145,12 @@ async fn wait_for_token(
         .context
         .issuer_client(gateway.issuer.certificate_authority.as_deref())?;
     let (ticket, mut last_response) = (request.ticket.clone(), Instant::now());
-    let mut next = last_response;
+    let mut next_poll = last_response;
     while request.state == State::Waiting {
-        sleep_until(next).await;
-        next = Instant::now() + POLL_INTERVAL;
+        sleep_until(next_poll).await;
+        next_poll = Instant::now() + POLL_INTERVAL;
         match issuer.wait(&ticket).await {
-            Ok(newer) => (*request, last_response) = (newer, Instant::now()),
+            Ok(updated_request) => (*request, last_response) = (updated_request, Instant::now()),
             Err(error) if !error.is_permanent() && last_response.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) => return Err(without_generic_hint(error.into())),
         }

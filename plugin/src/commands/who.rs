@@ -26,9 +26,9 @@ enum WhoError {
 
 impl CommandError for WhoError {
     fn hint(&self) -> Option<String> {
-        let next = "if kubectl reported Forbidden, you need permission to list revocations; if it reported NotFound, this context does \
+        let hint = "if kubectl reported Forbidden, you need permission to list revocations; if it reported NotFound, this context does \
                     not use the gateway, or the issuer is too old";
-        matches!(self, Self::NoList).then(|| next.into())
+        matches!(self, Self::NoList).then(|| hint.into())
     }
 }
 
@@ -40,34 +40,34 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
         .stderr(Stdio::inherit())
         .output()
         .map_err(WhoError::from)?;
-    let people: People = serde_json::from_slice(&output.stdout).map_err(|_| WhoError::NoList)?;
-    for reason in &people.missing {
+    let users: People = serde_json::from_slice(&output.stdout).map_err(|_| WhoError::NoList)?;
+    for reason in &users.missing {
         ui.say(&format!(
             "kubectl-gatepass: a gateway replica did not respond, so its users are not listed: {}",
             Escaped(reason)
         ));
     }
-    print(command.output, &people, out, |out| {
-        let sessions = people.sessions.iter().cloned().map(|session| {
-            let open = session.open_in_words();
+    print(command.output, &users, out, |out| {
+        let sessions = users.sessions.iter().cloned().map(|session| {
+            let open_streams = session.open_in_words();
             [
                 session.user,
                 session.by,
                 session.since,
                 session.from.join(","),
-                open,
+                open_streams,
             ]
         });
         table(["USER", "BY", "SINCE", "FROM", "OPEN"], sessions, out)?;
-        if people.refused.is_empty() {
+        if users.refused.is_empty() {
             return Ok(());
         }
         writeln!(out)?;
-        let refused = people
+        let refusals = users
             .refused
             .iter()
             .cloned()
             .map(|refusal| [refusal.user, refusal.time, refusal.from, refusal.why]);
-        table(["REFUSED", "WHEN", "FROM", "WHY"], refused, out)
+        table(["REFUSED", "WHEN", "FROM", "WHY"], refusals, out)
     })
 }

@@ -34,7 +34,7 @@ pub use file::{ConfigFile, IssuerSettings};
 pub use token_source::TokenSource;
 
 /// The `GATEPASS_…` variables that a kubeconfig may set.
-const ALLOWED: [&str; 5] = [
+const KUBECONFIG_VARIABLES: [&str; 5] = [
     "GATEPASS_ISSUER",
     "GATEPASS_ISSUER_CA",
     "GATEPASS_PROFILE",
@@ -56,7 +56,7 @@ pub struct Environment(BTreeMap<String, String>);
 impl Environment {
     /// Skips variables that are not UTF-8.
     pub fn new(vars: impl IntoIterator<Item = (std::ffi::OsString, std::ffi::OsString)>) -> Self {
-        let utf8 = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+        let to_utf8 = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             let mut name = name.into_string().ok()?;
             if cfg!(windows) {
                 // Variable names are case-insensitive on Windows.
@@ -64,14 +64,14 @@ impl Environment {
             }
             Some((name, value.into_string().ok()?))
         };
-        Self(vars.into_iter().filter_map(utf8).collect())
+        Self(vars.into_iter().filter_map(to_utf8).collect())
     }
 
     /// A copy with these variables added or replaced.
     pub fn with<'a>(&self, vars: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        let mut all = self.0.clone();
-        all.extend(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        Self(all)
+        let mut merged = self.0.clone();
+        merged.extend(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        Self(merged)
     }
 
     /// The value of a variable; `None` if it is missing or empty.
@@ -142,8 +142,8 @@ impl IssuerUrl {
             Ok(url) => url,
             Err(error) => return invalid(format!("is not a URL: {error}")),
         };
-        let has_user = !url.username().is_empty() || url.password().is_some();
-        if has_user || url.query().is_some() || url.fragment().is_some() {
+        let has_userinfo = !url.username().is_empty() || url.password().is_some();
+        if has_userinfo || url.query().is_some() || url.fragment().is_some() {
             return invalid("must not contain a username, a query or a fragment".into());
         }
         // Messages include this URL in commands that users paste into a shell.
@@ -233,7 +233,7 @@ impl Settings {
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
         if let Some(name) = env.0.keys().find(|name| {
-            name.starts_with("GATEPASS_") && !ALLOWED.contains(&name.as_str()) && !is_service_variable(name)
+            name.starts_with("GATEPASS_") && !KUBECONFIG_VARIABLES.contains(&name.as_str()) && !is_service_variable(name)
         }) {
             return Err(SettingsError::NotAllowed {
                 place: "the environment (which a kubeconfig can control)",
@@ -295,8 +295,8 @@ impl Settings {
         }
         let workload = TokenSource::find(env, &file)?;
         // All major CI systems set this variable.
-        let in_pipeline = env.var("CI").is_some();
-        let may_cache = file.keep_job_credential && !in_pipeline;
+        let in_ci = env.var("CI").is_some();
+        let may_cache = file.keep_job_credential && !in_ci;
         let job_profile = workload
             .as_ref()
             .filter(|_| may_cache)
@@ -325,7 +325,7 @@ impl Settings {
             // A separate profile keeps a job from getting the credential of a user or another job.
             profile: job_profile.unwrap_or(profile),
             workload,
-            in_ci: in_pipeline,
+            in_ci,
             has_browser: file.browser_command.is_some() || has_desktop(env),
             browser: env.var("BROWSER").filter(|_| cfg!(unix)).map(str::to_owned),
             file,
@@ -407,13 +407,13 @@ fn has_desktop(env: &Environment) -> bool {
     let is_set = |name: &&str| env.var(name).is_some();
     // Ignore displays forwarded by `ssh -X` (`localhost:10.0`). Few remote hosts have a browser, and the user cannot paste a URL
     // while the plugin waits for one.
-    let has_screen = env.var("DISPLAY").is_some_and(|display| display.starts_with(':'));
+    let has_local_display = env.var("DISPLAY").is_some_and(|display| display.starts_with(':'));
     match cfg!(any(windows, target_os = "macos")) {
         // Over SSH, the browser would open on a screen that the user cannot see.
         true => !is_set(&"SSH_CONNECTION") || (cfg!(unix) && is_set(&"BROWSER")),
         // WSL opens the Windows browser. The VS Code terminal sets `BROWSER` to open the browser on the client.
         false => {
-            has_screen
+            has_local_display
                 || ["WAYLAND_DISPLAY", "WSL_DISTRO_NAME", "BROWSER"]
                     .iter()
                     .any(is_set)
@@ -436,7 +436,7 @@ pub fn read_text(path: &Path) -> Result<String, SettingsError> {
         if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "it is not a regular file of at most 1 MiB",
+                "it must be a regular file no larger than 1 MiB",
             ));
         }
         // A PEM file may contain comments in any encoding.

@@ -61,9 +61,9 @@ impl TrustedIssuer {
         Duration::seconds(self.clock_offset_seconds).clamp(-MAX_OFFSET, MAX_OFFSET)
     }
 
-    /// Whether the session with the fingerprint `login` has been used at this issuer.
-    pub fn has_seen(&self, profile: &str, login: &String) -> bool {
-        self.logins.contains(login) || self.shown.get(profile) == Some(login)
+    /// Whether the session with this fingerprint has been used at this issuer.
+    pub fn has_seen(&self, profile: &str, fingerprint: &String) -> bool {
+        self.logins.contains(fingerprint) || self.shown.get(profile) == Some(fingerprint)
     }
 
     /// Whether a replaced session was used at this issuer and may still be valid there. `now` is the local clock's time.
@@ -78,25 +78,25 @@ impl TrustedIssuer {
         was_used && age < lifetime
     }
 
-    /// Records that the session with the fingerprint `login` is about to be used at this issuer.
-    pub fn record_login(&mut self, profile: &str, login: &str) {
+    /// Records that the session with this fingerprint is about to be used at this issuer.
+    pub fn record_login(&mut self, profile: &str, fingerprint: &str) {
         /// Enough for all machines that share a home directory.
         const MAX_LOGINS: usize = 32;
-        self.shown.insert(profile.into(), login.into());
-        self.logins.retain(|known| known != login);
-        self.logins.push(login.into());
-        let old = self.logins.len().saturating_sub(MAX_LOGINS);
-        self.logins.drain(..old);
+        self.shown.insert(profile.into(), fingerprint.into());
+        self.logins.retain(|known| known != fingerprint);
+        self.logins.push(fingerprint.into());
+        let excess = self.logins.len().saturating_sub(MAX_LOGINS);
+        self.logins.drain(..excess);
     }
 
     /// Removes the fingerprints of sessions that were logged out. Other fingerprints are kept, because another machine or the desktop
     /// keyring may still hold a newer session.
-    pub fn forget_logins(&mut self, profile: &str, ended: &[String]) {
-        self.logins.retain(|login| !ended.contains(login));
-        if let Some(last) = self.shown.get_mut(profile)
-            && (ended.is_empty() || ended.contains(last))
+    pub fn forget_logins(&mut self, profile: &str, logged_out: &[String]) {
+        self.logins.retain(|fingerprint| !logged_out.contains(fingerprint));
+        if let Some(last_used) = self.shown.get_mut(profile)
+            && (logged_out.is_empty() || logged_out.contains(last_used))
         {
-            last.clear();
+            last_used.clear();
         }
     }
 
@@ -197,33 +197,33 @@ pub fn check_pins<'i>(
     url: &IssuerUrl,
     info: &'i ClusterInfo,
 ) -> Result<&'i IdentityProvider, TrustError> {
-    let changed = |what, was: &str, now: &str| TrustError::PinChanged {
+    let pin_changed = |what, was: &str, now: &str| TrustError::PinChanged {
         url: url.clone(),
         what,
         was: Escaped(was).to_string(),
         now: Escaped(now).to_string(),
     };
     if pinned.cluster_id != info.cluster_id {
-        return Err(changed("the cluster ID", &pinned.cluster_id, &info.cluster_id));
+        return Err(pin_changed("the cluster ID", &pinned.cluster_id, &info.cluster_id));
     }
     let idp = &pinned.identity_provider;
     let offered = &info.identity_providers;
-    let same = offered
+    let matching_idp = offered
         .iter()
         .find(|offered| offered.issuer == idp.issuer && offered.client_id == idp.client_id);
-    let same = same.ok_or_else(|| {
-        let names = |issuer, client_id| format!("{issuer} ({client_id})");
-        let now: Vec<_> = offered
+    let matching_idp = matching_idp.ok_or_else(|| {
+        let describe = |issuer, client_id| format!("{issuer} ({client_id})");
+        let offered_names: Vec<_> = offered
             .iter()
-            .map(|now| names(&now.issuer, &now.client_id))
+            .map(|offered| describe(&offered.issuer, &offered.client_id))
             .collect();
-        let was = names(&idp.issuer, &idp.client_id);
-        changed("the identity provider", &was, &now.join(", "))
+        let pinned_name = describe(&idp.issuer, &idp.client_id);
+        pin_changed("the identity provider", &pinned_name, &offered_names.join(", "))
     })?;
-    match same.binding {
-        Binding::Required => Ok(same),
-        Binding::Off if same.flows == [Flow::Workload] => Ok(same),
-        _ => Err(changed("binding ID tokens to a key", "required", "not required")),
+    match matching_idp.binding {
+        Binding::Required => Ok(matching_idp),
+        Binding::Off if matching_idp.flows == [Flow::Workload] => Ok(matching_idp),
+        _ => Err(pin_changed("binding ID tokens to a key", "required", "not required")),
     }
 }
 

@@ -37,10 +37,10 @@ pub async fn sleep(clock: &dyn Clock, duration: Duration) {
     let _ = tokio::time::timeout(duration.try_into().unwrap_or_default(), wall_clock).await;
 }
 
-/// Describes a clock offset, as in `90 s behind`. `ahead` is the described clock minus the reference clock.
-pub fn describe_offset(ahead: Duration) -> String {
-    let direction = if ahead.is_positive() { "ahead of" } else { "behind" };
-    format!("{} s {direction}", ahead.whole_seconds().unsigned_abs())
+/// Describes a clock offset, as in `90 s behind`. `offset` is the described clock minus the reference clock.
+pub fn describe_offset(offset: Duration) -> String {
+    let direction = if offset.is_positive() { "ahead of" } else { "behind" };
+    format!("{} s {direction}", offset.whole_seconds().unsigned_abs())
 }
 
 /// A clock that always returns the same time.
@@ -63,20 +63,20 @@ mod tests {
     use super::*;
 
     /// A wall clock that jumps by this many seconds after each reading.
-    struct Jumping(i64, AtomicI64);
+    struct JumpingClock(i64, AtomicI64);
 
-    impl Clock for Jumping {
+    impl Clock for JumpingClock {
         fn now(&self) -> OffsetDateTime {
             OffsetDateTime::UNIX_EPOCH + Duration::seconds(self.1.fetch_add(self.0, Ordering::Relaxed))
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn sleep_ends_by_the_faster_clock() {
-        for (jump, slept) in [(200, 1), (0, 300), (-200, 300)] {
+    async fn sleep_ends_at_timer_or_wall_clock_deadline() {
+        for (jump, expected_seconds) in [(200, 1), (0, 300), (-200, 300)] {
             let started = Instant::now();
-            sleep(&Jumping(jump, AtomicI64::new(0)), Duration::seconds(300)).await;
-            assert_eq!(started.elapsed().as_secs(), slept, "{jump}");
+            sleep(&JumpingClock(jump, AtomicI64::new(0)), Duration::seconds(300)).await;
+            assert_eq!(started.elapsed().as_secs(), expected_seconds, "{jump}");
         }
     }
 }

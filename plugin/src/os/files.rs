@@ -18,17 +18,17 @@ use crate::os::platform::open_file;
 pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let file = open_file(path, options, true).map_err(|error| {
         // The OS error is clear for a directory, but a socket yields a confusing "no such device".
-        let file_check = fs::metadata(path).and_then(is_file);
+        let file_check = fs::metadata(path).and_then(ensure_regular);
         match error.kind() {
             io::ErrorKind::NotFound => error,
             _ => file_check.err().unwrap_or(error),
         }
     })?;
-    is_file(file.metadata()?)?;
+    ensure_regular(file.metadata()?)?;
     Ok(file)
 }
 
-fn is_file(metadata: fs::Metadata) -> io::Result<()> {
+fn ensure_regular(metadata: fs::Metadata) -> io::Result<()> {
     match (metadata.is_file(), metadata.is_dir()) {
         (true, _) => Ok(()),
         (_, true) => Err(io::Error::other("it is a directory, not a regular file")),
@@ -85,12 +85,12 @@ pub fn lock(file: File) -> io::Result<LockGuard> {
 pub fn persist(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
     // On Windows the rename fails briefly while a process reads the old file or a virus scanner reads the new one.
     let mut failures = 0;
-    while let Err(failed) = file.persist(path) {
+    while let Err(failure) = file.persist(path) {
         failures += 1;
         if cfg!(unix) || failures == 100 {
-            return Err(failed.error);
+            return Err(failure.error);
         }
-        file = failed.file;
+        file = failure.file;
         #[expect(
             clippy::disallowed_methods,
             reason = "there is no notification when the reader closes the file"
@@ -147,10 +147,10 @@ mod tests {
     fn times_out_on_held_lock() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
-        let held = lock_with_timeout(&path, Duration::from_secs(5)).unwrap();
-        let timed_out = lock_with_timeout(&path, Duration::from_millis(50)).unwrap_err();
-        assert_eq!(timed_out.kind(), io::ErrorKind::TimedOut);
-        drop(held);
+        let guard = lock_with_timeout(&path, Duration::from_secs(5)).unwrap();
+        let error = lock_with_timeout(&path, Duration::from_millis(50)).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        drop(guard);
         assert!(lock_with_timeout(&path, Duration::from_secs(5)).is_ok());
     }
 
@@ -160,14 +160,14 @@ mod tests {
         let path = dir.path().join("file");
         fs::write(&path, "old").unwrap();
         let reader = File::open(&path).unwrap();
-        let (replaced, wait) = mpsc::channel::<()>();
-        let reading = thread::spawn(move || {
-            let _ = wait.recv_timeout(Duration::from_millis(100));
+        let (sender, receiver) = mpsc::channel::<()>();
+        let reader_thread = thread::spawn(move || {
+            let _ = receiver.recv_timeout(Duration::from_millis(100));
             drop(reader);
         });
         persist(NamedTempFile::new_in(dir.path()).unwrap(), &path).unwrap();
-        drop(replaced);
-        reading.join().unwrap();
+        drop(sender);
+        reader_thread.join().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"");
     }
 }

@@ -58,18 +58,18 @@ mod tests {
 
     #[test]
     fn hides_records_of_other_crates() {
-        let shown = CapturedLog::default();
-        let writer = shown.clone();
+        let log = CapturedLog::default();
+        let writer = log.clone();
         let subscriber =
             tracing_subscriber::registry().with(layer(LevelFilter::TRACE, move || writer.clone()));
         tracing::subscriber::with_default(subscriber, || {
             tracing::trace!("from the plugin");
             tracing::error!(target: "hyper::proto::h1", "from hyper");
         });
-        let shown = String::from_utf8(shown.0.lock().unwrap().clone()).unwrap();
+        let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
         assert!(
-            shown.contains("from the plugin") && !shown.contains("from hyper"),
-            "{shown}"
+            log.contains("from the plugin") && !log.contains("from hyper"),
+            "{log}"
         );
     }
 }

@@ -23,20 +23,20 @@ pub fn dir(create: bool) -> Option<PathBuf> {
     // Require a tmpfs: otherwise the key that encrypts the secrets on disk would itself be written to disk.
     rustix::fs::statfs(SHM_DIR)
         .ok()
-        .filter(|system| system.f_type == TMPFS)?;
-    let login = read_to_string("/proc/self/loginuid").unwrap_or_default();
-    let name = format!("gatepass-{}-{login}", rustix::process::getuid().as_raw());
+        .filter(|stats| stats.f_type == TMPFS)?;
+    let login_uid = read_to_string("/proc/self/loginuid").unwrap_or_default();
+    let name = format!("gatepass-{}-{login_uid}", rustix::process::getuid().as_raw());
     let prefix = format!("{name}.");
-    let found = read_dir(SHM_DIR).ok()?.flatten().filter(|found| {
-        let found = found.file_name();
-        found == *name || found.to_string_lossy().starts_with(&prefix)
+    let candidates = read_dir(SHM_DIR).ok()?.flatten().filter(|entry| {
+        let file_name = entry.file_name();
+        file_name == *name || file_name.to_string_lossy().starts_with(&prefix)
     });
-    let owned = found
-        .map(|found| found.path())
+    let owned_dir = candidates
+        .map(|entry| entry.path())
         .filter(|path| check_private_dir(path).is_ok())
         .min();
-    if owned.is_some() || !create {
-        return owned;
+    if owned_dir.is_some() || !create {
+        return owned_dir;
     }
     // Use a fixed name, so that processes that start together agree on the directory.
     let preferred = Path::new(SHM_DIR).join(name);
@@ -63,8 +63,8 @@ pub fn fallback_for(home: &Path, create: bool) -> Option<PathBuf> {
 /// Whether the current user cannot write to a directory, or cannot create it if it is missing.
 #[cfg(target_os = "linux")]
 pub fn is_read_only(dir: &Path) -> bool {
-    let found = dir.ancestors().find(|dir| dir.exists());
-    found.is_some_and(|found| rustix::fs::access(found, rustix::fs::Access::WRITE_OK).is_err())
+    let ancestor = dir.ancestors().find(|dir| dir.exists());
+    ancestor.is_some_and(|ancestor| rustix::fs::access(ancestor, rustix::fs::Access::WRITE_OK).is_err())
 }
 
 /// Always false, because only Linux has a tmpfs fallback for a read-only directory.

@@ -16,9 +16,9 @@ pub async fn for_each_cluster<'a, C, T>(clusters: &'a [C], task: impl AsyncFn(&'
     let mut results = Vec::with_capacity(clusters.len());
     let is_terminal = io::stderr().is_terminal();
     // The cursor returns to the start of the line, so that any other message overwrites this one.
-    let show = |text: &str| is_terminal.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()));
+    let show_progress = |text: &str| is_terminal.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()));
     loop {
-        show(&format!(
+        show_progress(&format!(
             "Contacting clusters: {} of {}",
             results.len(),
             clusters.len()
@@ -26,7 +26,7 @@ pub async fn for_each_cluster<'a, C, T>(clusters: &'a [C], task: impl AsyncFn(&'
         let Some(result) = running.next().await else { break };
         results.push(result);
     }
-    show("");
+    show_progress("");
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }
@@ -42,17 +42,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn bounds_concurrency_without_waiting_for_slow_task() {
         let clusters: Vec<_> = (0..3 * MAX_CONCURRENCY).collect();
-        let (running, most, start) = (Cell::new(0), Cell::new(0), Instant::now());
+        let (running, peak, start) = (Cell::new(0), Cell::new(0), Instant::now());
         let results = for_each_cluster(&clusters, async |&cluster| {
             running.set(running.get() + 1);
-            most.set(most.get().max(running.get()));
+            peak.set(peak.get().max(running.get()));
             sleep(Duration::from_secs(if cluster == 0 { 20 } else { 1 })).await;
             running.set(running.get() - 1);
             cluster
         })
         .await;
         assert_eq!(results, clusters);
-        assert_eq!(most.get(), MAX_CONCURRENCY);
+        assert_eq!(peak.get(), MAX_CONCURRENCY);
         assert_eq!(start.elapsed().as_secs(), 20);
     }
 }

@@ -31,10 +31,10 @@ impl Paths {
     /// Reads the directories from an environment lookup. A relative XDG value is ignored, as the specification requires.
     pub fn from_env(lookup: impl Fn(&str) -> Option<PathBuf>) -> Result<Self, PathsError> {
         let absolute = |name| lookup(name).filter(|path| path.is_absolute());
-        let resolve = |xdg, below_home: &str| {
-            let base = match absolute(xdg) {
+        let resolve = |xdg_variable, home_subdir: &str| {
+            let base = match absolute(xdg_variable) {
                 Some(base) => base,
-                None => absolute(HOME).ok_or(PathsError::NoHome)?.join(below_home),
+                None => absolute(HOME).ok_or(PathsError::NoHome)?.join(home_subdir),
             };
             Ok(base.join("gatepass"))
         };
@@ -73,9 +73,9 @@ impl Paths {
 /// Whether opening this path would contact another machine, as `\\host\share` does on Windows. Windows would authenticate to that machine,
 /// whose owner would learn the user's identity and could try to crack their password.
 pub fn is_remote(path: &Path) -> bool {
-    let is_raw = path.as_os_str().as_encoded_bytes().starts_with(br"\??\");
+    let is_nt_path = path.as_os_str().as_encoded_bytes().starts_with(br"\??\");
     let prefix = path.components().next();
-    is_raw
+    is_nt_path
         || matches!(prefix, Some(Component::Prefix(prefix))
             if !matches!(prefix.kind(), Prefix::Disk(_) | Prefix::VerbatimDisk(_)))
 }
@@ -113,7 +113,7 @@ fn unusable(path: &Path, source: io::Error) -> PathsError {
 
 /// Suggests how to fix an unusable file or directory in the state directory.
 pub fn permission_hint(path: &Path) -> String {
-    match foreign_owned(path) {
+    match topmost_foreign_entry(path) {
         Some(dir) => format!(
             "{0} was created by another user, such as root; to take ownership, run: sudo chown -R \"$(id -u)\" {0}",
             escape::argument(&dir.to_string_lossy(), "DIRECTORY")
@@ -125,13 +125,13 @@ pub fn permission_hint(path: &Path) -> String {
 }
 
 /// Walks up from `path` to the first directory that the current user owns, and returns the last entry on the way that another user owns.
-fn foreign_owned(path: &Path) -> Option<&Path> {
-    let mut foreign_owned = None;
+fn topmost_foreign_entry(path: &Path) -> Option<&Path> {
+    let mut foreign_entry = None;
     for dir in path.ancestors() {
         match fs::symlink_metadata(dir) {
-            Ok(found) if insecure_permissions(&found, 0).is_none() => return foreign_owned,
+            Ok(metadata) if insecure_permissions(&metadata, 0).is_none() => return foreign_entry,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            _ => foreign_owned = Some(dir),
+            _ => foreign_entry = Some(dir),
         }
     }
     None

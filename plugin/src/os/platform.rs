@@ -34,18 +34,18 @@ pub trait LineInput: Send {
 pub fn process_ancestry() -> Vec<(u32, Vec<OsString>)> {
     /// Windows reuses the PIDs of exited processes, so the chain of parents may contain a cycle.
     const MAX_DEPTH: usize = 64;
-    let (Ok(mut system), mut next) = (System::new(), get_current_pid().ok()) else {
+    let (Ok(mut system), mut next_pid) = (System::new(), get_current_pid().ok()) else {
         return Vec::new();
     };
-    let mut found = Vec::new();
-    while let Some(process) = next.filter(|_| found.len() < MAX_DEPTH) {
+    let mut ancestry = Vec::new();
+    while let Some(process) = next_pid.filter(|_| ancestry.len() < MAX_DEPTH) {
         let command_line = ProcessRefreshKind::nothing().with_cmd(UpdateKind::Always);
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&[process]), false, command_line);
         let process = system.process(process);
-        found.extend(process.map(|process| (process.pid().as_u32(), process.cmd().to_vec())));
-        next = process.and_then(|process| process.parent());
+        ancestry.extend(process.map(|process| (process.pid().as_u32(), process.cmd().to_vec())));
+        next_pid = process.and_then(|process| process.parent());
     }
-    found
+    ancestry
 }
 
 /// How long the parent process has been running, if it is kubectl.

@@ -7,13 +7,13 @@ use std::io;
 pub struct RuntimeError(#[from] io::Error);
 
 /// Runs a future to completion. Does not wait for threads still blocked in a DNS lookup, because the resolver's timeout is long.
-pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, RuntimeError> {
+pub fn block_on<T>(future: impl Future<Output = T>) -> Result<T, RuntimeError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let done = runtime.block_on(work);
+    let output = runtime.block_on(future);
     runtime.shutdown_background();
-    Ok(done)
+    Ok(output)
 }
 
 #[cfg(test)]
@@ -24,13 +24,13 @@ mod tests {
 
     #[test]
     fn does_not_wait_for_blocked_threads() {
-        let begin = Instant::now();
+        let start = Instant::now();
         let (_sender, receiver) = std::sync::mpsc::channel::<()>();
-        let done = block_on(async {
+        let result = block_on(async {
             tokio::task::spawn_blocking(move || receiver.recv_timeout(Duration::from_secs(60)));
             7
         });
-        assert_eq!(done.unwrap(), 7);
-        assert!(begin.elapsed() < Duration::from_secs(30));
+        assert_eq!(result.unwrap(), 7);
+        assert!(start.elapsed() < Duration::from_secs(30));
     }
 }

@@ -34,18 +34,18 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
 
     /// Reads the file. A missing file is treated as empty.
     pub fn read(&self) -> io::Result<T> {
-        let changed = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
-        match self.in_memory(false) {
+        let modified_at = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+        match self.tmpfs_path(false) {
             // A stale tmpfs copy must not hide later changes in the home directory.
-            Some(path) if changed(&path) > changed(&self.path) => Self::read_at(&path),
+            Some(path) if modified_at(&path) > modified_at(&self.path) => Self::read_at(&path),
             _ => Self::read_at(&self.path),
         }
     }
 
     /// The tmpfs path to use while the home directory is read-only. `create` is passed to [`memory_dir::dir`].
-    fn in_memory(&self, create: bool) -> Option<PathBuf> {
-        let home = parent_dir(&self.path);
-        let fallback = memory_dir::is_read_only(home).then(|| memory_dir::fallback_for(home, create))??;
+    fn tmpfs_path(&self, create: bool) -> Option<PathBuf> {
+        let dir = parent_dir(&self.path);
+        let fallback = memory_dir::is_read_only(dir).then(|| memory_dir::fallback_for(dir, create))??;
         Some(fallback.join(self.path.file_name()?))
     }
 
@@ -65,10 +65,10 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
 
     /// Reads, modifies and writes the file under a lock. Content that a crash truncated is treated as empty.
     pub fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> io::Result<R> {
-        let path = self.in_memory(true).unwrap_or_else(|| self.path.clone());
+        let path = self.tmpfs_path(true).unwrap_or_else(|| self.path.clone());
         let dir = parent_dir(&path);
         create_private_dir(dir).map_err(io::Error::other)?;
-        let _locked = match lock_with_timeout(&path.with_extension("lock"), LOCK_TIMEOUT) {
+        let _guard = match lock_with_timeout(&path.with_extension("lock"), LOCK_TIMEOUT) {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
             // Continue without the lock, because some network file systems do not support locking. A concurrent update may then be lost.
             locked => locked.ok(),
@@ -99,20 +99,20 @@ mod tests {
 
     use super::*;
 
-    type Notes = StateFile<BTreeSet<u8>>;
+    type TestFile = StateFile<BTreeSet<u8>>;
 
     #[test]
     fn resets_corrupt_file_only_on_write() {
         let home = tempfile::tempdir().unwrap();
-        let notes = Notes::new(home.path().join("notes.json"));
+        let file = TestFile::new(home.path().join("notes.json"));
         for corrupt in ["", "{", "[1,", "[1]x", "\u{0}"] {
-            fs::write(&notes.path, corrupt).unwrap();
+            fs::write(&file.path, corrupt).unwrap();
             assert!(
-                notes.read().is_err(),
+                file.read().is_err(),
                 "a read must leave the file for the user to fix"
             );
-            notes.change(|notes| notes.insert(2)).unwrap();
-            assert_eq!(notes.read().unwrap(), [2].into(), "{corrupt:?}");
+            file.change(|numbers| numbers.insert(2)).unwrap();
+            assert_eq!(file.read().unwrap(), [2].into(), "{corrupt:?}");
         }
     }
 
@@ -121,16 +121,16 @@ mod tests {
     fn rejects_directory_writable_by_others() {
         use std::os::unix::fs::PermissionsExt as _;
         let home = tempfile::tempdir().unwrap();
-        let notes = Notes::new(home.path().join("notes.json"));
-        notes.change(|notes| notes.insert(1)).unwrap();
+        let file = TestFile::new(home.path().join("notes.json"));
+        file.change(|numbers| numbers.insert(1)).unwrap();
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();
         assert!(
-            notes
+            file
                 .read()
                 .unwrap_err()
                 .to_string()
                 .contains("writable by other users")
         );
-        assert!(notes.change(|notes| notes.insert(2)).is_err());
+        assert!(file.change(|numbers| numbers.insert(2)).is_err());
     }
 }

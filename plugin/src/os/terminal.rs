@@ -157,9 +157,9 @@ impl DeferredUi {
     }
 
     /// Shows the buffered messages, which may explain a failure.
-    pub fn flush(self, to: &dyn Ui) {
+    pub fn flush(self, ui: &dyn Ui) {
         for text in self.messages.into_inner().unwrap_or_else(PoisonError::into_inner) {
-            to.say(&text);
+            ui.say(&text);
         }
     }
 }
@@ -204,7 +204,7 @@ pub fn show_error(text: &str) {
         // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near the bottom, where its tables are
         // usually empty and are not redrawn, then restore the cursor.
         true => {
-            let lines: String = wrapped(&text, 76)
+            let lines: String = wrap_words(&text, 76)
                 .iter()
                 .map(|line| format!("\x1b[3G{line}\x1b[B"))
                 .collect();
@@ -216,7 +216,7 @@ pub fn show_error(text: &str) {
 }
 
 /// Wraps text to `width` characters without breaking words.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
+fn wrap_words(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for words in text.lines().map(str::split_whitespace) {
         lines.push(String::new());

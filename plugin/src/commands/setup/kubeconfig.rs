@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 use super::{SetupError, yaml_file::YamlFile};
 use crate::{config::settings::Environment, text::document::expand_tilde};
 
-/// Reads kubectl's preferences, and adds `program` to their credential plugin allowlist. `KUBERC=off` is treated as the path of a file that
-/// does not exist.
+/// Reads kubectl's preferences, and adds `program` to their credential plugin allowlist. `KUBERC=off` needs no special case: it is read as
+/// a missing file, which has no allowlist to edit.
 pub(super) fn kuberc(env: &Environment, program: &str) -> Result<YamlFile, SetupError> {
     let path = env.var("KUBERC").map(PathBuf::from);
     let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))?;
@@ -34,12 +34,12 @@ fn kube_dir_file(env: &Environment, name: &str) -> PathBuf {
     let homes = if cfg!(windows) { &homes } else { &homes[..1] };
     let directories = homes.iter().flatten().map(|home| Path::new(home).join(".kube"));
     let directories: Vec<_> = directories.collect();
-    let used = directories.iter().find(|kube| kube.join("config").exists());
-    let new = match env.var("HOME") {
+    let with_config = directories.iter().find(|kube| kube.join("config").exists());
+    let fallback = match env.var("HOME") {
         Some(_) => directories.first(),
         None => directories.last(),
     };
-    used.or(new).cloned().unwrap_or_default().join(name)
+    with_config.or(fallback).cloned().unwrap_or_default().join(name)
 }
 
 /// The lists of named entries in a kubeconfig.
@@ -87,8 +87,8 @@ impl Kubeconfig {
         let files = paths.iter().map(|path| YamlFile::read(path));
         let files: Vec<_> = files.collect::<Result<_, _>>()?;
         match files.iter().find(|file| !is_kubeconfig(&file.documents[0])) {
-            Some(other) => Err(SetupError::File {
-                path: other.path.clone(),
+            Some(invalid) => Err(SetupError::File {
+                path: invalid.path.clone(),
                 source: io::Error::other(
                     "its `kind` is not Config, or its clusters, contexts or users are not lists",
                 ),
@@ -100,9 +100,9 @@ impl Kubeconfig {
     /// Finds an entry by name in a list such as `clusters`, and returns it with the index of its file.
     fn find(&self, list: &str, name: &Value) -> Option<(usize, &Value)> {
         let mut files = self.files.iter().enumerate();
-        files.find_map(|(at, file)| {
+        files.find_map(|(index, file)| {
             let mut entries = file.documents[0][list].as_array()?.iter();
-            Some((at, entries.find(|entry| entry["name"] == *name)?))
+            Some((index, entries.find(|entry| entry["name"] == *name)?))
         })
     }
 
@@ -122,8 +122,8 @@ impl Kubeconfig {
     /// Removes the entry with this name from the first file that has one. If the entry is the current context, also clears
     /// `current-context`.
     pub(super) fn remove(&mut self, list: List, name: &str) {
-        let found = self.find(list.key(), &name.into()).map(|(at, _)| at);
-        if let Some(entries) = found.and_then(|at| self.files[at].documents[0][list.key()].as_array_mut()) {
+        let file_index = self.find(list.key(), &name.into()).map(|(index, _)| index);
+        if let Some(entries) = file_index.and_then(|index| self.files[index].documents[0][list.key()].as_array_mut()) {
             entries.retain(|entry| entry["name"] != name);
         }
         for file in &mut self.files {
@@ -136,18 +136,18 @@ impl Kubeconfig {
     /// Adds entries. An existing entry is updated in its own file. New entries go where `kubectl config` puts them: into the first file
     /// that exists, or else into the last.
     pub(super) fn merge(&mut self, entries: &Value) {
-        let existing = self.files.iter().position(|file| file.exists());
-        let first = existing.unwrap_or(self.files.len() - 1);
+        let first_existing = self.files.iter().position(|file| file.exists());
+        let default_index = first_existing.unwrap_or(self.files.len() - 1);
         for (key, value) in entries.as_object().into_iter().flatten() {
             match value {
                 Value::Array(list) => {
                     for entry in list {
-                        let found = self.find(key, &entry["name"]).map(|(at, _)| at);
-                        let file = &mut self.files[found.unwrap_or(first)];
+                        let file_index = self.find(key, &entry["name"]).map(|(index, _)| index);
+                        let file = &mut self.files[file_index.unwrap_or(default_index)];
                         merge(&mut file.documents[0], json!({ key: [entry] }));
                     }
                 }
-                value => merge(&mut self.files[first].documents[0], json!({ key: value })),
+                value => merge(&mut self.files[default_index].documents[0], json!({ key: value })),
             }
         }
     }
@@ -160,8 +160,8 @@ impl Kubeconfig {
         contexts.find(|context| !context.is_empty())
     }
 
-    /// Picks the name of a cluster's user entry. Skips existing entries unless they run this plugin for this issuer, because other contexts
-    /// may need them.
+    /// Picks the name of a cluster's user entry. Reuses an existing entry only if it runs this plugin for this issuer. Other entries are
+    /// left alone, because other contexts may need them.
     pub(super) fn available_user_name(&self, cluster: &str, issuer: &str) -> String {
         let mut name = user_name(cluster);
         while self
@@ -195,20 +195,20 @@ impl Kubeconfig {
 
     /// Derives a name for the context and cluster from `preferred`. No unrelated entry has that name, and it is safe to paste into a shell.
     pub(super) fn available_name(&self, preferred: &str, issuer: &str) -> String {
-        let is_plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
+        let is_shell_safe = |c: char| c.is_alphanumeric() || "-_.".contains(c);
         let mut name: String = preferred
             .chars()
-            .map(|c| if is_plain(c) { c } else { '-' })
+            .map(|c| if is_shell_safe(c) { c } else { '-' })
             .collect();
-        while !self.is_free(&name, issuer) {
+        while !self.is_name_available(&name, issuer) {
             name.push_str("-gatepass");
         }
         name
     }
 
-    fn is_free(&self, name: &str, issuer: &str) -> bool {
+    fn is_name_available(&self, name: &str, issuer: &str) -> bool {
         let has_issuer = |extension: &Value| extension["extension"]["issuer"] == issuer;
-        let cluster = self.find("clusters", &name.into()).is_none_or(|(_, entry)| {
+        let is_cluster_available = self.find("clusters", &name.into()).is_none_or(|(_, entry)| {
             let extensions = entry["cluster"]["extensions"].as_array();
             extensions.is_some_and(|extensions| extensions.iter().any(has_issuer))
         });
@@ -219,19 +219,19 @@ impl Kubeconfig {
             let user = self.user(user);
             user.is_none_or(|user| is_shared_user(user) || is_issuers_user(user, issuer))
         };
-        let is_ours = |context: &Value| {
+        let is_generated = |context: &Value| {
             context["cluster"] == name && generated_user(context).is_some_and(is_replaceable)
         };
-        cluster && context.is_none_or(|(_, entry)| is_ours(&entry["context"]))
+        is_cluster_available && context.is_none_or(|(_, entry)| is_generated(&entry["context"]))
     }
 
     /// The settings of a cluster, with absolute paths, so that they can be copied into any file.
     pub fn cluster(&self, name: &str) -> Result<Value, SetupError> {
         let found = self.find("clusters", &name.into());
-        let (at, entry) = found.ok_or_else(|| SetupError::NoEntry(format!("cluster {name}")))?;
+        let (index, entry) = found.ok_or_else(|| SetupError::NoEntry(format!("cluster {name}")))?;
         let mut cluster = entry["cluster"].clone();
         if let Some(file) = cluster["certificate-authority"].as_str() {
-            let path = self.files[at].path.with_file_name(file);
+            let path = self.files[index].path.with_file_name(file);
             cluster["certificate-authority"] = path.to_string_lossy().into();
         }
         Ok(cluster)
@@ -253,17 +253,17 @@ fn generated_user(context: &Value) -> Option<&str> {
 /// Whether this is the unmodified legacy user entry that earlier versions shared among all clusters. An entry with additions, such as `as`,
 /// is excluded, because replacing it would lose them.
 fn is_shared_user(user: &Value) -> bool {
-    user.as_object().is_some_and(|members| members.len() == 1) && runs_with(user, &["get-credential"])
+    user.as_object().is_some_and(|members| members.len() == 1) && has_exec_args(user, &["get-credential"])
 }
 
 /// Whether `setup` or `gatepass-issuer kubeconfig` wrote this user for the issuer.
 pub(super) fn is_issuers_user(user: &Value, issuer: &str) -> bool {
-    runs_with(user, &["get-credential", "--issuer", issuer])
-        || runs_with(user, &["get-credential", "--issuer", issuer, GATEWAY_FLAG])
+    has_exec_args(user, &["get-credential", "--issuer", issuer])
+        || has_exec_args(user, &["get-credential", "--issuer", issuer, GATEWAY_FLAG])
 }
 
 /// Whether the user entry's command has exactly these arguments and no custom environment variables.
-fn runs_with(user: &Value, args: &[&str]) -> bool {
+fn has_exec_args(user: &Value, args: &[&str]) -> bool {
     let mut variables = user["exec"]["env"].as_array().into_iter().flatten();
     user["exec"]["args"] == json!(args) && variables.all(|variable| variable["name"] == GATEWAY_VARIABLE)
 }
@@ -276,15 +276,15 @@ fn is_kubeconfig(document: &Value) -> bool {
         && lists.iter().all(|list| list.is_null() || list.is_array())
 }
 
-/// Merges `over` into a document. List entries with the same name are merged, and null removes a key.
-pub(super) fn merge(document: &mut Value, over: Value) {
-    match over {
-        Value::Object(over) => {
+/// Merges `patch` into a document. List entries with the same name are merged, and null removes a key.
+pub(super) fn merge(document: &mut Value, patch: Value) {
+    match patch {
+        Value::Object(patch) => {
             let mut merged = match document.take() {
                 Value::Object(members) => members,
                 _ => Map::new(),
             };
-            for (key, value) in over {
+            for (key, value) in patch {
                 match value {
                     Value::Null => {
                         merged.remove(&key);
@@ -294,24 +294,24 @@ pub(super) fn merge(document: &mut Value, over: Value) {
             }
             *document = Value::Object(merged);
         }
-        Value::Array(over) if over.iter().all(|entry| entry.get("name").is_some()) => {
+        Value::Array(patch) if patch.iter().all(|entry| entry.get("name").is_some()) => {
             let mut merged = match document.take() {
                 Value::Array(entries) => entries,
                 _ => Vec::new(),
             };
-            for entry in over {
-                match merged.iter_mut().find(|other| other["name"] == entry["name"]) {
-                    Some(other) => merge(other, entry),
+            for entry in patch {
+                match merged.iter_mut().find(|existing| existing["name"] == entry["name"]) {
+                    Some(existing) => merge(existing, entry),
                     None => {
-                        let mut new = Value::Null;
-                        merge(&mut new, entry);
-                        merged.push(new);
+                        let mut new_entry = Value::Null;
+                        merge(&mut new_entry, entry);
+                        merged.push(new_entry);
                     }
                 }
             }
             *document = Value::Array(merged);
         }
-        over => *document = over,
+        patch => *document = patch,
     }
 }
 
@@ -320,18 +320,18 @@ pub(super) fn allow_plugin(kuberc: &mut Value, program: &str) {
     if kuberc["credentialPluginPolicy"] != "Allowlist" {
         return;
     }
-    let Some(Value::Array(allowed)) = kuberc.get_mut("credentialPluginAllowlist") else {
+    let Some(Value::Array(allowlist)) = kuberc.get_mut("credentialPluginAllowlist") else {
         return;
     };
     // The field is `name` in Kubernetes 1.35 and `command` in later versions.
-    let key = match allowed.iter().any(|entry| entry.get("name").is_some()) {
+    let key = match allowlist.iter().any(|entry| entry.get("name").is_some()) {
         true => "name",
         false => "command",
     };
-    if !allowed
+    if !allowlist
         .iter()
         .any(|entry| entry["command"] == program || entry["name"] == program)
     {
-        allowed.push(json!({ key: program }));
+        allowlist.push(json!({ key: program }));
     }
 }

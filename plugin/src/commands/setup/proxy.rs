@@ -28,15 +28,15 @@ pub(super) async fn propose_pins(
     ctx: &AuthContext<'_>,
     ca: Option<String>,
     args: &LoginArgs,
-    before: Option<&TrustedIssuer>,
+    previous_pins: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
-    let proposed = login::propose_pins(ctx, ca.clone(), args, before).await;
-    if matches!(&proposed, Err(Error::Issuer(error)) if error.is_unknown_ca())
+    let proposal = login::propose_pins(ctx, ca.clone(), args, previous_pins).await;
+    if matches!(&proposal, Err(Error::Issuer(error)) if error.is_unknown_ca())
         && let Some(interception) = Interception::detect(ctx.issuer.as_str(), ca.as_deref()).await
     {
         return Err(interception.into());
     }
-    proposed
+    proposal
 }
 
 /// Returns a reminder that `proxyCertificateAuthority` is set, to show before the confirmation prompt.
@@ -60,9 +60,9 @@ pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
         return;
     }
     let bundle = match cluster[KEY].as_str() {
-        Some(own) => {
-            let own = BASE64.decode(own.as_bytes()).unwrap_or_default();
-            [own.trim_ascii_end(), b"\n", proxy_ca.as_bytes()].concat()
+        Some(cluster_ca) => {
+            let cluster_ca = BASE64.decode(cluster_ca.as_bytes()).unwrap_or_default();
+            [cluster_ca.trim_ascii_end(), b"\n", proxy_ca.as_bytes()].concat()
         }
         None if system_cas_suffice(ctx).await => return,
         None => {
@@ -134,18 +134,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tells_interception_from_a_changed_ca() {
-        let pinned = fake_server(Vec::new()).ca;
-        let (unchanged, changed, none) = ((200, json!(pinned)), (200, json!(OWN_CA)), (404, Value::Null));
-        for (announced, expected, is_intercepted) in [
-            (unchanged.clone(), Some(pinned.as_str()), true),
-            (changed, Some(&pinned), false),
-            (none.clone(), Some(&pinned), false),
-            (none, None, true),
-            (unchanged, None, false),
+    async fn distinguishes_interception_from_changed_ca() {
+        let pinned_ca = fake_server(Vec::new()).ca;
+        let (same_ca, other_ca, not_found) = ((200, json!(pinned_ca)), (200, json!(OWN_CA)), (404, Value::Null));
+        for (ca_response, expected_ca, is_intercepted) in [
+            (same_ca.clone(), Some(pinned_ca.as_str()), true),
+            (other_ca, Some(&pinned_ca), false),
+            (not_found.clone(), Some(&pinned_ca), false),
+            (not_found, None, true),
+            (same_ca, None, false),
         ] {
-            let server = fake_server(vec![announced]);
-            let detected = Interception::detect(&server.url, expected).await;
+            let server = fake_server(vec![ca_response]);
+            let detected = Interception::detect(&server.url, expected_ca).await;
             assert_eq!(detected.is_some(), is_intercepted, "{detected:?}");
         }
     }

@@ -20,7 +20,7 @@ struct Machine {
     home: FakeHome,
     dir: tempfile::TempDir,
     kubeconfig: String,
-    path: String,
+    path_variable: String,
 }
 
 impl Machine {
@@ -30,7 +30,7 @@ impl Machine {
         let dir = tempfile::tempdir().unwrap();
         Self {
             kubeconfig: dir.path().join("config").to_str().unwrap().into(),
-            path: String::new(),
+            path_variable: String::new(),
             home,
             dir,
         }
@@ -42,15 +42,15 @@ impl Machine {
         text
     }
 
-    fn text(&self, file: &str) -> String {
+    fn read_text(&self, file: &str) -> String {
         fs::read_to_string(self.dir.path().join(file)).unwrap()
     }
 
     fn read(&self, file: &str) -> Value {
-        serde_saphyr::from_str(&self.text(file)).unwrap()
+        serde_saphyr::from_str(&self.read_text(file)).unwrap()
     }
 
-    fn files(&self) -> usize {
+    fn file_count(&self) -> usize {
         fs::read_dir(self.dir.path()).unwrap().count()
     }
 
@@ -59,7 +59,7 @@ impl Machine {
         let vars = [
             ("KUBECONFIG", self.kubeconfig.as_str()),
             ("KUBERC", kuberc.to_str().unwrap()),
-            ("PATH", &self.path),
+            ("PATH", &self.path_variable),
         ];
         let env = Environment::new(vars.map(|(name, value)| (name.into(), value.into())));
         let mut out = Vec::new();
@@ -68,21 +68,21 @@ impl Machine {
     }
 
     /// Runs `setup`, expects it to fail, and returns the error with its hint.
-    async fn refused(&self, command: &SetupArgs) -> String {
+    async fn setup_error(&self, command: &SetupArgs) -> String {
         let error = self.setup(command).await.unwrap_err();
         format!("{error}; {}", error.hint().unwrap_or_default())
     }
 }
 
-/// Returns a fake issuer with a private CA, and `setup` arguments that contain the CA's hash. The issuer serves `times` runs of `setup`.
-fn issuer(times: usize, change: impl Fn(&mut Value)) -> (FakeServer, SetupArgs) {
+/// Returns a fake issuer with a private CA, and `setup` arguments that contain the CA's hash. `runs` is how often `setup` can run.
+fn issuer_and_args(runs: usize, change: impl Fn(&mut Value)) -> (FakeServer, SetupArgs) {
     let mut info = serde_json::to_value(info()).unwrap();
     info["url"] = OWN_URL.into();
     info["serverTime"] = SystemClock.now().format(&Rfc3339).unwrap().into();
     info["apiServer"] = json!({"url": "https://api.example.com:6443", "certificateAuthority": "API CA"});
     change(&mut info);
-    let both = [(200, OWN_CA.into()), (200, info)];
-    let issuer = fake_server(std::iter::repeat_n(both, times).flatten().collect());
+    let responses = [(200, OWN_CA.into()), (200, info)];
+    let issuer = fake_server(std::iter::repeat_n(responses, runs).flatten().collect());
     let command = SetupArgs {
         issuer: Some(issuer.url.clone()),
         ca_hash: Some(issuer.ca_hash),
@@ -103,18 +103,18 @@ fn kubelogin_config() -> Value {
 
 #[tokio::test]
 async fn writes_one_entry_idempotently() {
-    let (issuer, command) = issuer(2, |_| {});
+    let (issuer, command) = issuer_and_args(2, |_| {});
     let machine = Machine::new(&issuer);
     machine.setup(&command).await.unwrap();
     let output = machine.home.ui.output();
-    for shown in [
+    for expected in [
         "https://api.example.com:6443",
         "https://idp",
         "a private CA",
         &machine.kubeconfig,
     ] {
         assert!(
-            output.split("Trust this issuer").next().unwrap().contains(shown),
+            output.split("Trust this issuer").next().unwrap().contains(expected),
             "{output}"
         );
     }
@@ -138,36 +138,36 @@ async fn writes_one_entry_idempotently() {
     let trusted = machine.home.context().trusted_issuers().all().unwrap();
     assert_eq!(trusted[0].certificate_authority.as_ref(), Some(&issuer.ca));
 
-    let before = machine.text("config");
+    let before = machine.read_text("config");
     machine.setup(&command).await.unwrap();
-    assert_eq!(machine.text("config"), before);
-    assert_eq!(machine.files(), 1, "an unchanged file is not backed up");
+    assert_eq!(machine.read_text("config"), before);
+    assert_eq!(machine.file_count(), 1, "an unchanged file is not backed up");
     assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), trusted);
 }
 
 #[tokio::test]
 async fn private_ca_requires_matching_hash() {
-    let (issuer, command) = issuer(2, |_| {});
+    let (issuer, command) = issuer_and_args(2, |_| {});
     let machine = Machine::new(&issuer);
-    let other = SetupArgs {
+    let wrong_hash = SetupArgs {
         ca_hash: Some([7; 32]),
         ..command.clone()
     };
-    let refused = machine.refused(&other).await;
-    assert!(refused.contains("does not match --ca-hash"), "{refused}");
-    let none = SetupArgs {
+    let error = machine.setup_error(&wrong_hash).await;
+    assert!(error.contains("does not match --ca-hash"), "{error}");
+    let no_hash = SetupArgs {
         ca_hash: None,
         ..command
     };
-    let refused = machine.refused(&none).await;
-    assert!(refused.contains("--ca-hash sha256:…"), "{refused}");
-    assert_eq!(machine.files(), 0);
+    let error = machine.setup_error(&no_hash).await;
+    assert!(error.contains("--ca-hash sha256:…"), "{error}");
+    assert_eq!(machine.file_count(), 0);
     assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), []);
 }
 
 #[tokio::test]
 async fn warns_about_changed_ca_before_prompt() {
-    let (issuer, command) = issuer(1, |_| {});
+    let (issuer, command) = issuer_and_args(1, |_| {});
     let machine = Machine::new(&issuer);
     machine.home.trust(|trusted| {
         trusted.identity_provider.issuer = "https://idp".into();
@@ -175,33 +175,33 @@ async fn warns_about_changed_ca_before_prompt() {
     });
     machine.setup(&command).await.unwrap();
     let output = machine.home.ui.output();
-    let (before, _) = output.split_once("Trust this issuer").unwrap();
+    let (before_prompt, _) = output.split_once("Trust this issuer").unwrap();
     assert!(
-        before.contains("CA differs from the one that you trusted"),
+        before_prompt.contains("CA differs from the one that you trusted"),
         "{output}"
     );
 }
 
 #[tokio::test]
 async fn only_system_ca_flag_ignores_pinned_ca() {
-    let other = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
+    let other_ca = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
     // Neither the pinned CA nor the system's CAs can verify the issuer's certificate. The hint shows which of the two `setup` used.
     for (system_ca, hint) in [(false, "--system-ca"), (true, "--ca-hash sha256:…")] {
-        let (issuer, mut command) = issuer(1, |_| {});
+        let (issuer, mut command) = issuer_and_args(1, |_| {});
         let machine = Machine::new(&issuer);
-        let pin = Some(other.cert.pem());
+        let pin = Some(other_ca.cert.pem());
         machine.home.trust(|trusted| trusted.certificate_authority = pin);
         (command.ca_hash, command.system_ca) = (None, system_ca);
-        let refused = machine.refused(&command).await;
-        assert!(refused.contains(hint), "{refused}");
+        let error = machine.setup_error(&command).await;
+        assert!(error.contains(hint), "{error}");
     }
 }
 
 #[tokio::test]
 async fn discards_credential_without_required_bearer_token() {
     for (mode, is_kept) in [("whenNeeded", true), ("always", false)] {
-        let (issuer, command) = issuer(1, |info| {
-            gateway(info);
+        let (issuer, command) = issuer_and_args(1, |info| {
+            enable_gateway(info);
             info["gateway"]["bearerTokens"] = mode.into();
         });
         let machine = Machine::new(&issuer);
@@ -213,33 +213,33 @@ async fn discards_credential_without_required_bearer_token() {
 
 #[tokio::test]
 async fn writes_nothing_without_confirmation() {
-    let (issuer, command) = issuer(3, |_| {});
+    let (issuer, command) = issuer_and_args(3, |_| {});
     let mut machine = Machine::new(&issuer);
     machine.home.ui.confirms = false;
-    assert!(machine.refused(&command).await.contains("nothing was written"));
-    let dry = SetupArgs {
+    assert!(machine.setup_error(&command).await.contains("nothing was written"));
+    let dry_run = SetupArgs {
         dry_run: true,
         ..command.clone()
     };
-    let shown: Value = serde_saphyr::from_str(&machine.setup(&dry).await.unwrap()).unwrap();
+    let preview: Value = serde_saphyr::from_str(&machine.setup(&dry_run).await.unwrap()).unwrap();
     assert_eq!(
-        shown["clusters"][0]["cluster"]["server"],
+        preview["clusters"][0]["cluster"]["server"],
         "https://api.example.com:6443"
     );
-    assert_eq!(machine.files(), 0);
+    assert_eq!(machine.file_count(), 0);
     assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), []);
-    let yes = SetupArgs { yes: true, ..command };
-    machine.setup(&yes).await.unwrap();
-    assert_eq!(machine.read("config")["clusters"], shown["clusters"]);
+    let with_yes = SetupArgs { yes: true, ..command };
+    machine.setup(&with_yes).await.unwrap();
+    assert_eq!(machine.read("config")["clusters"], preview["clusters"]);
 }
 
 #[tokio::test]
 async fn requires_yes_flag_without_terminal() {
-    let (issuer, command) = issuer(1, |_| {});
+    let (issuer, command) = issuer_and_args(1, |_| {});
     let mut machine = Machine::new(&issuer);
     machine.home = FakeHome::new(&issuer.url, false);
-    assert!(machine.refused(&command).await.contains("add --yes"));
-    assert_eq!(machine.files(), 0);
+    assert!(machine.setup_error(&command).await.contains("add --yes"));
+    assert_eq!(machine.file_count(), 0);
 }
 
 #[cfg(unix)]
@@ -248,31 +248,31 @@ async fn preserves_existing_kubeconfig() {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     let mode = |path: &str| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    let (issuer, command) = issuer(3, |_| {});
+    let (issuer, command) = issuer_and_args(3, |_| {});
     let machine = Machine::new(&issuer);
     machine.setup(&command).await.unwrap();
     assert_eq!(mode(&machine.kubeconfig), 0o600);
     fs::remove_file(&machine.kubeconfig).unwrap();
     let before = machine.write("real", &kubelogin_config());
-    let real = machine.dir.path().join("real");
-    fs::set_permissions(&real, fs::Permissions::from_mode(0o640)).unwrap();
-    symlink(&real, &machine.kubeconfig).unwrap();
+    let link_target = machine.dir.path().join("real");
+    fs::set_permissions(&link_target, fs::Permissions::from_mode(0o640)).unwrap();
+    symlink(&link_target, &machine.kubeconfig).unwrap();
     machine.setup(&command).await.unwrap();
 
     let mut after = machine.read("real");
     for list in ["clusters", "contexts", "users"] {
         let entries = after[list].as_array_mut().unwrap();
-        let ours = entries.pop().unwrap();
+        let added_entry = entries.pop().unwrap();
         let name = match list {
             "users" => "gatepass-prod-gatepass",
             _ => "prod-gatepass",
         };
-        assert_eq!(ours["name"], name, "the name prod is taken");
+        assert_eq!(added_entry["name"], name, "the name prod is taken");
     }
     assert_eq!(after, kubelogin_config());
-    assert_eq!(machine.text("real.before-gatepass"), before);
+    assert_eq!(machine.read_text("real.before-gatepass"), before);
     assert!(fs::symlink_metadata(&machine.kubeconfig).unwrap().is_symlink());
-    assert_eq!(mode(real.to_str().unwrap()), 0o640);
+    assert_eq!(mode(link_target.to_str().unwrap()), 0o640);
 
     let switch = SetupArgs {
         switch: true,
@@ -281,7 +281,7 @@ async fn preserves_existing_kubeconfig() {
     machine.setup(&switch).await.unwrap();
     assert_eq!(machine.read("real")["current-context"], "prod-gatepass");
     assert_eq!(
-        machine.text("real.before-gatepass"),
+        machine.read_text("real.before-gatepass"),
         before,
         "the first backup is kept"
     );
@@ -289,7 +289,7 @@ async fn preserves_existing_kubeconfig() {
 
 #[tokio::test]
 async fn keeps_same_named_context_of_other_cluster() {
-    let (issuer, command) = issuer(1, |_| {});
+    let (issuer, command) = issuer_and_args(1, |_| {});
     let machine = Machine::new(&issuer);
     let mut before = kubelogin_config();
     before["clusters"][0]["name"] = "other".into();
@@ -308,7 +308,7 @@ async fn keeps_customized_user_entry() {
         ("args", json!(["get-credential"])),
         ("env", json!([{"name": "GATEPASS_PROFILE", "value": "work"}])),
     ] {
-        let (issuer, command) = issuer(2, |_| {});
+        let (issuer, command) = issuer_and_args(2, |_| {});
         let machine = Machine::new(&issuer);
         let mut before = kubelogin_config();
         let mut exec =
@@ -334,29 +334,29 @@ async fn keeps_customized_user_entry() {
     }
 }
 
-fn gateway(info: &mut Value) {
+fn enable_gateway(info: &mut Value) {
     info["apiServer"]["url"] = OWN_URL.into();
     info["gateway"] = json!({"certificateAlone": true});
 }
 
 /// The kubeconfig that earlier versions wrote, with one user for all clusters.
-fn with_shared_user(issuer: &str) -> Value {
+fn legacy_kubeconfig(issuer: &str) -> Value {
     let cluster =
         json!({"server": issuer, "extensions": [{"name": EXTENSION, "extension": {"issuer": issuer}}]});
     gatepass_api::kubeconfig::entries("prod", &cluster, "kubectl-gatepass")
 }
 
 #[tokio::test]
-async fn declares_gateway_if_it_accepts_certificates() {
+async fn adds_gateway_flag_if_gateway_accepts_certificates() {
     let old_gateway = |info: &mut Value| info["apiServer"]["url"] = OWN_URL.into();
-    let direct = |info: &mut Value| info["gateway"] = json!({"certificateAlone": true});
+    let direct_mode = |info: &mut Value| info["gateway"] = json!({"certificateAlone": true});
     let changes: [(fn(&mut Value), _); 3] = [
-        (gateway, json!("--gateway")),
+        (enable_gateway, json!("--gateway")),
         (old_gateway, Value::Null),
-        (direct, Value::Null),
+        (direct_mode, Value::Null),
     ];
     for (change, flag) in changes {
-        let (issuer, command) = issuer(1, change);
+        let (issuer, command) = issuer_and_args(1, change);
         let machine = Machine::new(&issuer);
         machine.setup(&command).await.unwrap();
         assert_eq!(
@@ -367,10 +367,10 @@ async fn declares_gateway_if_it_accepts_certificates() {
 }
 
 #[tokio::test]
-async fn upgrades_only_its_clusters_contexts() {
-    let (issuer, command) = issuer(2, gateway);
+async fn migrates_legacy_user_only_for_this_cluster() {
+    let (issuer, command) = issuer_and_args(2, enable_gateway);
     let machine = Machine::new(&issuer);
-    let mut before = with_shared_user(&issuer.url);
+    let mut before = legacy_kubeconfig(&issuer.url);
     let contexts = |user: &str| {
         json!([
             {"name": "prod", "context": {"cluster": "prod", "user": user}},
@@ -394,9 +394,9 @@ async fn upgrades_only_its_clusters_contexts() {
 
 #[tokio::test]
 async fn keeps_context_of_impersonating_user() {
-    let (issuer, command) = issuer(1, gateway);
+    let (issuer, command) = issuer_and_args(1, enable_gateway);
     let machine = Machine::new(&issuer);
-    let mut before = with_shared_user(&issuer.url);
+    let mut before = legacy_kubeconfig(&issuer.url);
     before["users"][0]["user"]["as"] = "viewer".into();
     machine.write("config", &before);
     machine.setup(&command).await.unwrap();
@@ -416,29 +416,29 @@ fn finds_kubeconfig_in_home_directory() {
 
 #[test]
 fn accepts_every_format_kubectl_reads() {
-    const CLEAN: &str = "kind: Config\nclusters:\n- name: a\n  cluster: {server: 'https://a', insecure-skip-tls-verify: yes}\n";
+    const CONFIG: &str = "kind: Config\nclusters:\n- name: a\n  cluster: {server: 'https://a', insecure-skip-tls-verify: yes}\n";
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config");
-    for saved in [
-        CLEAN.into(),
-        [&[0xff, 0xfe], &*utf16(CLEAN)].concat(),
-        utf16(CLEAN),
-        CLEAN.replace('\n', "\r\n").into(),
-        CLEAN.replace(": ", ":\t").into(),
-        format!("clusters: []\n{CLEAN}").into(),
-        format!("# mine\n---\n{CLEAN}---\nkind: other\n").into(),
+    for content in [
+        CONFIG.into(),
+        [&[0xff, 0xfe], &*utf16(CONFIG)].concat(),
+        utf16(CONFIG),
+        CONFIG.replace('\n', "\r\n").into(),
+        CONFIG.replace(": ", ":\t").into(),
+        format!("clusters: []\n{CONFIG}").into(),
+        format!("# mine\n---\n{CONFIG}---\nkind: other\n").into(),
     ] {
-        fs::write(&path, &saved).unwrap();
+        fs::write(&path, &content).unwrap();
         let mut kubeconfig = Kubeconfig::read(Some(&path), &Environment::default()).unwrap();
         kubeconfig.merge(&json!({"clusters": [{"name": "b", "cluster": {}}]}));
         kubeconfig.files[0].prepare().unwrap().write().unwrap();
         let after: Vec<Value> = serde_saphyr::from_multiple(&fs::read_to_string(&path).unwrap()).unwrap();
-        let first =
+        let first_cluster =
             json!({"name": "a", "cluster": {"server": "https://a", "insecure-skip-tls-verify": true}});
-        let expected = json!({"kind": "Config", "clusters": [first, {"name": "b", "cluster": {}}]});
-        assert_eq!(after[0], expected, "{}", String::from_utf8_lossy(&saved));
-        assert_eq!(after.len() == 2, saved.ends_with(b"other\n"));
+        let expected = json!({"kind": "Config", "clusters": [first_cluster, {"name": "b", "cluster": {}}]});
+        assert_eq!(after[0], expected, "{}", String::from_utf8_lossy(&content));
+        assert_eq!(after.len() == 2, content.ends_with(b"other\n"));
     }
 }
 
@@ -451,13 +451,13 @@ async fn rejects_invalid_kubeconfig_before_trusting() {
         (b"clusters: [\n", "line 1"),
         (b"# \xe4\n", "save it as UTF-8"),
     ] {
-        let (issuer, command) = issuer(1, |_| {});
+        let (issuer, command) = issuer_and_args(1, |_| {});
         let machine = Machine::new(&issuer);
         fs::write(&machine.kubeconfig, content).unwrap();
-        let refused = machine.refused(&command).await;
+        let error = machine.setup_error(&command).await;
         assert!(
-            refused.contains(expected) && refused.contains("nothing was written"),
-            "{refused}"
+            error.contains(expected) && error.contains("nothing was written"),
+            "{error}"
         );
         assert_eq!(fs::read(&machine.kubeconfig).unwrap(), content);
         assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), []);
@@ -467,12 +467,12 @@ async fn rejects_invalid_kubeconfig_before_trusting() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn rejects_unwritable_path_before_trusting() {
-    let (issuer, command) = issuer(1, |_| {});
+    let (issuer, command) = issuer_and_args(1, |_| {});
     let mut machine = Machine::new(&issuer);
     // Not even root can create a directory there.
     machine.kubeconfig = "/proc/gatepass/config".into();
-    let refused = machine.refused(&command).await;
-    assert!(refused.contains("nothing was written"), "{refused}");
+    let error = machine.setup_error(&command).await;
+    assert!(error.contains("nothing was written"), "{error}");
     assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), []);
 }
 
@@ -481,10 +481,10 @@ fn parse_error_does_not_leak_secrets() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config");
     fs::write(&path, "users: [{name: a, user: {token: SECRET}").unwrap();
-    let Err(refused) = Kubeconfig::read(Some(&path), &Environment::default()) else {
+    let Err(error) = Kubeconfig::read(Some(&path), &Environment::default()) else {
         panic!("invalid YAML was accepted")
     };
-    assert!(!refused.to_string().contains("SECRET"), "{refused}");
+    assert!(!error.to_string().contains("SECRET"), "{error}");
 }
 
 #[test]
@@ -499,15 +499,15 @@ fn detects_concurrent_modification() {
         let mut kubeconfig = Kubeconfig::read(Some(&path), &Environment::default()).unwrap();
         kubeconfig.merge(&json!({"kind": "ours"}));
         fs::write(&path, "kind: theirs").unwrap();
-        let refused = kubeconfig.files[0].prepare().err().unwrap().to_string();
-        assert!(refused.contains("another program"), "{refused}");
+        let error = kubeconfig.files[0].prepare().err().unwrap().to_string();
+        assert!(error.contains("another program"), "{error}");
         assert_eq!(fs::read_to_string(&path).unwrap(), "kind: theirs");
     }
 }
 
 #[tokio::test]
 async fn repairs_entry_but_keeps_user_additions() {
-    let (issuer, command) = issuer(2, |_| {});
+    let (issuer, command) = issuer_and_args(2, |_| {});
     let mut machine = Machine::new(&issuer);
     machine.setup(&command).await.unwrap();
     let original = machine.read("config");
@@ -519,86 +519,86 @@ async fn repairs_entry_but_keeps_user_additions() {
     broken["contexts"][0]["context"]["namespace"] = "web".into();
     machine.write("config", &broken);
     // The entry is in the second file, while new entries would go to the first.
-    let first = machine.write(
+    let first_text = machine.write(
         "first",
         &json!({"apiVersion": "v1", "kind": "Config", "current-context": "prod"}),
     );
     let first_path = machine.dir.path().join("first");
-    let both = std::env::join_paths([first_path, machine.kubeconfig.into()]).unwrap();
-    machine.kubeconfig = both.into_string().unwrap();
+    let path_list = std::env::join_paths([first_path, machine.kubeconfig.into()]).unwrap();
+    machine.kubeconfig = path_list.into_string().unwrap();
     machine.setup(&command).await.unwrap();
 
     let mut expected = original;
     expected["clusters"][0]["cluster"]["proxy-url"] = "http://proxy".into();
     expected["contexts"][0]["context"]["namespace"] = "web".into();
     assert_eq!(machine.read("config"), expected);
-    assert_eq!(machine.text("first"), first);
+    assert_eq!(machine.read_text("first"), first_text);
 }
 
 #[tokio::test]
 async fn copies_apiserver_from_existing_entry() {
-    let (issuer, command) = issuer(4, |info| info["apiServer"] = Value::Null);
+    let (issuer, command) = issuer_and_args(4, |info| info["apiServer"] = Value::Null);
     let machine = Machine::new(&issuer);
     machine.write("config", &kubelogin_config());
-    let refused = machine.refused(&command).await;
+    let error = machine.setup_error(&command).await;
     assert!(
-        refused.contains("cluster.apiServer") && refused.contains("--from-kubelogin"),
-        "{refused}"
+        error.contains("cluster.apiServer") && error.contains("--from-kubelogin"),
+        "{error}"
     );
-    let from = |context: &str| SetupArgs {
+    let from_kubelogin_args = |context: &str| SetupArgs {
         from_kubelogin: Some(context.into()),
         ..command.clone()
     };
-    assert!(machine.refused(&from("gone")).await.contains("no context gone"));
-    machine.setup(&from("prod")).await.unwrap();
+    assert!(machine.setup_error(&from_kubelogin_args("gone")).await.contains("no context gone"));
+    machine.setup(&from_kubelogin_args("prod")).await.unwrap();
     let copied = &machine.read("config")["clusters"][1]["cluster"];
     assert_eq!(copied["server"], "https://old");
     let ca = machine.dir.path().join("ca.crt");
     assert_eq!(copied["certificate-authority"], ca.to_str().unwrap());
-    let same = SetupArgs {
+    let from_cluster_args = SetupArgs {
         cluster: Some("prod".into()),
         ..command.clone()
     };
-    machine.setup(&same).await.unwrap();
+    machine.setup(&from_cluster_args).await.unwrap();
     assert_eq!(&machine.read("config")["clusters"][1]["cluster"], copied);
 }
 
 #[cfg(unix)]
 #[tokio::test]
 async fn allowlists_absolute_plugin_path() {
-    let (issuer, command) = issuer(1, |_| {});
+    let (issuer, command) = issuer_and_args(1, |_| {});
     let mut machine = Machine::new(&issuer);
     let link = machine.dir.path().join("kubectl-gatepass");
     std::os::unix::fs::symlink(std::env::current_exe().unwrap(), &link).unwrap();
-    machine.path = machine.dir.path().to_str().unwrap().into();
+    machine.path_variable = machine.dir.path().to_str().unwrap().into();
     // One document for each version of kubectl.
-    let list = |entry: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": [entry], "aliases": []});
-    let kuberc = [list(json!({"command": "aws"})), list(json!({"name": "aws"}))];
+    let kuberc_with = |entry: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": [entry], "aliases": []});
+    let kuberc = [kuberc_with(json!({"command": "aws"})), kuberc_with(json!({"name": "aws"}))];
     let kuberc = serde_saphyr::to_string_multiple(&kuberc).unwrap();
     fs::write(machine.dir.path().join("kuberc"), kuberc).unwrap();
     machine.setup(&command).await.unwrap();
     let program = &machine.read("config")["users"][0]["user"]["exec"]["command"];
     assert_eq!(program, link.to_str().unwrap());
-    let kuberc: Vec<Value> = serde_saphyr::from_multiple(&machine.text("kuberc")).unwrap();
+    let kuberc: Vec<Value> = serde_saphyr::from_multiple(&machine.read_text("kuberc")).unwrap();
     for (document, key) in kuberc.iter().zip(["command", "name"]) {
-        let allowed = json!([{key: "aws"}, {key: program}]);
-        assert_eq!(document["credentialPluginAllowlist"], allowed);
+        let allowlist = json!([{key: "aws"}, {key: program}]);
+        assert_eq!(document["credentialPluginAllowlist"], allowlist);
     }
 }
 
 #[test]
-fn extends_only_existing_allowlist_once() {
-    let allowed = |mut kuberc: Value| {
+fn adds_plugin_once_and_only_to_existing_allowlist() {
+    let allow_twice = |mut kuberc: Value| {
         allow_plugin(&mut kuberc, "p");
         allow_plugin(&mut kuberc, "p");
         kuberc
     };
-    for other in [Value::Null, json!({"credentialPluginPolicy": "DenyAll"})] {
-        assert_eq!(allowed(other.clone()), other);
+    for without_allowlist in [Value::Null, json!({"credentialPluginPolicy": "DenyAll"})] {
+        assert_eq!(allow_twice(without_allowlist.clone()), without_allowlist);
     }
-    let list =
+    let kuberc_with =
         |entries: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": entries});
     // The format of Kubernetes 1.35.
-    let named = list(json!([{"name": "aws"}]));
-    assert_eq!(allowed(named), list(json!([{"name": "aws"}, {"name": "p"}])));
+    let with_name_field = kuberc_with(json!([{"name": "aws"}]));
+    assert_eq!(allow_twice(with_name_field), kuberc_with(json!([{"name": "aws"}, {"name": "p"}])));
 }

@@ -18,8 +18,8 @@ pub(super) struct YamlFile {
     /// Never empty. kubectl reads only the first document of a kubeconfig.
     pub(super) documents: Vec<Value>,
     /// The original content, or `None` if the file does not exist.
-    text: Option<String>,
-    before: Vec<Value>,
+    original_text: Option<String>,
+    original_documents: Vec<Value>,
 }
 
 impl YamlFile {
@@ -35,39 +35,39 @@ impl YamlFile {
         }
         Ok(Self {
             path: absolute(path).map_err(error)?,
-            before: documents.clone(),
+            original_documents: documents.clone(),
             documents,
-            text,
+            original_text: text,
         })
     }
 
     pub(super) fn exists(&self) -> bool {
-        self.text.is_some()
+        self.original_text.is_some()
     }
 
     pub(super) fn is_changed(&self) -> bool {
-        self.documents != self.before
+        self.documents != self.original_documents
     }
 
     /// Prepares the new content and the backup, so that most failures occur before the file itself is modified.
     pub(super) fn prepare(&self) -> Result<Prepared, SetupError> {
-        let prepared = self.new_file();
+        let prepared = self.stage_replacement();
         prepared.map_err(|source| SetupError::File {
             path: self.path.clone(),
             source,
         })
     }
 
-    fn new_file(&self) -> io::Result<Prepared> {
+    fn stage_replacement(&self) -> io::Result<Prepared> {
         // If the path is a link, write the file that it points to, and keep the link.
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         let text = document::to_yaml(&self.documents)?;
         let dir = path.parent().ok_or(io::ErrorKind::NotFound)?;
         fs::create_dir_all(dir)?;
-        let write = || {
+        let write_temp_file = || {
             let mut file = NamedTempFile::new_in(dir)?;
             file.write_all(text.as_bytes())?;
-            if self.text.is_some() {
+            if self.exists() {
                 let mut backup = path.clone().into_os_string();
                 backup.push(".before-gatepass");
                 // Keep the first backup, because later versions of the file have lost their comments.
@@ -80,18 +80,18 @@ impl YamlFile {
             file.as_file().sync_all()?;
             Ok(file)
         };
-        let file = match write() {
-            Err(error) if self.text.is_some() && is_not_replaceable(&error) => None,
+        let file = match write_temp_file() {
+            Err(error) if self.exists() && is_not_replaceable(&error) => None,
             file => Some(file?),
         };
-        if self.text.is_some()
+        if self.exists()
             && let Err(error) = File::options().write(true).open(&path)
             && (file.is_none() || error.kind() == io::ErrorKind::ReadOnlyFilesystem)
         {
             return Err(error);
         }
         // Check for concurrent changes last, because the confirmation prompt may have been open for minutes.
-        match document::read_if_exists(&path)? == self.text {
+        match document::read_if_exists(&path)? == self.original_text {
             true => Ok(Prepared { path, text, file }),
             false => Err(io::Error::other(
                 "another program changed the file while setup was running; try again",
@@ -131,7 +131,7 @@ fn is_not_replaceable(error: &io::Error) -> bool {
 
 /// Overwrites a file in place. If that fails, for example on a full disk, restores the old content.
 fn overwrite(path: &Path, text: &str) -> io::Result<()> {
-    let before = fs::read(path)?;
+    let original = fs::read(path)?;
     let mut file = File::options().write(true).open(path)?;
     let mut write = |content: &[u8]| {
         file.rewind()?;
@@ -139,5 +139,5 @@ fn overwrite(path: &Path, text: &str) -> io::Result<()> {
         file.set_len(content.len().try_into().unwrap_or_default())?;
         file.sync_all()
     };
-    write(text.as_bytes()).inspect_err(|_| drop(write(&before)))
+    write(text.as_bytes()).inspect_err(|_| drop(write(&original)))
 }

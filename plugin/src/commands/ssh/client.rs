@@ -65,7 +65,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The program that `ssh-add -c` uses if `SSH_ASKPASS` is not set.
-const ASKPASS: &str = "/usr/bin/ssh-askpass";
+const DEFAULT_ASKPASS: &str = "/usr/bin/ssh-askpass";
 
 /// The UI while ssh is running. ssh controls the terminal, so the plugin cannot prompt the user or print messages there.
 const NO_PROMPTS: Terminal = Terminal {
@@ -80,13 +80,13 @@ struct Forwarder<'a> {
     clock: &'a dyn Clock,
     store: Store,
     /// The settings for each issuer that the host may use. With `--read`, all credentials from an issuer must come from the same session.
-    allowed: Vec<(Settings, PinnedSession)>,
+    allowed_issuers: Vec<(Settings, PinnedSession)>,
     /// With `--confirm`: the program that prompts the user.
     askpass: Option<OsString>,
     /// With `--read`: the scope of the delegation and when it expires.
     read_scope: Option<(DelegationArgs, OffsetDateTime)>,
     /// The number of certificates issued to the host, by cluster.
-    issued: RefCell<BTreeMap<String, usize>>,
+    issued_counts: RefCell<BTreeMap<String, usize>>,
 }
 
 /// Runs ssh with the user's arguments and propagates its exit code.
@@ -97,13 +97,13 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
         ..Terminal::INTERACTIVE
     };
     block_on(async {
-        let host = host(&command.arguments).await?;
+        let host = resolve_host(&command.arguments).await?;
         let askpass = match env.var("SSH_ASKPASS") {
             _ if !command.confirm => None,
-            None if !Path::new(ASKPASS).exists() => return Err(SshError::NoAskpass.into()),
-            program => Some(program.unwrap_or(ASKPASS).into()),
+            None if !Path::new(DEFAULT_ASKPASS).exists() => return Err(SshError::NoAskpass.into()),
+            program => Some(program.unwrap_or(DEFAULT_ASKPASS).into()),
         };
-        let settings = |issuer: Option<String>| {
+        let load_settings = |issuer: Option<String>| {
             let target = TargetArgs {
                 issuer,
                 issuer_ca: None,
@@ -111,38 +111,38 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
             };
             Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)
         };
-        let own = settings(None)?;
+        let base_settings = load_settings(None)?;
         let trusted = TrustedIssuersFile::new(paths.state_dir());
-        let allowed = allowed_issuers(command, &own.profile, &host, &trusted, &ui)?;
+        let allowed = allowed_issuers(command, &base_settings.profile, &host, &trusted, &ui)?;
         let allowed = allowed
             .into_iter()
-            .map(|url| Ok::<_, Error>((settings(Some(url))?, PinnedSession::default())));
+            .map(|url| Ok::<_, Error>((load_settings(Some(url))?, PinnedSession::default())));
         let forwarder = Forwarder {
             host,
             paths,
             clock,
-            store: own.store(paths)?,
-            allowed: allowed.collect::<Result<_, _>>()?,
+            store: base_settings.store(paths)?,
+            allowed_issuers: allowed.collect::<Result<_, _>>()?,
             askpass,
             read_scope: command
                 .delegation
                 .read
                 .then(|| (command.delegation.clone(), clock.now() + command.delegation.time)),
-            issued: RefCell::default(),
+            issued_counts: RefCell::default(),
         };
         // Prefer a private directory, because /tmp is shared on Linux. With connection sharing (ControlMaster), ssh keeps forwarding to the
         // socket's path after the socket is deleted, and another user could create a new socket there.
-        let place = env.var("XDG_RUNTIME_DIR").map_or_else(temp_dir, PathBuf::from);
-        let status = forwarder.serve(&place, &command.arguments).await?;
-        let issued = forwarder.issued.take().into_iter();
-        let issued: Vec<_> = issued
+        let runtime_dir = env.var("XDG_RUNTIME_DIR").map_or_else(temp_dir, PathBuf::from);
+        let status = forwarder.serve(&runtime_dir, &command.arguments).await?;
+        let counts = forwarder.issued_counts.take().into_iter();
+        let counts: Vec<_> = counts
             .map(|(cluster, count)| format!("{count} in cluster {cluster}"))
             .collect();
-        if !issued.is_empty() {
+        if !counts.is_empty() {
             let (host, log) = (Escaped(&forwarder.host), escape::path(&paths.ssh_log()));
             ui.say(&format!(
                 "kubectl-gatepass: certificates issued to {host}: {}; see {log}",
-                issued.join(", ")
+                counts.join(", ")
             ));
         }
         propagate_exit(status)
@@ -150,7 +150,7 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
 }
 
 /// The account and host that ssh would connect to, given its arguments and configuration files.
-async fn host(arguments: &[OsString]) -> Result<String, Error> {
+async fn resolve_host(arguments: &[OsString]) -> Result<String, Error> {
     let mut ssh = Command::new("ssh");
     ssh.arg("-G").args(arguments).stderr(Stdio::inherit());
     let output = ssh.output().await.map_err(SshError::NoSsh)?;
@@ -181,40 +181,40 @@ pub(super) fn allowed_issuers(
     ui: &dyn Ui,
 ) -> Result<Vec<String>, Error> {
     let mut issuers = file.all()?;
-    let named = command.issuer.iter().map(|url| IssuerUrl::parse(url));
-    let named = named.collect::<Result<Vec<_>, _>>()?;
+    let requested_urls = command.issuer.iter().map(|url| IssuerUrl::parse(url));
+    let requested_urls = requested_urls.collect::<Result<Vec<_>, _>>()?;
     // Fail now. Otherwise the mistake would only show up on the host, as a denied request.
     let is_unknown = |url: &&IssuerUrl| issuers.iter().all(|issuer| issuer.url != url.as_str());
-    if let Some(unknown) = named.iter().find(is_unknown) {
+    if let Some(unknown) = requested_urls.iter().find(is_unknown) {
         return Err(TrustError::NotTrusted(unknown.clone()).into());
     }
-    issuers.retain(|issuer| named.is_empty() || named.iter().any(|url| url.as_str() == issuer.url));
+    issuers.retain(|issuer| requested_urls.is_empty() || requested_urls.iter().any(|url| url.as_str() == issuer.url));
     let mut allowed = Vec::new();
-    let place = format!("{host} {profile}");
-    let with = match profile {
+    let decision_key = format!("{host} {profile}");
+    let profile_note = match profile {
         "default" => String::new(),
         _ => format!(" with your profile {profile}"),
     };
     for issuer in issuers {
         // Earlier versions stored one decision for all profiles. Reuse such an approval only if the user has no other profile, because it
         // may have been meant for a different one.
-        let earlier = issuer
+        let legacy_decision = issuer
             .hosts
             .get(host)
-            .filter(|yes| !**yes || issuer.profiles().eq([profile]));
-        let is_allowed = match issuer.hosts.get(&place).or(earlier) {
+            .filter(|is_allowed| !**is_allowed || issuer.profiles().eq([profile]));
+        let is_allowed = match issuer.hosts.get(&decision_key).or(legacy_decision) {
             Some(decision) if !command.ask => *decision,
             // The user cannot be prompted now. Record nothing, so that the next command prompts.
             _ if !ui.interactive() => false,
             _ => {
                 let decision = ui.confirm(&format!(
-                    "Allow {} to use your access to {}{with} while you are connected? Anyone who shares that account or has root on that \
-                     host could also use it.",
+                    "Allow {} to use your access to {}{profile_note} while you are connected? Anyone who shares that account or has root \
+                     on that host could also use it.",
                     Escaped(host),
                     Escaped(&issuer.cluster_name),
                 ));
                 file.update(&issuer.url, |trusted| {
-                    trusted.hosts.extend([(place.clone(), decision)])
+                    trusted.hosts.extend([(decision_key.clone(), decision)])
                 })?;
                 decision
             }
@@ -228,41 +228,41 @@ pub(super) fn allowed_issuers(
 
 impl Forwarder<'_> {
     /// Runs ssh and serves the host's requests until ssh exits.
-    async fn serve(&self, place: &Path, arguments: &[OsString]) -> Result<ExitStatus, Error> {
+    async fn serve(&self, runtime_dir: &Path, arguments: &[OsString]) -> Result<ExitStatus, Error> {
         let mut dir = tempfile::Builder::new();
         dir.prefix("gatepass-").permissions(Permissions::from_mode(0o700));
-        let dir = dir.tempdir_in(place).map_err(SshError::Socket)?;
+        let dir = dir.tempdir_in(runtime_dir).map_err(SshError::Socket)?;
         let socket_path = dir.path().join("socket");
         let listener = UnixListener::bind(&socket_path).map_err(SshError::Socket)?;
-        let name = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
-        let (new, connection) = (name()?, name()?);
+        let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
+        let (new_client_id, connection_id) = (random_id()?, random_id()?);
         // The host uses this ID to recognize connections from the same client.
         let client_id =
-            StateFile::<String>::new(self.paths.state_dir().join("laptop.json")).change(|stored| {
-                if stored.is_empty() {
-                    stored.clone_from(&new);
+            StateFile::<String>::new(self.paths.state_dir().join("laptop.json")).change(|stored_id| {
+                if stored_id.is_empty() {
+                    stored_id.clone_from(&new_client_id);
                 }
-                stored.clone()
+                stored_id.clone()
             });
-        let mut client_id = client_id.unwrap_or(new);
+        let mut client_id = client_id.unwrap_or(new_client_id);
         // Use a separate client ID for `--read`, because the host caches credentials by client ID and must not mix up read-only and full
         // credentials.
         if self.read_scope.is_some() {
             client_id.push_str("reads");
         }
-        let mut forward = OsString::from(format!("{SOCKET_DIR}/gatepass-{client_id}-{connection}.sock:"));
-        forward.push(&socket_path);
+        let mut forward_spec = OsString::from(format!("{SOCKET_DIR}/gatepass-{client_id}-{connection_id}.sock:"));
+        forward_spec.push(&socket_path);
         // Forward signals to ssh, and exit only after it does.
         let mut signals = Signals::listen().map_err(SshError::NoSsh)?;
         let mut ssh = Command::new("ssh");
-        ssh.arg("-R").arg(forward).args(arguments);
+        ssh.arg("-R").arg(forward_spec).args(arguments);
         let mut ssh = ssh.spawn().map_err(SshError::NoSsh)?;
         let mut in_flight = FuturesUnordered::new();
         let status = loop {
             tokio::select! {
                 status = ssh.wait() => break status,
-                Ok((host, _)) = listener.accept(), if in_flight.len() < MAX_CONCURRENT_REQUESTS => {
-                    in_flight.push(self.handle_connection(host));
+                Ok((stream, _)) = listener.accept(), if in_flight.len() < MAX_CONCURRENT_REQUESTS => {
+                    in_flight.push(self.handle_connection(stream));
                 }
                 Some(()) = in_flight.next() => {}
                 signal = signals.next() => signal.forward(&mut ssh),
@@ -276,35 +276,35 @@ impl Forwarder<'_> {
     }
 
     /// Serves one connection. The input is untrusted: root on the host can send anything, or nothing.
-    async fn handle_connection(&self, host: UnixStream) {
-        let mut host = BufReader::new(host);
-        let Ok(request) = timeout(REQUEST_TIMEOUT, receive::<Request>(&mut host)).await else {
+    async fn handle_connection(&self, stream: UnixStream) {
+        let mut stream = BufReader::new(stream);
+        let Ok(request) = timeout(REQUEST_TIMEOUT, receive::<Request>(&mut stream)).await else {
             return;
         };
-        let _ = send(&mut host, &Reply::Wait(None)).await;
+        let _ = send(&mut stream, &Reply::Wait(None)).await;
         let issued = match request {
-            Ok(request) if request.version == VERSION => self.issue(request, &mut host).await,
+            Ok(request) if request.version == VERSION => self.issue(request, &mut stream).await,
             _ => Err(SshError::VersionMismatch.into()),
         };
         let reply = match issued {
             Ok(issued) => Reply::Issued(issued),
             Err(error) => {
-                let next = error
+                let hint_line = error
                     .hint()
                     .map(|hint| format!("\n  next, on your local machine: {hint}"));
-                Reply::Refused(format!("{error}{}", next.unwrap_or_default()))
+                Reply::Refused(format!("{error}{}", hint_line.unwrap_or_default()))
             }
         };
         // Ignore a send error: if the host has disconnected, it gets a new certificate with its next request.
-        let _ = send(&mut host, &reply).await;
+        let _ = send(&mut stream, &reply).await;
     }
 
-    async fn issue(&self, request: Request, host: &mut BufReader<UnixStream>) -> Result<Box<Issued>, Error> {
+    async fn issue(&self, request: Request, stream: &mut BufReader<UnixStream>) -> Result<Box<Issued>, Error> {
         let matches_request = |(settings, _): &&(Settings, _)| {
             let issuer = settings.issuer.as_ref().map(IssuerUrl::as_str);
             issuer == Some(&request.issuer) && settings.profile == request.profile
         };
-        let Some((settings, pinned)) = self.allowed.iter().find(matches_request) else {
+        let Some((settings, pinned_session)) = self.allowed_issuers.iter().find(matches_request) else {
             return Err(SshError::NotAllowed(request.issuer, request.profile).into());
         };
         let ctx = AuthContext {
@@ -318,9 +318,9 @@ impl Forwarder<'_> {
         };
         let trusted = login::ensure_trusted(&ctx).await?;
         let cluster = Escaped(&trusted.cluster_name).to_string();
-        let mut wait = async |what: &str| send(host, &Reply::Wait(Some(what.into()))).await;
+        let mut send_wait = async |instruction: &str| send(stream, &Reply::Wait(Some(instruction.into()))).await;
         if let Some(askpass) = &self.askpass {
-            wait("confirm the prompt on your local machine")
+            send_wait("confirm the prompt on your local machine")
                 .await
                 .map_err(SshError::Socket)?;
             let question = format!("Let {} use your access to {cluster}?", Escaped(&self.host));
@@ -328,40 +328,40 @@ impl Forwarder<'_> {
                 return Err(SshError::Declined.into());
             }
         }
-        let before = ctx.session(&trusted)?.map(|session| session.fingerprint());
+        let previous_fingerprint = ctx.session(&trusted)?.map(|session| session.fingerprint());
         let read_scope = self.read_scope.as_ref();
         let delegation_request =
-            read_scope.map(|(args, until)| args.to_request(&self.host, *until, &trusted));
+            read_scope.map(|(args, expiry)| args.to_request(&self.host, *expiry, &trusted));
         let scope = delegation_request
             .as_ref()
             .map_or(Scope::Standard, Scope::Delegated);
-        let get = async |session: &Session| issue(&ctx, &trusted, session, request.csr.clone(), scope).await;
+        let request_certificate = async |session: &Session| issue(&ctx, &trusted, session, request.csr.clone(), scope).await;
         let renew = async || match delegation_request {
-            Some(_) => pinned.exchange(&ctx, &trusted, &get).await,
-            None => exchange(&ctx, &trusted, self.clock.now(), &get, |_| {}).await,
+            Some(_) => pinned_session.exchange(&ctx, &trusted, &request_certificate).await,
+            None => exchange(&ctx, &trusted, self.clock.now(), &request_certificate, |_| {}).await,
         };
-        let mut renewed = renew().await?;
-        if let Renewal::LoginNeeded(reason) = &renewed
+        let mut renewal = renew().await?;
+        if let Renewal::LoginNeeded(reason) = &renewal
             && !request.without_login
         {
-            wait("you need to log in; use the browser on your local machine, if it opens")
+            send_wait("you need to log in; use the browser on your local machine, if it opens")
                 .await
                 .map_err(SshError::Socket)?;
-            login::log_in_once(&ctx, &trusted, reason, before).await?;
-            renewed = renew().await?;
+            login::log_in_once(&ctx, &trusted, reason, previous_fingerprint).await?;
+            renewal = renew().await?;
         }
-        match renewed {
+        match renewal {
             Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
             Renewal::Credential(issued) => {
-                self.log(&cluster, &issued.response)?;
-                *self.issued.borrow_mut().entry(cluster).or_default() += 1;
+                self.log_certificate(&cluster, &issued.response)?;
+                *self.issued_counts.borrow_mut().entry(cluster).or_default() += 1;
                 Ok(issued)
             }
         }
     }
 
     /// Records an issued certificate in the log for the user to review.
-    fn log(&self, cluster: &str, response: &CertificateResponse) -> Result<(), SshError> {
+    fn log_certificate(&self, cluster: &str, response: &CertificateResponse) -> Result<(), SshError> {
         let path = self.paths.ssh_log();
         let time = self
             .clock

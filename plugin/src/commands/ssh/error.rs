@@ -31,7 +31,7 @@ pub(super) enum SshError {
 
 impl CommandError for SshError {
     fn hint(&self) -> Option<String> {
-        let next = match self {
+        let hint = match self {
             Self::NoSsh(_) => "install OpenSSH",
             Self::NoHost => "try the same arguments with plain ssh",
             Self::NoAskpass => "install ssh-askpass, or set SSH_ASKPASS to a similar program",
@@ -51,7 +51,7 @@ impl CommandError for SshError {
             }
             Self::Declined => return None,
         };
-        Some(next.into())
+        Some(hint.into())
     }
 
     fn is_usage_error(&self) -> bool {

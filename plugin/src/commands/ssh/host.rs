@@ -49,10 +49,10 @@ pub(super) async fn request_credential_in(
     cached: Option<&Credential>,
 ) -> Result<Option<Credential>, Error> {
     // A forwarded credential cannot be renewed after the client disconnects, so keep using it until it expires.
-    let last = cached.filter(|cached| cached.is_forwarded()).cloned();
+    let fallback = cached.filter(|cached| cached.is_forwarded()).cloned();
     let sockets = sockets(dir, ctx);
     if sockets.is_empty() {
-        return Ok(last);
+        return Ok(fallback);
     }
     let wait_timeout = login::total_timeout(ctx.settings);
     let entry = ctx.credential_entry();
@@ -62,8 +62,8 @@ pub(super) async fn request_credential_in(
         return Ok(Some(credential));
     }
     // Identify the login by its session ID, because the client does not send the login's fingerprint.
-    let login = ctx.credential().map(|cached| cached.session).unwrap_or_default();
-    let (key, before) = key_for(ctx, &login)?;
+    let cached_session = ctx.credential().map(|cached| cached.session).unwrap_or_default();
+    let (key, previous) = key_for(ctx, &cached_session)?;
     let request = Request {
         version: VERSION,
         issuer: ctx.issuer.as_str().into(),
@@ -71,13 +71,13 @@ pub(super) async fn request_credential_in(
         csr: key.csr()?,
         without_login: is_completing(),
     };
-    let mut refused = None;
+    let mut last_refusal = None;
     for client in connect(sockets).await? {
         let reason = match send_request(client.connection, &request, ctx, wait_timeout).await {
             Ok(Ok(issued)) => {
                 let session = issued.response.session.clone();
-                let before = before.filter(|_| session == login);
-                let mut credential = build_credential(ctx, issued, &key, session, before)?;
+                let previous = previous.filter(|_| session == cached_session);
+                let mut credential = build_credential(ctx, issued, &key, session, previous)?;
                 credential.ssh_client = client_id(&client.socket);
                 ctx.save_credential(&credential);
                 // Record the profile so that `status` and `logout` find it. The login fingerprint stays empty, because the user has not
@@ -89,7 +89,7 @@ pub(super) async fn request_credential_in(
                 return Ok(Some(credential));
             }
             Ok(Err(refusal)) => {
-                refused = Some(refusal);
+                last_refusal = Some(refusal);
                 continue;
             }
             Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::InvalidData) => {
@@ -101,17 +101,17 @@ pub(super) async fn request_credential_in(
                 continue;
             }
         };
-        if last.is_none() {
+        if fallback.is_none() {
             ctx.say(&format!(
                 "cannot get a credential from your local machine: {reason}"
             ));
         }
     }
-    match refused.filter(|_| last.is_none() && !has_session(ctx)) {
+    match last_refusal.filter(|_| fallback.is_none() && !has_session(ctx)) {
         // The user may have declined because they do not trust this host. Fail instead of starting a login, which would give the host even
         // more access.
         Some(reason) => Err(SshError::Refused(reason).into()),
-        None => Ok(last),
+        None => Ok(fallback),
     }
 }
 
@@ -145,7 +145,7 @@ struct ClientConnection {
     socket: PathBuf,
     connection: UnixStream,
     /// The ID of the process that listens on the socket.
-    listener: Option<i32>,
+    listener_pid: Option<i32>,
 }
 
 /// Connects to the client from which this command was run. Other users of a shared account may be connected from other clients.
@@ -157,7 +157,7 @@ async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshErro
             Ok((peer, connection)) if peer.uid() == geteuid().as_raw() => clients.push(ClientConnection {
                 socket,
                 connection,
-                listener: peer.pid(),
+                listener_pid: peer.pid(),
             }),
             // Remove a stale socket. sshd does not delete the sockets of closed connections, and another user may be listening on the same
             // path.
@@ -168,14 +168,14 @@ async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshErro
     if ids.len() > 1 {
         // Find the socket whose listener is an ancestor of this process. The sshd process that listens on a connection's socket also
         // started that connection's shell.
-        let callers = process_ancestry();
-        let ancestors: Vec<_> = callers.iter().skip(1).map(|(process, _)| *process).collect();
+        let ancestry = process_ancestry();
+        let ancestors: Vec<_> = ancestry.iter().skip(1).map(|(pid, _)| *pid).collect();
         let is_ancestor =
-            |listener: i32| u32::try_from(listener).is_ok_and(|listener| ancestors.contains(&listener));
-        let is_own = |client: &ClientConnection| client.listener.is_some_and(is_ancestor);
-        let own = clients.iter().find(|client| is_own(client));
-        let own = client_id(&own.ok_or(SshError::AmbiguousClient)?.socket);
-        clients.retain(|client| client_id(&client.socket) == own);
+            |pid: i32| u32::try_from(pid).is_ok_and(|pid| ancestors.contains(&pid));
+        let is_own_connection = |client: &ClientConnection| client.listener_pid.is_some_and(is_ancestor);
+        let own_client = clients.iter().find(|client| is_own_connection(client));
+        let own_id = client_id(&own_client.ok_or(SshError::AmbiguousClient)?.socket);
+        clients.retain(|client| client_id(&client.socket) == own_id);
     }
     Ok(clients)
 }
@@ -187,28 +187,28 @@ async fn send_request(
     ctx: &AuthContext<'_>,
     wait_timeout: Duration,
 ) -> io::Result<Result<Issued, String>> {
-    let begin = async {
+    let first_exchange = async {
         let mut client = BufReader::new(client);
         send(&mut client, request).await?;
         let reply = receive(&mut client).await?;
         Ok::<_, io::Error>((client, reply))
     };
-    let (mut client, mut reply) = timeout(FIRST_REPLY_TIMEOUT, begin).await??;
+    let (mut client, mut reply) = timeout(FIRST_REPLY_TIMEOUT, first_exchange).await??;
     loop {
         match reply {
             Reply::Issued(issued) => return Ok(Ok(*issued)),
             Reply::Refused(reason) => return Ok(Err(reason)),
-            Reply::Wait(what) => {
-                let mut next = pin!(timeout(wait_timeout, receive::<Reply>(&mut client)));
-                if let Some(what) = what {
-                    ctx.say(&what);
-                } else if let Ok(early) = timeout(PROGRESS_DELAY, &mut next).await {
-                    reply = early??;
+            Reply::Wait(instruction) => {
+                let mut next_reply = pin!(timeout(wait_timeout, receive::<Reply>(&mut client)));
+                if let Some(instruction) = instruction {
+                    ctx.say(&instruction);
+                } else if let Ok(quick_reply) = timeout(PROGRESS_DELAY, &mut next_reply).await {
+                    reply = quick_reply??;
                     continue;
                 } else {
                     ctx.say("waiting for your local machine");
                 }
-                reply = next.await??;
+                reply = next_reply.await??;
             }
         }
     }

@@ -35,15 +35,15 @@ fn ssh_args(ask: bool) -> SshArgs {
 fn prompts_once_per_host_per_cluster() {
     let mut home = FakeHome::new(UNREACHABLE_URL, true);
     home.trust(|_| {});
-    let other = TrustedIssuer {
+    let other_issuer = TrustedIssuer {
         url: "https://b".into(),
         cluster_id: "b".into(),
         ..pinned()
     };
     let ctx = home.context();
-    ctx.trusted_issuers().save(other, ctx.issuer, None).unwrap();
-    // Columns: user absent, user agrees, `--ask`, host, expected prompts, expected number of allowed issuers.
-    for (absent, agrees, ask, host, expected_prompts, count) in [
+    ctx.trusted_issuers().save(other_issuer, ctx.issuer, None).unwrap();
+    // Columns: no terminal, user confirms, `--ask`, host, expected prompts, expected number of allowed issuers.
+    for (non_interactive, confirms, ask, host, expected_prompts, expected_allowed) in [
         (true, true, false, "a@one", 0, 0),
         (false, true, false, "a@one", 2, 2),
         (false, false, false, "a@one", 0, 2),
@@ -51,7 +51,7 @@ fn prompts_once_per_host_per_cluster() {
         (false, true, false, "a@two", 0, 0),
         (false, true, true, "a@two", 2, 2),
     ] {
-        (home.ui.absent, home.ui.confirms) = (absent, agrees);
+        (home.ui.absent, home.ui.confirms) = (non_interactive, confirms);
         home.ui.output.lock().unwrap().clear();
         let allowed = allowed_issuers(
             &ssh_args(ask),
@@ -64,7 +64,7 @@ fn prompts_once_per_host_per_cluster() {
         let prompts = home.ui.output.lock().unwrap().len();
         assert_eq!(
             (prompts, allowed.len()),
-            (expected_prompts, count),
+            (expected_prompts, expected_allowed),
             "{host} {ask}"
         );
     }
@@ -75,7 +75,7 @@ fn approval_applies_to_one_profile() {
     let mut home = FakeHome::new(UNREACHABLE_URL, true);
     home.ui.confirms = true;
     // Columns: the user's profiles, the profile in use, host, whether a prompt is expected.
-    for (profiles, profile, host, expected_prompts) in [
+    for (profiles, profile, host, expects_prompt) in [
         (&["default"][..], "default", "a@yes", false),
         (&["default"], "work", "a@yes", true),
         (&["default", "work"], "default", "a@yes", true),
@@ -89,22 +89,22 @@ fn approval_applies_to_one_profile() {
             trusted.hosts = [("a@yes".into(), true), ("a@no".into(), false)].into();
         });
         home.ui.output.lock().unwrap().clear();
-        let allow = |profile| {
+        let count_allowed = |profile| {
             let file = home.context().trusted_issuers();
             allowed_issuers(&ssh_args(false), profile, host, &file, &home.ui)
                 .unwrap()
                 .len()
         };
-        assert_eq!(allow(profile), usize::from(host == "a@yes"));
+        assert_eq!(count_allowed(profile), usize::from(host == "a@yes"));
         assert_eq!(
             !home.ui.output().is_empty(),
-            expected_prompts,
+            expects_prompt,
             "{profiles:?} {profile} {host}"
         );
-        allow(profile);
+        count_allowed(profile);
         assert_eq!(
             home.ui.output.lock().unwrap().len(),
-            usize::from(expected_prompts),
+            usize::from(expects_prompt),
             "the decision is remembered"
         );
     }
@@ -115,7 +115,7 @@ fn rejects_unknown_issuer_before_connecting() {
     let mut home = FakeHome::new(UNREACHABLE_URL, true);
     home.trust(|_| {});
     home.ui.confirms = true;
-    let allow = |issuer: &str| {
+    let allowed_for = |issuer: &str| {
         let ssh_args = SshArgs {
             issuer: vec![issuer.into()],
             ..ssh_args(false)
@@ -128,9 +128,9 @@ fn rejects_unknown_issuer_before_connecting() {
             &home.ui,
         )
     };
-    assert_eq!(allow(&format!("{UNREACHABLE_URL}/")).unwrap(), [UNREACHABLE_URL]);
-    let mistyped = allow("https://127.0.0.1:2").unwrap_err();
-    assert!(matches!(mistyped, Error::Trust(TrustError::NotTrusted(_))));
+    assert_eq!(allowed_for(&format!("{UNREACHABLE_URL}/")).unwrap(), [UNREACHABLE_URL]);
+    let error = allowed_for("https://127.0.0.1:2").unwrap_err();
+    assert!(matches!(error, Error::Trust(TrustError::NotTrusted(_))));
 }
 
 /// Creates a socket like the one that sshd creates for a client.
@@ -142,12 +142,12 @@ fn listen(path: &Path) -> UnixListener {
 
 /// Closes the listener and waits until connections fail. The wait is needed because a child process that another test is spawning can
 /// briefly hold a copy of the socket.
-fn hang_up(listener: UnixListener) {
+fn close_listener(listener: UnixListener) {
     let address = listener.local_addr().unwrap();
     drop(listener);
-    let began = std::time::Instant::now();
+    let start = std::time::Instant::now();
     while std::os::unix::net::UnixStream::connect_addr(&address).is_ok() {
-        assert!(began.elapsed().as_secs() < 60, "the socket is still open");
+        assert!(start.elapsed().as_secs() < 60, "the socket is still open");
     }
 }
 
@@ -155,16 +155,16 @@ fn hang_up(listener: UnixListener) {
 async fn skips_suspended_or_disconnected_client() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let dir = tempfile::tempdir().unwrap();
-    let [gone, asleep] = ["gatepass-gone.sock", "gatepass-asleep.sock"].map(|name| dir.path().join(name));
-    hang_up(listen(&gone));
-    let _silent = listen(&asleep);
+    let [closed_socket, suspended_socket] = ["gatepass-gone.sock", "gatepass-asleep.sock"].map(|name| dir.path().join(name));
+    close_listener(listen(&closed_socket));
+    let _idle_listener = listen(&suspended_socket);
     assert!(
         request_credential_in(dir.path(), &home.context(), None)
             .await
             .unwrap()
             .is_none()
     );
-    assert!(!gone.exists() && asleep.exists());
+    assert!(!closed_socket.exists() && suspended_socket.exists());
     assert!(
         home.ui.output().contains("from your local machine"),
         "{}",
@@ -182,14 +182,14 @@ async fn rejects_ambiguous_client() {
     let _first = bind("gatepass-alices-1.sock");
     let _second = bind("gatepass-alices-2.sock");
     assert!(may_serve(dir.path(), &cached));
-    let bobs = bind("gatepass-bobs-1.sock");
+    let bob_listener = bind("gatepass-bobs-1.sock");
     assert!(!may_serve(dir.path(), &cached));
-    let refused = request_credential_in(dir.path(), &home.context(), None)
+    let error = request_credential_in(dir.path(), &home.context(), None)
         .await
         .err()
         .unwrap();
-    assert_eq!(refused.to_string(), SshError::AmbiguousClient.to_string());
-    hang_up(bobs);
+    assert_eq!(error.to_string(), SshError::AmbiguousClient.to_string());
+    close_listener(bob_listener);
     assert!(
         request_credential_in(dir.path(), &home.context(), None)
             .await
@@ -206,13 +206,13 @@ async fn rejects_ambiguous_client() {
 #[tokio::test]
 async fn limits_message_size() {
     let (mut host, client) = UnixStream::pair().unwrap();
-    let sent = tokio::spawn(async move {
+    let writer = tokio::spawn(async move {
         let chunk = [b' '; 4096];
         while host.write_all(&chunk).await.is_ok() {}
     });
-    let read = receive::<Request>(&mut BufReader::new(client)).await;
-    assert!(read.is_err());
-    sent.await.unwrap();
+    let result = receive::<Request>(&mut BufReader::new(client)).await;
+    assert!(result.is_err());
+    writer.await.unwrap();
 }
 
 #[tokio::test]

@@ -19,26 +19,26 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
     ancestor::refuse_descendant()?;
     require_scope(ctx, &gateway.issuer, "sudo").await?;
     let approve = Action::Approve(id.clone());
-    let shown: SudoRequest = call(gateway, &approve).await?;
-    let terms = &shown.terms;
-    let (user, role, time) = (Escaped(&terms.user), Escaped(&terms.role), terms.duration());
+    let request: SudoRequest = call(gateway, &approve).await?;
+    let terms = &request.terms;
+    let (user, role, duration) = (Escaped(&terms.user), Escaped(&terms.role), terms.duration());
     let cluster = Escaped(&gateway.issuer.cluster_name);
     ctx.say(&format!(
         "{user} made this request at {}, with the reason:\n  {}",
-        Escaped(&shown.asked),
+        Escaped(&request.asked),
         Escaped(&terms.reason)
     ));
     // Print the user, role, cluster and duration last, because the requester could write a reason that imitates them.
     if !prompt_approval(&format!(
-        "{user} requests the role {role} in {cluster} for {time}. Approve?"
+        "{user} requests the role {role} in {cluster} for {duration}. Approve?"
     ))? {
         call::<SudoRequest>(gateway, &Action::Deny(id)).await?;
         ctx.say(&format!("you denied the request from {user}"));
         return Ok(());
     }
-    let response = call_with_confirmation(gateway, &approve, &shown, "again, to approve the request").await?;
+    let response = call_with_confirmation(gateway, &approve, &request, "again, to approve the request").await?;
     ctx.say(&match response.state {
-        State::Granted => format!("approved: {user} has the role {role} for {time}"),
+        State::Granted => format!("approved: {user} has the role {role} for {duration}"),
         _ => format!(
             "your approval is recorded; {user} needs {} approvals in total",
             response.needed

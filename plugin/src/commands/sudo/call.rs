@@ -51,33 +51,33 @@ pub async fn call<T: DeserializeOwned>(gateway: &Gateway<'_>, action: &Action) -
         .await
 }
 
-/// Re-authenticates the user, and then makes the call. The login's nonce is computed locally from `shown`, the request that was displayed
-/// to the user, so the login cannot confirm any other request.
+/// Re-authenticates the user, and then makes the call. The login's nonce is computed locally from `request`, which was displayed to the
+/// user, so the login cannot confirm any other request.
 pub async fn call_with_confirmation(
     gateway: &Gateway<'_>,
     action: &Action,
-    shown: &SudoRequest,
+    request: &SudoRequest,
     reason: &str,
 ) -> Result<SudoRequest, Error> {
-    let terms = shown.terms.preimage(&gateway.issuer.cluster_id);
-    let what = Confirmation {
+    let terms = request.terms.preimage(&gateway.issuer.cluster_id);
+    let confirmation = Confirmation {
         reason,
         nonce: &sha256_base64url(terms.as_bytes()),
-        parameters: &shown.login,
+        parameters: &request.login,
     };
-    let with_token = async |token| {
+    let send_with_token = async |token| {
         gateway
             .with_session(async |session| send(gateway, session, action, Some(&token)).await)
             .await
     };
-    confirm(&gateway.context, &gateway.issuer, what, with_token).await
+    confirm(&gateway.context, &gateway.issuer, confirmation, send_with_token).await
 }
 
 /// Withdraws a request. This never starts a login.
 pub async fn withdraw(gateway: &Gateway<'_>, id: &str) -> Result<(), Error> {
-    let (ctx, deny) = (&gateway.context, Action::Deny(id.to_owned()));
-    let deny = async |session: &Session| send::<SudoRequest>(gateway, session, &deny, None).await;
-    exchange(ctx, &gateway.issuer, ctx.clock.now(), deny, |_| {})
+    let (ctx, action) = (&gateway.context, Action::Deny(id.to_owned()));
+    let send_denial = async |session: &Session| send::<SudoRequest>(gateway, session, &action, None).await;
+    exchange(ctx, &gateway.issuer, ctx.clock.now(), send_denial, |_| {})
         .await
         .map(drop)
 }

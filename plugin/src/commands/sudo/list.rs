@@ -23,21 +23,21 @@ pub async fn list(output: OutputFormat, gateway: &Gateway<'_>, out: &mut impl Wr
             .say("you have no requests, and there are none for you to approve");
         return Ok(());
     }
-    let head = ["ID", "REQUESTED", "USER", "ROLE", "FOR", "STATE", "BY", "REASON"];
+    let header = ["ID", "REQUESTED", "USER", "ROLE", "FOR", "STATE", "BY", "REASON"];
     // Print the newest request last, next to the prompt.
     let rows = requests.iter().rev().cloned().map(|request| {
-        let by = request.denied_by.unwrap_or(request.approved_by.join(","));
-        let (time, terms) = (request.terms.duration(), request.terms);
+        let decided_by = request.denied_by.unwrap_or(request.approved_by.join(","));
+        let (duration, terms) = (request.terms.duration(), request.terms);
         [
             request.id,
             request.asked,
             terms.user,
             terms.role,
-            time,
+            duration,
             request.state.as_str().into(),
-            by,
+            decided_by,
             terms.reason,
         ]
     });
-    print(output, &requests, out, |out| table(head, rows, out))
+    print(output, &requests, out, |out| table(header, rows, out))
 }

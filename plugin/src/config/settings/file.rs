@@ -56,7 +56,7 @@ pub struct ConfigFile {
     /// The SSH agent's socket.
     pub ssh_agent: Option<PathBuf>,
     /// The log level for stderr.
-    #[serde(deserialize_with = "log")]
+    #[serde(deserialize_with = "log_level")]
     pub log: Option<LevelFilter>,
     #[serde(deserialize_with = "login_timeout")]
     pub login_timeout: Option<Duration>,
@@ -121,7 +121,7 @@ fn issuer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::E
 }
 
 /// Reads `off`, `warn`, `info`, `debug` or `trace`.
-fn log<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<LevelFilter>, D::Error> {
+fn log_level<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<LevelFilter>, D::Error> {
     let Some(text) = Option::<String>::deserialize(deserializer)? else {
         return Ok(None);
     };
@@ -152,21 +152,21 @@ impl ConfigFile {
         let Some(text) = text else {
             return Ok(Self::default());
         };
-        let read = document::from_yaml(&text).map_err(|problem| SettingsError::File {
+        let parsed = document::from_yaml(&text).map_err(|problem| SettingsError::File {
             path: path.into(),
             problem,
         });
-        let mut file: Self = read.map(Option::unwrap_or_default)?;
+        let mut file: Self = parsed.map(Option::unwrap_or_default)?;
         file.resolve_paths(path.parent().unwrap_or(path));
         Ok(file)
     }
 
     /// Expands `~/`, and resolves relative paths against the file's directory, as kubectl does in a kubeconfig.
     fn resolve_paths(&mut self, directory: &Path) {
-        let issuers = (self.issuers.iter_mut()).filter_map(|issuer| issuer.certificate_authority.as_mut());
-        let providers = (self.identity_providers.iter_mut()).map(|idp| &mut idp.certificate_authority);
-        let others = [&mut self.proxy_certificate_authority, &mut self.ssh_agent];
-        for path in issuers.chain(providers).chain(others.into_iter().flatten()) {
+        let issuer_cas = (self.issuers.iter_mut()).filter_map(|issuer| issuer.certificate_authority.as_mut());
+        let provider_cas = (self.identity_providers.iter_mut()).map(|idp| &mut idp.certificate_authority);
+        let other_paths = [&mut self.proxy_certificate_authority, &mut self.ssh_agent];
+        for path in issuer_cas.chain(provider_cas).chain(other_paths.into_iter().flatten()) {
             *path = directory.join(expand_tilde(path));
         }
         let commands = self.browser_command.iter_mut().chain(&mut self.id_token_command);

@@ -7,33 +7,33 @@ fn env(vars: &[(&str, &str)]) -> Environment {
     Environment::new(vars.iter().map(|(name, value)| (name.into(), value.into())))
 }
 
-fn file(text: &str) -> Result<ConfigFile, SettingsError> {
+fn parse_config(text: &str) -> Result<ConfigFile, SettingsError> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config.yaml");
     fs::write(&path, text).unwrap();
     ConfigFile::read(&path)
 }
 
-fn issuer(target: &TargetArgs, vars: &[(&str, &str)], extension: Option<Value>, config: &str) -> String {
+fn resolved_issuer(target: &TargetArgs, vars: &[(&str, &str)], extension: Option<Value>, config: &str) -> String {
     let settings =
-        Settings::for_kubectl(target, &env(vars), extension.as_ref(), file(config).unwrap()).unwrap();
+        Settings::for_kubectl(target, &env(vars), extension.as_ref(), parse_config(config).unwrap()).unwrap();
     settings.issuer().unwrap().to_string()
 }
 
 #[test]
 fn applies_settings_in_order_of_precedence() {
-    let flag = TargetArgs {
+    let with_flag = TargetArgs {
         issuer: Some("https://flag".into()),
         ..TargetArgs::default()
     };
-    let none = TargetArgs::default();
+    let no_flag = TargetArgs::default();
     let vars = [("GATEPASS_ISSUER", "https://env")];
     let extension = || Some(json!({"issuer": "https://ext/"}));
     let config = "issuer: https://file";
-    assert_eq!(issuer(&flag, &vars, extension(), config), "https://flag");
-    assert_eq!(issuer(&none, &vars, extension(), config), "https://env");
-    assert_eq!(issuer(&none, &[], extension(), config), "https://ext");
-    assert_eq!(issuer(&none, &[], None, config), "https://file");
+    assert_eq!(resolved_issuer(&with_flag, &vars, extension(), config), "https://flag");
+    assert_eq!(resolved_issuer(&no_flag, &vars, extension(), config), "https://env");
+    assert_eq!(resolved_issuer(&no_flag, &[], extension(), config), "https://ext");
+    assert_eq!(resolved_issuer(&no_flag, &[], None, config), "https://file");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn reports_invalid_configuration() {
         ("browserCommand: firefox", "browserCommand: "),
         ("store: file\n: x", "null is not allowed here at line 2"),
     ] {
-        let error = file(text).unwrap_err().to_string();
+        let error = parse_config(text).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -87,34 +87,34 @@ fn reports_invalid_configuration() {
 #[test]
 fn treats_key_without_value_as_absent() {
     for text in ["", "# nothing", "issuers:\n# - url: https://a\nlog:"] {
-        assert!(file(text).unwrap().issuers.is_empty(), "{text}");
+        assert!(parse_config(text).unwrap().issuers.is_empty(), "{text}");
     }
 }
 
 #[test]
 fn parses_yaml_scalars_by_target_type() {
-    let read = file(
+    let config = parse_config(
         "log: off\nkernelKeyring: no\nbrowserWithoutTerminal: on\nbrowserCommand: [~/bin/open, --port, 8080, yes]\n\
          issuers:\n- {url: 'https://a', clusterId: no, certificateAuthority: ~/ca.crt}\n",
     );
-    let read = read.unwrap();
-    assert_eq!(read.log, Some(LevelFilter::OFF));
+    let config = config.unwrap();
+    assert_eq!(config.log, Some(LevelFilter::OFF));
     assert_eq!(
-        (read.kernel_keyring, read.browser_without_terminal),
+        (config.kernel_keyring, config.browser_without_terminal),
         (Some(false), Some(true))
     );
-    let open = std::env::home_dir().unwrap().join("bin/open");
-    let command = [open.to_str().unwrap(), "--port", "8080", "yes"];
-    assert_eq!(read.browser_command.unwrap(), command);
-    assert_eq!(read.issuers[0].cluster_id.as_deref(), Some("no"));
-    let missing = read_pem(read.issuers[0].certificate_authority.clone().unwrap()).unwrap_err();
-    assert!(matches!(missing, SettingsError::Unreadable { .. }), "{missing}");
+    let program = std::env::home_dir().unwrap().join("bin/open");
+    let command = [program.to_str().unwrap(), "--port", "8080", "yes"];
+    assert_eq!(config.browser_command.unwrap(), command);
+    assert_eq!(config.issuers[0].cluster_id.as_deref(), Some("no"));
+    let error = read_pem(config.issuers[0].certificate_authority.clone().unwrap()).unwrap_err();
+    assert!(matches!(error, SettingsError::Unreadable { .. }), "{error}");
 }
 
 #[test]
 fn resolves_paths_against_the_settings_file() {
     let dir = tempfile::tempdir().unwrap();
-    let read = |path: &str| {
+    let resolve = |path: &str| {
         let text = json!({
             "issuers": [{"url": "https://a", "certificateAuthority": path}],
             "identityProviders": [{"issuer": "https://b", "certificateAuthority": path}],
@@ -131,15 +131,15 @@ fn resolves_paths_against_the_settings_file() {
         let programs = [file.browser_command, file.id_token_command];
         (files, programs.map(|command| PathBuf::from(&command.unwrap()[0])))
     };
-    let (home, beside) = (std::env::home_dir().unwrap(), |name| dir.path().join(name));
+    let (home, in_config_dir) = (std::env::home_dir().unwrap(), |name| dir.path().join(name));
     for (path, file, program) in [
-        ("x", beside("x"), "x".into()),
-        ("./x", beside("x"), beside("x")),
-        ("sub/x", beside("sub/x"), beside("sub/x")),
+        ("x", in_config_dir("x"), "x".into()),
+        ("./x", in_config_dir("x"), in_config_dir("x")),
+        ("sub/x", in_config_dir("sub/x"), in_config_dir("sub/x")),
         ("~/x", home.join("x"), home.join("x")),
         (home.to_str().unwrap(), home.clone(), home.clone()),
     ] {
-        let (files, programs) = read(path);
+        let (files, programs) = resolve(path);
         assert_eq!(
             (files.each_ref(), programs.each_ref()),
             ([&file; 3], [&program; 2]),
@@ -191,39 +191,39 @@ fn reads_only_certificates_from_small_regular_file() {
         .self_signed(&key)
         .unwrap()
         .pem();
-    let both = format!("# ours\n{}{certificate}", key.serialize_pem());
-    fs::write(&path, &both).unwrap();
-    let read = read_pem(path.clone()).unwrap();
+    let key_and_certificate = format!("# ours\n{}{certificate}", key.serialize_pem());
+    fs::write(&path, &key_and_certificate).unwrap();
+    let certificates = read_pem(path.clone()).unwrap();
     assert!(
-        read.contains("CERTIFICATE") && !read.contains("PRIVATE"),
+        certificates.contains("CERTIFICATE") && !certificates.contains("PRIVATE"),
         "the pinned PEM contains no private key"
     );
     // A Windows text editor may add a byte order mark, CRLF line endings and comments that are not UTF-8.
     let edited = [
         b"\xef\xbb\xbf# Beh\xf6rde\r\n",
-        both.replace('\n', "\r\n").as_bytes(),
+        key_and_certificate.replace('\n', "\r\n").as_bytes(),
         b"\r\n# until 2030",
     ]
     .concat();
     fs::write(&path, edited).unwrap();
-    assert_eq!(read_pem(path.clone()).unwrap(), read);
+    assert_eq!(read_pem(path.clone()).unwrap(), certificates);
 
-    let refused = |path: PathBuf| read_pem(path).unwrap_err().to_string();
-    fs::write(&path, both + &"\n".repeat(1024 * 1024)).unwrap();
-    assert!(refused(path.clone()).contains("1 MiB"));
-    assert!(refused(dir.path().into()).contains("regular file"));
+    let read_error = |path: PathBuf| read_pem(path).unwrap_err().to_string();
+    fs::write(&path, key_and_certificate + &"\n".repeat(1024 * 1024)).unwrap();
+    assert!(read_error(path.clone()).contains("1 MiB"));
+    assert!(read_error(dir.path().into()).contains("regular file"));
     if cfg!(windows) {
-        for elsewhere in [
+        for remote_path in [
             r"\\host\share\ca.pem",
             "//host/share/ca.pem",
             r"\\?\UNC\host\share\ca.pem",
             r"\??\UNC\host\share\ca.pem",
         ] {
-            assert!(refused(elsewhere.into()).contains("on another machine"));
+            assert!(read_error(remote_path.into()).contains("on another machine"));
         }
     }
     fs::write(&path, key.serialize_pem()).unwrap();
-    assert!(refused(path).contains("no PEM certificate"));
+    assert!(read_error(path).contains("no PEM certificate"));
 }
 
 #[cfg(target_os = "linux")]

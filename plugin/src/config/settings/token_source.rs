@@ -32,8 +32,8 @@ impl TokenSource {
                 token: token(request_token),
             }));
         }
-        if let Some(given) = env.var("GATEPASS_ID_TOKEN") {
-            return Ok(Some(Self::Static(token(given))));
+        if let Some(id_token) = env.var("GATEPASS_ID_TOKEN") {
+            return Ok(Some(Self::Static(token(id_token))));
         }
         if let Some(path) = env.var("GATEPASS_ID_TOKEN_FILE") {
             return Ok(Some(Self::Static(token(&read_text(path.as_ref())?))));

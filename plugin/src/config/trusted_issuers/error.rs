@@ -19,6 +19,7 @@ pub enum TrustError {
     #[error("the issuer {url} has changed since you trusted it: {what} was {was} and is now {now}")]
     PinChanged {
         url: IssuerUrl,
+        /// The name of the pin, such as `the cluster ID`.
         what: &'static str,
         /// The pinned value, escaped.
         was: String,

@@ -60,14 +60,14 @@ impl TrustedIssuersFile {
     }
 
     /// Like [`Self::save`], for several issuers in one write. Stores all of them or none.
-    pub fn save_all(&self, new: &[NewIssuer]) -> Result<(), TrustError> {
+    pub fn save_all(&self, new_issuers: &[NewIssuer]) -> Result<(), TrustError> {
         let result = self.0.change(|document| {
             let mut issuers = document.issuers.clone();
             for NewIssuer {
                 trusted,
                 url,
                 replaces,
-            } in new
+            } in new_issuers
             {
                 issuers.retain(|other| other.url != trusted.url && Some(&other.url) != replaces.as_ref());
                 if let Some(duplicate) = issuers

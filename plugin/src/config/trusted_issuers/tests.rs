@@ -57,10 +57,10 @@ pub(crate) fn pinned() -> TrustedIssuer {
     }
 }
 
-fn changed(change: impl Fn(&mut ClusterInfo)) -> Option<&'static str> {
-    let mut now = info();
-    change(&mut now);
-    match check_pins(&pinned(), &url("https://a"), &now) {
+fn changed_pin(change: impl Fn(&mut ClusterInfo)) -> Option<&'static str> {
+    let mut current = info();
+    change(&mut current);
+    match check_pins(&pinned(), &url("https://a"), &current) {
         Ok(_) => None,
         Err(TrustError::PinChanged { what, .. }) => Some(what),
         Err(other) => panic!("{other}"),
@@ -69,38 +69,38 @@ fn changed(change: impl Fn(&mut ClusterInfo)) -> Option<&'static str> {
 
 #[test]
 fn rejects_changed_pins() {
-    assert_eq!(changed(|_| {}), None);
+    assert_eq!(changed_pin(|_| {}), None);
     assert_eq!(
-        changed(|now| now.cluster_id = "prod-2".into()),
+        changed_pin(|info| info.cluster_id = "prod-2".into()),
         Some("the cluster ID")
     );
     assert_eq!(
-        changed(|now| now.identity_providers = vec![idp("https://evil")]),
+        changed_pin(|info| info.identity_providers = vec![idp("https://evil")]),
         Some("the identity provider")
     );
     assert_eq!(
-        changed(|now| now.identity_providers[0].client_id = "x".into()),
+        changed_pin(|info| info.identity_providers[0].client_id = "x".into()),
         Some("the identity provider")
     );
     assert_eq!(
-        changed(|now| now.identity_providers[0].binding = Binding::Off),
+        changed_pin(|info| info.identity_providers[0].binding = Binding::Off),
         Some("binding ID tokens to a key")
     );
-    let workloads_only = |now: &mut ClusterInfo| {
-        now.identity_providers[0].binding = Binding::Off;
-        now.identity_providers[0].flows = vec![Flow::Workload];
+    let workloads_only = |info: &mut ClusterInfo| {
+        info.identity_providers[0].binding = Binding::Off;
+        info.identity_providers[0].flows = vec![Flow::Workload];
     };
-    assert_eq!(changed(workloads_only), None, "workloads need no binding");
+    assert_eq!(changed_pin(workloads_only), None, "workloads need no binding");
 }
 
 #[test]
 fn allows_new_providers_or_scopes() {
     assert_eq!(
-        changed(|now| now.identity_providers.push(idp("https://second"))),
+        changed_pin(|info| info.identity_providers.push(idp("https://second"))),
         None
     );
     assert_eq!(
-        changed(|now| now.identity_providers[0].scopes = vec!["openid".into(), "more".into()]),
+        changed_pin(|info| info.identity_providers[0].scopes = vec!["openid".into(), "more".into()]),
         None
     );
 }
@@ -118,11 +118,11 @@ fn persists_trusted_issuers() {
     let file = TrustedIssuersFile::new(dir.path());
     assert_eq!(file.all().unwrap(), []);
     file.save(pinned(), &url("https://a"), None).unwrap();
-    let mut again = pinned();
-    again.shown.insert("work".into(), "login".into());
-    file.save(again.clone(), &url("https://a"), None).unwrap();
-    assert_eq!(file.all().unwrap(), [again.clone()]);
-    assert_eq!(file.find(&url("https://a")).unwrap(), Some(again));
+    let mut updated = pinned();
+    updated.shown.insert("work".into(), "login".into());
+    file.save(updated.clone(), &url("https://a"), None).unwrap();
+    assert_eq!(file.all().unwrap(), [updated.clone()]);
+    assert_eq!(file.find(&url("https://a")).unwrap(), Some(updated));
     assert_eq!(file.find(&url("https://other")).unwrap(), None);
 }
 

@@ -7,11 +7,11 @@ const HOME: &str = if cfg!(windows) { "USERPROFILE" } else { "HOME" };
 
 fn paths(vars: &[(&str, &str)]) -> Result<Paths, PathsError> {
     let vars: BTreeMap<_, _> = vars.iter().copied().collect();
-    Paths::from_env(|name| vars.get(name).map(|path| at(path)))
+    Paths::from_env(|name| vars.get(name).map(|path| native_path(path)))
 }
 
 /// Converts a Unix-style path for this platform. On Windows, an absolute path needs a drive letter.
-fn at(path: &str) -> PathBuf {
+fn native_path(path: &str) -> PathBuf {
     match cfg!(windows) && path.starts_with('/') {
         true => format!("C:{path}").into(),
         false => path.into(),
@@ -23,27 +23,27 @@ fn defaults_to_home_directory() {
     let paths = paths(&[(HOME, "/home/alice")]).unwrap();
     assert_eq!(
         paths.config_file(),
-        at("/home/alice/.config/gatepass/config.yaml")
+        native_path("/home/alice/.config/gatepass/config.yaml")
     );
-    assert_eq!(paths.state_dir(), at("/home/alice/.local/state/gatepass"));
+    assert_eq!(paths.state_dir(), native_path("/home/alice/.local/state/gatepass"));
 }
 
 #[test]
 fn uses_xdg_variables_without_home() {
     let paths = paths(&[("XDG_CONFIG_HOME", "/c"), ("XDG_STATE_HOME", "/s")]).unwrap();
-    assert_eq!(paths.config_file(), at("/c/gatepass/config.yaml"));
-    assert_eq!(paths.state_dir(), at("/s/gatepass"));
+    assert_eq!(paths.config_file(), native_path("/c/gatepass/config.yaml"));
+    assert_eq!(paths.state_dir(), native_path("/s/gatepass"));
 }
 
 #[test]
 fn relative_values_are_ignored() {
-    let found = paths(&[
+    let with_relative_xdg = paths(&[
         (HOME, "/home/alice"),
         ("XDG_STATE_HOME", "state"),
         ("XDG_CONFIG_HOME", ""),
     ])
     .unwrap();
-    assert_eq!(found, paths(&[(HOME, "/home/alice")]).unwrap());
+    assert_eq!(with_relative_xdg, paths(&[(HOME, "/home/alice")]).unwrap());
     assert!(matches!(paths(&[(HOME, "alice")]), Err(PathsError::NoHome)));
 }
 
@@ -62,19 +62,19 @@ mod private_dir {
         let dir = tmp.path().join("a/b");
         create_private_dir(&dir).unwrap();
         create_private_dir(&dir).unwrap();
-        for made in [dir.as_path(), dir.parent().unwrap()] {
-            assert_eq!(fs::metadata(made).unwrap().permissions().mode() & 0o777, 0o700);
+        for created in [dir.as_path(), dir.parent().unwrap()] {
+            assert_eq!(fs::metadata(created).unwrap().permissions().mode() & 0o777, 0o700);
         }
     }
 
     #[test]
     fn rejects_writable_directory_or_symlink() {
         let tmp = tempfile::tempdir().unwrap();
-        let open = tmp.path().join("open");
-        fs::create_dir(&open).unwrap();
-        fs::set_permissions(&open, fs::Permissions::from_mode(0o770)).unwrap();
+        let group_writable = tmp.path().join("open");
+        fs::create_dir(&group_writable).unwrap();
+        fs::set_permissions(&group_writable, fs::Permissions::from_mode(0o770)).unwrap();
         assert!(matches!(
-            create_private_dir(&open),
+            create_private_dir(&group_writable),
             Err(PathsError::Untrusted { .. })
         ));
         let link = tmp.path().join("link");

@@ -96,9 +96,9 @@ pub fn parent_pid() -> u32 {
 /// Re-executes the plugin as the home directory's owner if root runs it in another user's home, for example under `sudo kubefwd`.
 /// Otherwise root would create files there that the user cannot access. CI jobs and pods are exempt: their home may belong to anyone, and
 /// they may need files that only root can read.
-pub fn reexec_as_home_owner(home: &Path, is_job: bool) {
+pub fn reexec_as_home_owner(home: &Path, is_workload: bool) {
     if geteuid().is_root()
-        && !is_job
+        && !is_workload
         && let (Ok(home), Ok(program)) = (fs::metadata(home), current_exe())
         && home.uid() != 0
     {
@@ -110,11 +110,11 @@ pub fn reexec_as_home_owner(home: &Path, is_job: bool) {
     }
 }
 
-/// Opens a URL with a detached program, and fails if that program fails within `wait`. The program inherits neither stdout
+/// Opens a URL with a detached program, and fails if that program fails within `timeout`. The program inherits neither stdout
 /// (kubectl reads it) nor stdin, and does not receive Ctrl-C.
-pub fn launch_browser(program: &str, arguments: &[String], address: &str, wait: Duration) -> io::Result<()> {
+pub fn launch_browser(program: &str, arguments: &[String], url: &str, timeout: Duration) -> io::Result<()> {
     let mut command = Command::new(program);
-    command.args(arguments).arg(address).process_group(0);
+    command.args(arguments).arg(url).process_group(0);
     command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -122,7 +122,7 @@ pub fn launch_browser(program: &str, arguments: &[String], address: &str, wait: 
     let mut browser = command.spawn()?;
     let (sender, exited) = mpsc::channel();
     thread::spawn(move || sender.send(browser.wait()));
-    match exited.recv_timeout(wait) {
+    match exited.recv_timeout(timeout) {
         Ok(Ok(status)) if !status.success() => {
             Err(io::Error::other(format!("{program} failed with {status}")))
         }
@@ -143,12 +143,12 @@ pub fn make_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Returns a reason if a file or directory belongs to another user, or has any of the mode bits in `permissions` set.
-pub fn insecure_permissions(metadata: &Metadata, permissions: u32) -> Option<&'static str> {
+/// Returns a reason if a file or directory belongs to another user, or has any of the mode bits in `forbidden_bits` set.
+pub fn insecure_permissions(metadata: &Metadata, forbidden_bits: u32) -> Option<&'static str> {
     if metadata.uid() != geteuid().as_raw() {
         return Some("it belongs to another user");
     }
-    (metadata.mode() & permissions != 0).then_some(match permissions & 0o044 {
+    (metadata.mode() & forbidden_bits != 0).then_some(match forbidden_bits & 0o044 {
         0 => "it is writable by other users",
         _ => "it is readable or writable by other users",
     })
@@ -157,7 +157,7 @@ pub fn insecure_permissions(metadata: &Metadata, permissions: u32) -> Option<&'s
 /// Whether a full-screen program such as k9s has put the terminal in raw mode. An Emacs shell, which only disables echo, does not
 /// qualify.
 pub fn is_in_raw_mode(terminal: impl AsFd) -> bool {
-    tcgetattr(terminal).is_ok_and(|now| !now.local_modes.contains(LocalModes::ICANON))
+    tcgetattr(terminal).is_ok_and(|termios| !termios.local_modes.contains(LocalModes::ICANON))
 }
 
 /// Whether this process can read stdin. A background process cannot: reading from the terminal would suspend it with `SIGTTIN`.
@@ -169,17 +169,17 @@ pub fn can_read_stdin() -> bool {
 fn has_unread_input(terminal: impl AsFd) -> bool {
     /// The idle time that marks the end of a paste, even over a slow connection.
     const PASTE_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
-    let mut waiting = [PollFd::new(&terminal, PollFlags::IN)];
-    let quiet = Timespec::try_from(PASTE_IDLE_TIMEOUT).ok();
-    let found = retry_on_intr(|| poll(&mut waiting, quiet.as_ref()));
-    let seen = waiting[0].revents();
-    if found.is_err() || seen.contains(PollFlags::NVAL) {
+    let mut poll_fds = [PollFd::new(&terminal, PollFlags::IN)];
+    let timeout = Timespec::try_from(PASTE_IDLE_TIMEOUT).ok();
+    let poll_result = retry_on_intr(|| poll(&mut poll_fds, timeout.as_ref()));
+    let events = poll_fds[0].revents();
+    if poll_result.is_err() || events.contains(PollFlags::NVAL) {
         // This system cannot poll terminals, so just wait. Any input that arrives during the wait is discarded, even a paste.
         #[expect(clippy::disallowed_methods, reason = "there is no condition to wait for")]
         thread::sleep(PASTE_IDLE_TIMEOUT);
     }
     // A terminal that has hung up has no pending input.
-    found.is_ok() && seen.contains(PollFlags::IN) && !seen.contains(PollFlags::HUP)
+    poll_result.is_ok() && events.contains(PollFlags::IN) && !events.contains(PollFlags::HUP)
 }
 
 /// Line input from a terminal.
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn raw_mode_ignores_disabled_echo() {
+    fn disabled_echo_alone_is_not_raw_mode() {
         let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&terminal).unwrap();
         unlockpt(&terminal).unwrap();

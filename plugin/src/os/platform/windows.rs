@@ -67,14 +67,14 @@ pub fn stdin_is_idle() -> bool {
 }
 
 pub fn parent_pid() -> u32 {
-    let find = || {
-        let this = get_current_pid().ok()?;
+    let find_parent = || {
+        let own_pid = get_current_pid().ok()?;
         let mut system = System::new().ok()?;
-        let only_this = ProcessesToUpdate::Some(&[this]);
-        system.refresh_processes_specifics(only_this, false, ProcessRefreshKind::nothing());
-        Some(system.process(this)?.parent()?.as_u32())
+        let own_process = ProcessesToUpdate::Some(&[own_pid]);
+        system.refresh_processes_specifics(own_process, false, ProcessRefreshKind::nothing());
+        Some(system.process(own_pid)?.parent()?.as_u32())
     };
-    find().unwrap_or_default()
+    find_parent().unwrap_or_default()
 }
 
 /// Not needed on Windows, where administrators have their own home directories.
@@ -82,12 +82,12 @@ pub fn reexec_as_home_owner(_: &Path, _: bool) {}
 
 /// Opens a URL with a detached program. The Windows shell launches the program, because a direct child of this process would hold
 /// kubectl's pipe open and make kubectl wait. An argument that contains a space must include its own quotes.
-pub fn launch_browser(program: &str, arguments: &[String], address: &str, _: Duration) -> io::Result<()> {
+pub fn launch_browser(program: &str, arguments: &[String], url: &str, _: Duration) -> io::Result<()> {
     // Switch to the plugin's own directory, because Windows searches the current directory for the program first, and it is untrusted.
-    let here = current_dir()?;
+    let original_dir = current_dir()?;
     set_current_dir(current_exe()?.parent().ok_or(io::ErrorKind::NotFound)?)?;
-    let opened = open::with_detached(format!("{} \"{address}\"", arguments.join(" ")), program);
-    set_current_dir(here)?;
+    let opened = open::with_detached(format!("{} \"{url}\"", arguments.join(" ")), program);
+    set_current_dir(original_dir)?;
     opened
 }
 
@@ -151,14 +151,14 @@ fn read_pending_input() -> String {
 /// Line input from the console.
 pub struct TerminalInput {
     /// Input that [`LineInput::has_pending_input`] has read ahead.
-    ahead: VecDeque<u8>,
+    read_ahead: VecDeque<u8>,
     console: BufReader<Stdin>,
 }
 
 impl TerminalInput {
     pub fn new(stdin: Stdin) -> Self {
         Self {
-            ahead: VecDeque::new(),
+            read_ahead: VecDeque::new(),
             console: BufReader::new(stdin),
         }
     }
@@ -166,21 +166,21 @@ impl TerminalInput {
 
 impl LineInput for TerminalInput {
     fn input(&mut self) -> &mut dyn BufRead {
-        match self.ahead.is_empty() {
+        match self.read_ahead.is_empty() {
             true => &mut self.console,
-            false => &mut self.ahead,
+            false => &mut self.read_ahead,
         }
     }
 
     fn has_pending_input(&mut self) -> bool {
-        if self.ahead.is_empty() {
-            self.ahead.extend(read_pending_input().bytes());
+        if self.read_ahead.is_empty() {
+            self.read_ahead.extend(read_pending_input().bytes());
         }
-        !self.ahead.is_empty()
+        !self.read_ahead.is_empty()
     }
 
     fn discard_pending(&mut self) {
         read_pending_input();
-        self.ahead.clear();
+        self.read_ahead.clear();
     }
 }
