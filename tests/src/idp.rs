@@ -51,7 +51,7 @@ pub struct Provider {
 /// A running oidc-provider, with its control API.
 pub struct Idp {
     provider: Provider,
-    control: String,
+    control_url: String,
     http: Http,
     process: ManagedProcess,
 }
@@ -76,9 +76,9 @@ impl Provider {
         std::fs::write(&ca_file, test_ca.pem()).expect("the test directory is writable");
         std::fs::write(&pin_file, &identity.pin).expect("the test directory is writable");
         // About one start in a thousand hangs, and others are slow on a busy machine, so retry with increasing timeouts.
-        let (process, ready) = [10, 20, 40, 80]
+        let (process, ready_line) = [10, 20, 40, 80]
             .into_iter()
-            .find_map(|seconds| start(command, &dir.join("idp.log"), Duration::from_secs(seconds)))
+            .find_map(|seconds| try_start(command, &dir.join("idp.log"), Duration::from_secs(seconds)))
             .unwrap_or_else(|| {
                 panic!(
                     "the identity provider is not ready: see idp.log in {}",
@@ -86,17 +86,17 @@ impl Provider {
                 )
             });
         let provider = Self {
-            issuer: text(&ready, "issuer"),
+            issuer: string_field(&ready_line, "issuer"),
             ca: test_ca.pem(),
             ca_file,
             pin_file,
         };
-        (provider, process, ready)
+        (provider, process, ready_line)
     }
 }
 
-fn text(ready: &Value, key: &str) -> String {
-    ready[key]
+fn string_field(ready_line: &Value, key: &str) -> String {
+    ready_line[key]
         .as_str()
         .expect("a string in the ready line")
         .to_owned()
@@ -110,63 +110,63 @@ impl Idp {
 
     /// Starts a provider with an optional fake clock.
     pub fn start_at(dir: &Path, clock: Option<&Clock>) -> Self {
-        let mut node = node(dir);
+        let mut command = idp_command(dir);
         if let Some(clock) = clock {
-            clock.apply_to(&mut node);
+            clock.apply_to(&mut command);
         }
-        Self::run(dir, &node)
+        Self::run(dir, &command)
     }
 
     /// Starts a provider on `host`, under the host name used in the documentation. Its control API is reachable only from that host.
     pub fn start_on(host: &Host) -> Self {
-        let mut node = node(&host.dir);
-        node.env("IDP_URL", format!("https://{IDP_HOST}"));
-        Self::run(&host.dir, &host.command(&node))
+        let mut command = idp_command(&host.dir);
+        command.env("IDP_URL", format!("https://{IDP_HOST}"));
+        Self::run(&host.dir, &host.command(&command))
     }
 
     /// Starts a provider that pods on a running Kubernetes node can also reach. Only one such provider can run at a time.
     pub fn start_for_pods(dir: &Path) -> Self {
-        let mut node = node(dir);
-        node.env("IDP_URL", format!("https://{}", host_address()));
-        Self::run(dir, &node)
+        let mut command = idp_command(dir);
+        command.env("IDP_URL", format!("https://{}", host_address()));
+        Self::run(dir, &command)
     }
 
-    fn run(dir: &Path, node: &Command) -> Self {
+    fn run(dir: &Path, command: &Command) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         write_secret(&dir.join("signing.key"), &signing_key());
-        let (provider, process, ready) = Provider::start(dir, node);
+        let (provider, process, ready_line) = Provider::start(dir, command);
         Self {
             provider,
-            control: text(&ready, "control"),
+            control_url: string_field(&ready_line, "control"),
             http: Http::plain(),
             process,
         }
     }
 
-    fn op(&self, op: &str, body: &Value) -> Value {
-        self.http.post_json(&format!("{}/{op}", self.control), body)
+    fn control_request(&self, operation: &str, body: &Value) -> Value {
+        self.http.post_json(&format!("{}/{operation}", self.control_url), body)
     }
 
     /// Returns the current counters.
     pub fn stats(&self) -> IdpStats {
-        IdpStats(self.op("stats", &json!({})))
+        IdpStats(self.control_request("stats", &json!({})))
     }
 
     /// Changes lifetimes, failures, latency or tampering; see `ctl` in idp.mjs.
     pub fn set(&self, changes: &Value) {
-        self.op("set", changes);
+        self.control_request("set", changes);
     }
 
     /// Adopts the behaviour and URL of one of the [`profiles`]. Discards changes made with [`Idp::set`].
     pub fn imitate(&mut self, profile: &Value) {
-        self.provider.issuer = text(&self.op("imitate", profile), "issuer");
+        self.provider.issuer = string_field(&self.control_request("imitate", profile), "issuer");
     }
 
     /// Changes or adds an account: `groups`, `username`, `password`, `emailVerified`, `secondFactor`.
     pub fn user(&self, sub: &str, changes: &Value) {
         let mut body = changes.clone();
         body["sub"] = json!(sub);
-        self.op("user", &body);
+        self.control_request("user", &body);
     }
 
     /// Suspends the process with SIGSTOP. The kernel still accepts connections, but nothing responds.
@@ -181,12 +181,12 @@ impl Idp {
 
     /// Revokes all grants of an account, which invalidates its refresh tokens.
     pub fn revoke(&self, sub: &str) {
-        self.op("revoke", &json!({"sub": sub}));
+        self.control_request("revoke", &json!({"sub": sub}));
     }
 
     /// Sends a back-channel logout token for the account to the configured receiver.
     pub fn back_channel_logout(&self, sub: &str, client_id: &str) {
-        self.op("logout", &json!({"sub": sub, "client_id": client_id}));
+        self.control_request("logout", &json!({"sub": sub, "client_id": client_id}));
     }
 
     /// Returns the bodies of the back-channel logout requests sent so far. Requires the provider setting `backchannelCa`.
@@ -200,7 +200,7 @@ impl Idp {
 
     /// Returns every token, code and verifier that the provider has received or issued.
     pub fn secrets(&self) -> Vec<String> {
-        let response = self.op("secrets", &json!({}));
+        let response = self.control_request("secrets", &json!({}));
         let values = response["secrets"].as_array().expect("a list");
         values
             .iter()
@@ -213,8 +213,8 @@ impl Idp {
 /// takes a third of a provider's startup time.
 fn signing_key() -> String {
     static KEYS: Mutex<Vec<String>> = Mutex::new(Vec::new());
-    thread_local!(static STARTED: Cell<usize> = const { Cell::new(0) });
-    let number = STARTED.replace(STARTED.get() + 1);
+    thread_local!(static STARTED_COUNT: Cell<usize> = const { Cell::new(0) });
+    let number = STARTED_COUNT.replace(STARTED_COUNT.get() + 1);
     let mut keys = KEYS.lock().expect("the mutex is not poisoned");
     if keys.len() == number {
         keys.push(CsrKey::Rsa2048.generate().serialize_pem());
@@ -222,39 +222,39 @@ fn signing_key() -> String {
     keys[number].clone()
 }
 
-fn node(dir: &Path) -> Command {
-    let mut node = Command::new(program("node"));
+fn idp_command(dir: &Path) -> Command {
+    let mut command = Command::new(program("node"));
     // Disable V8's helper threads: on a busy machine, about one start in a hundred hung waiting for one.
-    node.arg("--single-threaded")
+    command.arg("--single-threaded")
         .arg(asset("idp/idp.mjs"))
         .env("UV_THREADPOOL_SIZE", "1")
         .env("IDP_MODULES", node_modules())
         .env("IDP_PKI", dir);
-    node
+    command
 }
 
 /// Starts the provider and reads its ready line. If the line does not arrive, logs the reason and returns `None`.
-fn start(node: &Command, log: &Path, timeout: Duration) -> Option<(ManagedProcess, Value)> {
+fn try_start(command: &Command, log: &Path, timeout: Duration) -> Option<(ManagedProcess, Value)> {
     let mut process = ManagedProcess::spawn(
         "the identity provider",
-        node,
+        command,
         log,
         Some(Stdio::piped()),
         StopSignal::Kill,
     );
     let stdout = process.take_stdout().expect("the stream is piped");
-    let (send, receive) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let mut line = String::new();
         // If the provider prints nothing more, this thread blocks until the provider exits.
         let mut stdout = BufReader::new(stdout);
-        while stdout.read_line(&mut line).is_ok_and(|read| read > 0) {
-            if send.send(std::mem::take(&mut line)).is_err() {
+        while stdout.read_line(&mut line).is_ok_and(|count| count > 0) {
+            if sender.send(std::mem::take(&mut line)).is_err() {
                 break;
             }
         }
     });
-    match receive.recv_timeout(timeout) {
+    match receiver.recv_timeout(timeout) {
         Ok(line) => Some((
             process,
             serde_json::from_str(&line).expect("a ready line in JSON"),

@@ -31,30 +31,30 @@ pub const PROXY: (&str, &str) = ("HTTPS_PROXY", "http://127.0.0.1:1");
 pub struct IssuerSetup {
     pub dir: PathBuf,
     load_balancer: LoadBalancer,
-    listen: u16,
-    health: u16,
-    webhooks: u16,
+    listen_port: u16,
+    health_port: u16,
+    webhook_port: u16,
 }
 
 /// An additional issuer process with the same configuration and keys, and its own listeners.
 pub struct Replica {
-    /// The replica's own URL.
+    /// The replica's direct URL, which bypasses the load balancer.
     pub upstream: String,
     /// The port of `upstream`.
     pub port: u16,
-    health: String,
+    readiness_url: String,
     /// The directory with the configuration files for an API server that calls this replica's webhooks.
     pub api_server_files: PathBuf,
-    serving: ServeProcess,
-    audit: PathBuf,
+    server: ServeProcess,
+    audit_file: PathBuf,
 }
 
 /// A `serve` process. Dropping it shuts the process down gracefully.
 struct ServeProcess {
     program: PathBuf,
     /// The path of the process's configuration and log files, without the `.yaml` or `.log` extension.
-    name: PathBuf,
-    health: String,
+    path_stem: PathBuf,
+    readiness_url: String,
     variables: Vec<(&'static str, String)>,
     process: ManagedProcess,
 }
@@ -69,7 +69,7 @@ pub struct Issuer {
     /// A client that trusts `serving_ca`.
     pub http: Http,
     setup: IssuerSetup,
-    serving: ServeProcess,
+    server: ServeProcess,
 }
 
 impl IssuerSetup {
@@ -85,19 +85,19 @@ impl IssuerSetup {
 
     /// Like `init`, but configures a gateway to `cluster`.
     pub fn init_gateway(cluster: &Cluster, dir: &Path, name: &str, idp: &Provider) -> Self {
-        let administrator = cluster.admin_kubeconfig().display().to_string();
+        let admin_kubeconfig = cluster.admin_kubeconfig().display().to_string();
         Self::init_with(
             dir,
             name,
             idp,
             None,
-            &["--gateway", "--kubeconfig", &administrator],
+            &["--gateway", "--kubeconfig", &admin_kubeconfig],
         )
     }
 
     fn init_with(dir: &Path, name: &str, idp: &Provider, clock: Option<&Clock>, extra_args: &[&str]) -> Self {
-        let (listen, health, webhooks) = (free_port(), free_port(), free_port());
-        let load_balancer = LoadBalancer::start(listen);
+        let (listen_port, health_port, webhook_port) = (free_port(), free_port(), free_port());
+        let load_balancer = LoadBalancer::start(listen_port);
         let mut command = Command::new(binary("gatepass-issuer"));
         if let Some(clock) = clock {
             clock.apply_to(&mut command);
@@ -106,8 +106,8 @@ impl IssuerSetup {
             ("--cluster", name.to_owned()),
             ("--dir", dir.display().to_string()),
             ("--url", format!("https://localhost:{}", load_balancer.port)),
-            ("--listen", format!("127.0.0.1:{listen}")),
-            ("--webhook-listen", format!("127.0.0.1:{webhooks}")),
+            ("--listen", format!("127.0.0.1:{listen_port}")),
+            ("--webhook-listen", format!("127.0.0.1:{webhook_port}")),
             ("--apiserver-dir", dir.join("apiserver").display().to_string()),
             ("--idp", idp.issuer.clone()),
             ("--idp-ca", idp.ca_file.display().to_string()),
@@ -125,22 +125,22 @@ impl IssuerSetup {
         let setup = Self {
             dir: dir.to_owned(),
             load_balancer,
-            listen,
-            health,
-            webhooks,
+            listen_port,
+            health_port,
+            webhook_port,
         };
-        // Use a test CA, because tests replace the serving certificate and use that certificate to impersonate the issuer.
+        // Use serving certificate files from a test CA, so that tests can replace them or reuse them in a fake issuer.
         let test_ca = TestCa::new("serving certificates");
         let generated_ca =
             std::fs::read_to_string(dir.join("serving-ca.crt")).expect("init created the directory");
         test_ca.server_like(&generated_ca).write(dir, "serving");
-        let owner = Permissions::from_mode(0o600);
-        std::fs::set_permissions(dir.join("serving.key"), owner).expect("the test owns the file");
+        let owner_only = Permissions::from_mode(0o600);
+        std::fs::set_permissions(dir.join("serving.key"), owner_only).expect("the test owns the file");
         write_atomically(&dir.join("serving-ca.crt"), &test_ca.pem());
         setup.edit(|config| {
             config["listen"]["tls"] =
                 json!({"certificate": "serving.crt", "key": "serving.key", "authority": "serving-ca.crt"});
-            config["listen"]["healthAddress"] = format!("127.0.0.1:{health}").into();
+            config["listen"]["healthAddress"] = format!("127.0.0.1:{health_port}").into();
             // oidc-provider issues no refresh token without this parameter.
             client_config(config)["parameters"] = json!({"prompt": "consent"});
         });
@@ -184,7 +184,7 @@ impl IssuerSetup {
         let ingress = Ingress::start(
             &self.dir.with_file_name("ingress"),
             proxy,
-            self.listen,
+            self.listen_port,
             &backend_ca,
         );
         self.load_balancer.forward_to_ingress(ingress.port);
@@ -247,15 +247,15 @@ impl IssuerSetup {
     }
 
     fn start(self, stdout: Stdio, variables: Vec<(&'static str, String)>) -> Issuer {
-        let serving = ServeProcess::start(
+        let server = ServeProcess::start(
             binary("gatepass-issuer"),
             self.dir.join("issuer"),
-            self.health,
+            self.health_port,
             variables,
             stdout,
         );
         let config = self.config();
-        let text = |key: &str| {
+        let cluster_setting = |key: &str| {
             config["cluster"][key]
                 .as_str()
                 .expect("the `cluster` setting is a string")
@@ -264,18 +264,18 @@ impl IssuerSetup {
         let serving_ca =
             std::fs::read_to_string(self.dir.join("serving-ca.crt")).expect("init wrote serving-ca.crt");
         Issuer {
-            url: text("url"),
-            cluster_id: text("id"),
+            url: cluster_setting("url"),
+            cluster_id: cluster_setting("id"),
             http: Http::trusting(&serving_ca),
             serving_ca,
             setup: self,
-            serving,
+            server,
         }
     }
 
-    /// Returns the issuer's own URL, behind the load balancer.
+    /// Returns the issuer's direct URL, which bypasses the load balancer.
     pub fn upstream(&self) -> String {
-        format!("https://localhost:{}", self.listen)
+        format!("https://localhost:{}", self.listen_port)
     }
 
     /// Returns the public URL, which goes through the load balancer.
@@ -291,57 +291,57 @@ impl IssuerSetup {
 impl ServeProcess {
     fn start(
         program: PathBuf,
-        name: PathBuf,
-        health: u16,
+        path_stem: PathBuf,
+        health_port: u16,
         variables: Vec<(&'static str, String)>,
         stdout: Stdio,
     ) -> Self {
-        let process = Self::spawn(&program, &name, &variables, stdout);
-        let mut serving = Self {
+        let process = Self::spawn(&program, &path_stem, &variables, stdout);
+        let mut server = Self {
             program,
-            name,
-            health: format!("http://127.0.0.1:{health}/readyz"),
+            path_stem,
+            readiness_url: format!("http://127.0.0.1:{health_port}/readyz"),
             variables,
             process,
         };
-        serving.wait();
-        serving
+        server.wait_until_ready();
+        server
     }
 
     fn spawn(
         program: &Path,
-        name: &Path,
+        path_stem: &Path,
         variables: &[(&'static str, String)],
         stdout: Stdio,
     ) -> ManagedProcess {
         let mut command = Command::new(program);
         command
             .args(["serve", "--log", "trace", "--config"])
-            .arg(name.with_extension("yaml"))
+            .arg(path_stem.with_extension("yaml"))
             .env(PROXY.0, PROXY.1)
             .env(
                 "NO_PROXY",
                 format!("{},{},{ENTRA_HOST}", node_address(), host_address()),
             )
             .envs(variables.iter().map(|(name, value)| (name, value)));
-        let log = name.with_extension("log");
+        let log = path_stem.with_extension("log");
         ManagedProcess::spawn("gatepass-issuer", &command, &log, Some(stdout), StopSignal::Term)
     }
 
-    fn wait(&mut self) {
+    fn wait_until_ready(&mut self) {
         let http = Http::plain();
         until("the issuer is ready (see its log)", || {
             assert!(
                 self.process.exit_status().is_none(),
                 "gatepass-issuer exited: see {}.log",
-                self.name.display()
+                self.path_stem.display()
             );
-            http.is_ok(&self.health).then_some(())
+            http.is_ok(&self.readiness_url).then_some(())
         });
     }
 
     fn metrics(&self) -> String {
-        let url = self.health.replace("/readyz", "/metrics");
+        let url = self.readiness_url.replace("/readyz", "/metrics");
         let response = Http::plain().send("GET", &url, &[], Vec::new());
         let body = response.expect("the health listener responds").body;
         String::from_utf8(body).expect("metrics are text")
@@ -354,8 +354,8 @@ impl ServeProcess {
             status.success(),
             "gatepass-issuer did not shut down cleanly: {status}"
         );
-        self.process = Self::spawn(&self.program, &self.name, &self.variables, stdout);
-        self.wait();
+        self.process = Self::spawn(&self.program, &self.path_stem, &self.variables, stdout);
+        self.wait_until_ready();
     }
 }
 
@@ -373,80 +373,80 @@ pub fn client_config(config: &mut Value) -> &mut Value {
 }
 
 /// Copies the files of a directory, applying string replacements.
-fn copy_replacing(from: &Path, to: &Path, changes: &[(String, String)]) {
-    std::fs::create_dir_all(to).expect("the test directory is writable");
-    for entry in std::fs::read_dir(from).expect("init created the directory") {
+fn copy_replacing(source_dir: &Path, target_dir: &Path, replacements: &[(String, String)]) {
+    std::fs::create_dir_all(target_dir).expect("the test directory is writable");
+    for entry in std::fs::read_dir(source_dir).expect("init created the directory") {
         let path = entry.expect("the path is readable").path();
-        let mut text = std::fs::read_to_string(&path).expect("a string");
-        for (old, new) in changes {
+        let mut text = std::fs::read_to_string(&path).expect("the file is UTF-8 text");
+        for (old, new) in replacements {
             text = text.replace(old, new);
         }
-        write_atomically(&to.join(path.file_name().expect("a file")), &text);
+        write_atomically(&target_dir.join(path.file_name().expect("a file")), &text);
     }
 }
 
 impl Replica {
     /// Sends a signal. `STOP` makes the replica unresponsive until `CONT`.
     pub fn signal(&self, signal: &str) {
-        self.serving.process.signal(signal);
+        self.server.process.signal(signal);
     }
 
     /// Returns the response of `/readyz`.
     pub fn readiness(&self) -> HttpResponse {
-        let response = Http::plain().send("GET", &self.health, &[], Vec::new());
+        let response = Http::plain().send("GET", &self.readiness_url, &[], Vec::new());
         response.expect("the health listener responds")
     }
 
     /// Returns the Prometheus metrics.
     pub fn metrics(&self) -> String {
-        self.serving.metrics()
+        self.server.metrics()
     }
 
     /// Returns the log so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.serving.name.with_extension("log")).expect("the log file exists")
+        std::fs::read_to_string(self.server.path_stem.with_extension("log")).expect("the log file exists")
     }
 
     /// Restarts gracefully and waits until the replica is ready.
     pub fn restart(&mut self) {
-        self.serving.restart(open_for_append(&self.audit).into());
+        self.server.restart(open_for_append(&self.audit_file).into());
     }
 
     /// Kills the replica, calls `meanwhile`, and starts it again without waiting for readiness.
     pub fn crash(&mut self, meanwhile: impl FnOnce()) {
-        let serving = &mut self.serving;
-        serving.process.signal("KILL");
-        serving.process.stop();
+        let server = &mut self.server;
+        server.process.signal("KILL");
+        server.process.stop();
         meanwhile();
-        let audit = open_for_append(&self.audit).into();
-        serving.process = ServeProcess::spawn(&serving.program, &serving.name, &serving.variables, audit);
+        let audit = open_for_append(&self.audit_file).into();
+        server.process = ServeProcess::spawn(&server.program, &server.path_stem, &server.variables, audit);
     }
 
     /// Returns the memory use in KB.
     pub fn memory(&self) -> u32 {
-        self.serving.process.memory()
+        self.server.process.memory()
     }
 
     /// Returns the CPU time used so far.
     pub fn cpu_time(&self) -> Duration {
-        self.serving.process.cpu_time()
+        self.server.process.cpu_time()
     }
 
     /// Counts the issued certificates in the audit log.
     pub fn issued(&self) -> usize {
-        issued(&self.audit)
+        count_issued(&self.audit_file)
     }
 }
 
-fn records(audit: &Path) -> Vec<Value> {
-    let text = std::fs::read_to_string(audit).expect("the audit file exists");
+fn read_audit_records(audit_file: &Path) -> Vec<Value> {
+    let text = std::fs::read_to_string(audit_file).expect("the audit file exists");
     text.lines()
         .map(|line| serde_json::from_str(line).expect("an audit record is a line of JSON"))
         .collect()
 }
 
-fn issued(audit: &Path) -> usize {
-    let records = records(audit);
+fn count_issued(audit_file: &Path) -> usize {
+    let records = read_audit_records(audit_file);
     let issued = records.iter().filter(|record| !record["credentialId"].is_null());
     issued.count()
 }
@@ -488,24 +488,24 @@ impl Issuer {
         self.setup.load_balancer.connections()
     }
 
-    /// Returns the issuer's own URL, behind the load balancer.
+    /// Returns the issuer's direct URL, which bypasses the load balancer.
     pub fn upstream(&self) -> String {
         self.setup.upstream()
     }
 
     /// Returns the port of `upstream`.
     pub fn upstream_port(&self) -> u16 {
-        self.setup.listen
+        self.setup.listen_port
     }
 
     /// Returns the audit records so far.
     pub fn audit(&self) -> Vec<Value> {
-        records(&self.setup.audit_file())
+        read_audit_records(&self.setup.audit_file())
     }
 
     /// Counts the issued certificates in the audit log.
     pub fn issued(&self) -> usize {
-        issued(&self.setup.audit_file())
+        count_issued(&self.setup.audit_file())
     }
 
     pub fn dir(&self) -> &Path {
@@ -519,18 +519,18 @@ impl Issuer {
 
     /// Triggers an immediate reload.
     pub fn send_sighup(&self) {
-        self.serving.process.signal("HUP");
+        self.server.process.signal("HUP");
     }
 
     /// Returns the response of `/readyz`.
     pub fn readiness(&self) -> HttpResponse {
-        let response = Http::plain().send("GET", &self.serving.health, &[], Vec::new());
+        let response = Http::plain().send("GET", &self.server.readiness_url, &[], Vec::new());
         response.expect("the health listener responds")
     }
 
     /// Returns the address of the webhook listener.
     pub fn webhooks_address(&self) -> String {
-        format!("localhost:{}", self.setup.webhooks)
+        format!("localhost:{}", self.setup.webhook_port)
     }
 
     /// Returns the CA that API servers use to verify the webhook listener, in PEM.
@@ -545,7 +545,7 @@ impl Issuer {
 
     /// Returns the Prometheus metrics.
     pub fn metrics(&self) -> String {
-        self.serving.metrics()
+        self.server.metrics()
     }
 
     /// Returns the log so far.
@@ -556,24 +556,24 @@ impl Issuer {
     /// Restarts gracefully at the same address. Other threads may have requests in flight.
     pub fn restart(&mut self) {
         let audit = open_for_append(&self.setup.audit_file());
-        self.serving.restart(audit.into());
+        self.server.restart(audit.into());
     }
 
     /// Stops the issuer, leaving nothing listening on its address.
     pub fn halt(&mut self) {
-        self.serving.process.stop();
+        self.server.process.stop();
     }
 
     /// Starts the issuer again after [`Issuer::halt`].
     pub fn resume(&mut self) {
         let audit = open_for_append(&self.setup.audit_file());
-        self.serving.process = ServeProcess::spawn(
-            &self.serving.program,
-            &self.serving.name,
-            &self.serving.variables,
+        self.server.process = ServeProcess::spawn(
+            &self.server.program,
+            &self.server.path_stem,
+            &self.server.variables,
             audit.into(),
         );
-        self.serving.wait();
+        self.server.wait_until_ready();
     }
 
     /// Starts a replica behind the same URL. It has the same configuration and keys, but its own listeners.
@@ -588,8 +588,8 @@ impl Issuer {
 
     /// Like `replica_with`, with another binary, such as an earlier release.
     pub fn replica_of(&self, program: PathBuf, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
-        let mut variables = self.serving.variables.clone();
-        if program != self.serving.program {
+        let mut variables = self.server.variables.clone();
+        if program != self.server.program {
             // The first release fails to start if `HTTPS_PROXY` is set.
             variables.push((PROXY.0, String::new()));
         }
@@ -608,59 +608,59 @@ impl Issuer {
         variables: Vec<(&'static str, String)>,
         change: impl FnOnce(&mut Value),
     ) -> Replica {
-        let (listen, health, webhooks) = (free_port(), free_port(), free_port());
+        let (listen_port, health_port, webhook_port) = (free_port(), free_port(), free_port());
         let mut config = self.setup.config();
-        config["webhooks"]["address"] = format!("127.0.0.1:{webhooks}").into();
+        config["webhooks"]["address"] = format!("127.0.0.1:{webhook_port}").into();
         change(&mut config);
-        config["listen"]["address"] = format!("127.0.0.1:{listen}").into();
-        config["listen"]["healthAddress"] = format!("127.0.0.1:{health}").into();
-        let path = self.setup.dir.join(name);
-        write_atomically(&path.with_extension("yaml"), &format!("{config:#}"));
-        let audit = path.with_extension("jsonl");
-        let api_server_files = path.with_extension("apiserver");
+        config["listen"]["address"] = format!("127.0.0.1:{listen_port}").into();
+        config["listen"]["healthAddress"] = format!("127.0.0.1:{health_port}").into();
+        let path_stem = self.setup.dir.join(name);
+        write_atomically(&path_stem.with_extension("yaml"), &format!("{config:#}"));
+        let audit_file = path_stem.with_extension("jsonl");
+        let api_server_files = path_stem.with_extension("apiserver");
         copy_replacing(
             &self.setup.api_server_files(),
             &api_server_files,
             &[
-                (self.webhooks_address(), format!("localhost:{webhooks}")),
+                (self.webhooks_address(), format!("localhost:{webhook_port}")),
                 (
                     self.setup.api_server_files().display().to_string(),
                     api_server_files.display().to_string(),
                 ),
             ],
         );
-        let serving = ServeProcess::start(program, path, health, variables, open_for_append(&audit).into());
-        self.setup.load_balancer.add_upstream(listen);
-        let upstream = format!("https://localhost:{listen}");
+        let server = ServeProcess::start(program, path_stem, health_port, variables, open_for_append(&audit_file).into());
+        self.setup.load_balancer.add_upstream(listen_port);
+        let upstream = format!("https://localhost:{listen_port}");
         Replica {
             upstream,
-            port: listen,
-            health: format!("http://127.0.0.1:{health}/readyz"),
+            port: listen_port,
+            readiness_url: format!("http://127.0.0.1:{health_port}/readyz"),
             api_server_files,
-            serving,
-            audit,
+            server,
+            audit_file,
         }
     }
 
     /// Sends a signal. `STOP` makes the issuer unresponsive until `CONT`.
     pub fn signal(&self, signal: &str) {
-        self.serving.process.signal(signal);
+        self.server.process.signal(signal);
     }
 
     /// Restarts at the same URL with a modified configuration.
     pub fn restart_with(mut self, change: impl FnOnce(&mut Value)) -> Self {
-        self.serving.process.stop();
+        self.server.process.stop();
         self.setup.edit(change);
         self.setup.serve()
     }
 
     /// Returns the memory use in KB.
     pub fn memory(&self) -> u32 {
-        self.serving.process.memory()
+        self.server.process.memory()
     }
 
     /// Shuts the issuer down and waits for it to exit.
     pub fn stop(mut self) -> ExitStatus {
-        self.serving.process.stop()
+        self.server.process.stop()
     }
 }

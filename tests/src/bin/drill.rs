@@ -50,15 +50,15 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
     machine.configure(|config| config["log"] = "warn".into());
     let mut setup = machine.command("kubectl");
     setup.args(issuer.setup_command().split(' ').skip(1));
-    let accept = [("Trust this issuer", Input::Line("yes"))];
-    Terminal::start(&setup).answer_prompts(&accept).expect_ok();
+    let trust_prompt = [("Trust this issuer", Input::Line("yes"))];
+    Terminal::start(&setup).answer_prompts(&trust_prompt).expect_ok();
     require_success(machine.kubectl(&["auth", "whoami"]))?;
     let alice = Participant::on(machine, "alice", KeyKind::X25519);
-    let others = ["bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
+    let other_holders = ["bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
     print_line(
         "   $ kubectl gatepass break-glass init --threshold 2 --holder alice=age1… --holder bob=age1… --holder carol=age1…",
     )?;
-    let quorum = Quorum::create_by_holder(alice, others.into(), &[]);
+    let quorum = Quorum::create_by_holder(alice, other_holders.into(), &[]);
     let alice = quorum.participant("alice");
     print_indented(quorum.output.trim())?;
 
@@ -200,23 +200,23 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     enter_verification_words(&mut approver, &request);
     let response = approver.next_message();
     requester.send(&response);
-    let opened = require_success(requester.finish())?;
-    let first = alice.machine.kubectl(&["auth", "whoami"]);
-    let time = start.elapsed();
-    print_indented(&format!("{}{}", opened.stdout, opened.stderr))?;
+    let open_output = require_success(requester.finish())?;
+    let first_whoami = alice.machine.kubectl(&["auth", "whoami"]);
+    let time_to_access = start.elapsed();
+    print_indented(&format!("{}{}", open_output.stdout, open_output.stderr))?;
     print_line("   Bob's screen:\n   $ kubectl gatepass break-glass approve")?;
-    let approved = require_success(approver.finish())?;
-    print_indented(&format!("{}{}", approved.stderr, approved.stdout))?;
+    let approve_output = require_success(approver.finish())?;
+    print_indented(&format!("{}{}", approve_output.stderr, approve_output.stdout))?;
 
     print_step(6, "kubectl works, and prints a break-glass notice each time")?;
     print_line("   $ kubectl auth whoami")?;
-    let first = require_success(first)?;
-    print_indented(&format!("{}{}", first.stderr, first.stdout))?;
+    let first_whoami = require_success(first_whoami)?;
+    print_indented(&format!("{}{}", first_whoami.stderr, first_whoami.stdout))?;
     print_line(format!(
         "   From the start of `open` to this response: {} ms, with scripted participants. The target for human participants is five minutes",
-        time.as_millis()
+        time_to_access.as_millis()
     ))?;
-    if time > MAX_TIME_TO_ACCESS {
+    if time_to_access > MAX_TIME_TO_ACCESS {
         return Err("getting emergency access took longer than five minutes".into());
     }
     print_line("   $ kubectl get clusterrolebindings gatepass-break-glass")?;

@@ -46,8 +46,8 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> Result<(), Box<dyn Error>> {
-    let many: usize = std::env::args().nth(1).map_or(Ok(100), |text| text.parse())?;
-    let sizes = [many.div_ceil(10), many];
+    let issuer_count: usize = std::env::args().nth(1).map_or(Ok(100), |text| text.parse())?;
+    let sizes = [issuer_count.div_ceil(10), issuer_count];
     let (dir, cluster) = (DIRS.dir("world"), DIRS.shared_cluster());
     let idp = Idp::start(&dir.join("idp"));
     idp.user("bob", &json!({"groups": ["security"]}));
@@ -60,15 +60,15 @@ fn measure() -> Result<(), Box<dyn Error>> {
         "--group=security",
     ]);
     let issuers: Vec<_> = thread::scope(|scope| {
-        let (dir, idp, half) = (&dir, &idp, many / 2);
-        let start = |range: std::ops::Range<usize>| {
+        let (dir, idp, half) = (&dir, &idp, issuer_count / 2);
+        let spawn_issuers = |range: std::ops::Range<usize>| {
             scope.spawn(move || {
                 range
                     .map(|number| start_issuer(dir, idp, number))
                     .collect::<Vec<_>>()
             })
         };
-        let threads = [start(0..half), start(half..many)].into_iter();
+        let threads = [spawn_issuers(0..half), spawn_issuers(half..issuer_count)].into_iter();
         threads
             .flat_map(|thread| thread.join().expect("the issuers start"))
             .collect()
@@ -101,13 +101,13 @@ fn measure() -> Result<(), Box<dyn Error>> {
             }
         }
     }
-    let [few, many] = sizes.map(|size| format!("{size} issuers"));
+    let [small_heading, large_heading] = sizes.map(|size| format!("{size} issuers"));
     print_line(format!(
-        "{:<30}{few:>22}{many:>22}{:>8}",
+        "{:<30}{small_heading:>22}{large_heading:>22}{:>8}",
         "median (min-max), ms", "ratio"
     ))?;
     for ((name, _), times) in STEPS.iter().zip(times) {
-        let [(few, few_text), (many, many_text)] = times.map(|mut times| {
+        let [(small_median, small_text), (large_median, large_text)] = times.map(|mut times| {
             times.sort_by(f64::total_cmp);
             let median = times[ROUNDS / 2];
             (
@@ -116,8 +116,8 @@ fn measure() -> Result<(), Box<dyn Error>> {
             )
         });
         print_line(format!(
-            "{name:<30}{few_text:>22}{many_text:>22}{:>8.2}",
-            many / few
+            "{name:<30}{small_text:>22}{large_text:>22}{:>8.2}",
+            large_median / small_median
         ))?;
     }
     // Stop all issuers in parallel. Dropping them would wait for each one to exit before stopping the next.
@@ -131,13 +131,13 @@ fn start_issuer(dir: &Path, idp: &Idp, number: usize) -> Issuer {
     let name = format!("cluster-{number}");
     let setup = IssuerSetup::init(&dir.join(&name), &name, idp).for_cluster(DIRS.shared_cluster());
     setup.enable_gateway();
-    let port = distant_port(setup.upstream().replace("https://localhost", "127.0.0.1"));
+    let port = start_latency_proxy(setup.upstream().replace("https://localhost", "127.0.0.1"));
     setup.edit(|config| config["cluster"]["url"] = format!("https://localhost:{port}").into());
     setup.serve()
 }
 
 /// Returns a loopback port that forwards to `upstream` with the latency of a distant host, including that of the TCP handshake.
-fn distant_port(upstream: String) -> u16 {
+fn start_latency_proxy(upstream: String) -> u16 {
     let listener = runtime().block_on(TcpListener::bind("127.0.0.1:0"));
     let listener = listener.expect("loopback has a free port");
     let port = listener
@@ -153,7 +153,7 @@ fn distant_port(upstream: String) -> u16 {
                 client.set_nodelay(true).and(server.set_nodelay(true))?;
                 let ((from_client, to_client), (from_server, to_server)) =
                     (client.into_split(), server.into_split());
-                tokio::try_join!(delay(from_client, to_server), delay(from_server, to_client))
+                tokio::try_join!(relay_with_delay(from_client, to_server), relay_with_delay(from_server, to_client))
             });
         }
     });
@@ -161,18 +161,18 @@ fn distant_port(upstream: String) -> u16 {
 }
 
 /// Delivers each chunk half a round trip after it was sent.
-async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()> {
+async fn relay_with_delay(mut reader: OwnedReadHalf, mut writer: OwnedWriteHalf) -> io::Result<()> {
     let (sender, mut in_flight) = mpsc::unbounded_channel();
     let read = async move {
         let mut buffer = vec![0; 16 * 1024];
-        while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        while let Ok(count @ 1..) = reader.read(&mut buffer).await {
             let _ = sender.send((Instant::now() + ROUND_TRIP / 2, buffer[..count].to_vec()));
         }
     };
     let write = async {
         while let Some((arrival, chunk)) = in_flight.recv().await {
             sleep_until(arrival).await;
-            to.write_all(&chunk).await?;
+            writer.write_all(&chunk).await?;
         }
         Ok(())
     };

@@ -32,7 +32,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
     if !alice.get_credential(&issuer).ok {
         return Err("the login failed".into());
     }
-    let before = (idp.stats().connections(), issuer.connections());
+    let connections_before = (idp.stats().connections(), issuer.connections());
     let mut variants = [
         ("/bin/true", alice.command("true"), Vec::with_capacity(ROUNDS)),
         (
@@ -49,10 +49,10 @@ fn measure() -> Result<(), Box<dyn Error>> {
     variants[1].1.arg("version");
     for _ in 0..ROUNDS {
         for (_, command, times) in &mut variants {
-            times.push(time(command)?);
+            times.push(time_command(command)?);
         }
     }
-    if (idp.stats().connections(), issuer.connections()) != before {
+    if (idp.stats().connections(), issuer.connections()) != connections_before {
         return Err(
             "get-credential used the network, so the measurement is not of a cached credential".into(),
         );
@@ -63,30 +63,30 @@ fn measure() -> Result<(), Box<dyn Error>> {
         "{:<28}{:>10}{:>10}{:>10}{:>14}",
         "process run time, ms", "p10", "median", "p90", "x /bin/true"
     )?;
-    let mut base = None;
+    let mut baseline = None;
     for (name, _, times) in &mut variants {
         times.sort_unstable();
-        let at = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1e3;
-        let base = *base.get_or_insert(at(50));
+        let percentile = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1e3;
+        let baseline = *baseline.get_or_insert(percentile(50));
         writeln!(
             out,
             "{name:<28}{:>10.2}{:>10.2}{:>10.2}{:>14.2}",
-            at(10),
-            at(50),
-            at(90),
-            at(50) / base
+            percentile(10),
+            percentile(50),
+            percentile(90),
+            percentile(50) / baseline
         )?;
     }
     Ok(())
 }
 
-fn time(command: &mut Command) -> io::Result<Duration> {
+fn time_command(command: &mut Command) -> io::Result<Duration> {
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let start = Instant::now();
     let status = command.status()?;
-    let took = start.elapsed();
+    let elapsed = start.elapsed();
     if status.success() {
-        Ok(took)
+        Ok(elapsed)
     } else {
         Err(io::Error::other(format!("{command:?} failed")))
     }

@@ -18,9 +18,9 @@ use e2e::system::test_dirs::TestDirs;
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("recording-bench");
-/// Long enough for several segments to be stored meanwhile.
+/// How long keystrokes are sent: long enough for the issuer to store several recording segments.
 const TYPING_TIME: Duration = Duration::from_secs(10);
-/// The goal for both ratios.
+/// The goal for the ratio of recorded to unrecorded median latency.
 const MAX_RATIO: f64 = 1.1;
 
 fn main() -> ExitCode {
@@ -44,13 +44,13 @@ fn measure() -> Result<(), Box<dyn Error>> {
         Idp::start(&dir.join("idp")),
         Auditor::new(&dir, &dir.join("store").to_string_lossy()),
     );
-    let prepared = IssuerSetup::init(&dir.join("issuer"), "bench", &idp);
-    prepared.enable_gateway();
-    prepared.edit(|config| {
+    let setup = IssuerSetup::init(&dir.join("issuer"), "bench", &idp);
+    setup.enable_gateway();
+    setup.edit(|config| {
         config["recording"] = auditor.section();
         config["recording"]["only"] = json!({"namespaces": ["recorded"]});
     });
-    let issuer = prepared.for_cluster(node).serve();
+    let issuer = setup.for_cluster(node).serve();
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     alice.trust_issuer(&issuer);
     alice.write_kubeconfig(&kubeconfig(vec![issuer.gateway_entry("here")]));
@@ -64,25 +64,25 @@ fn measure() -> Result<(), Box<dyn Error>> {
             "keystroke echo, {name}: {unrecorded:.0?} unrecorded, {recorded:.0?} recorded: {ratio:.2} x"
         ))?;
     }
-    let idle = issuer.memory();
-    let (small, large) = (
+    let idle_kb = issuer.memory();
+    let (small_peak_kb, large_peak_kb) = (
         peak_memory(&alice, &issuer, 10)?,
         peak_memory(&alice, &issuer, 100)?,
     );
-    let ratio = f64::from(large) / f64::from(small);
+    let ratio = f64::from(large_peak_kb) / f64::from(small_peak_kb);
     print_line(format!(
-        "the issuer's memory: {idle} KB idle, {small} KB for 10 MB of output, {large} KB for 100 MB: {ratio:.2} x"
+        "the issuer's memory: {idle_kb} KB idle, {small_peak_kb} KB for 10 MB of output, {large_peak_kb} KB for 100 MB: {ratio:.2} x"
     ))?;
     print_line(format!(
         "goals: at most {MAX_RATIO} x for the median, and no growth of memory with the output"
     ))?;
-    // Without this, the figures could be those of unrecorded shells.
+    // Check that the shells were really recorded, or the figures would be meaningless.
     auditor.wait_for_end("typing");
     auditor.wait_for_end("100MB");
     Ok(std::fs::remove_dir_all(dir.join("store"))?)
 }
 
-/// `label` identifies the recording.
+/// Starts `script` in a pod with `kubectl exec`. `label` identifies the recording.
 fn exec(user: &Machine, namespace: &str, script: &str, label: &str) -> io::Result<Child> {
     let mut kubectl = user.command("kubectl");
     kubectl.args([
@@ -123,14 +123,14 @@ fn echo_times(user: &Machine) -> io::Result<[Vec<Duration>; 2]> {
     Ok(times)
 }
 
-/// Returns the issuer's highest memory use, in KB, while a recorded shell prints this much.
+/// Returns the issuer's highest memory use, in KB, while a recorded shell prints `megabytes` of output.
 fn peak_memory(user: &Machine, issuer: &Issuer, megabytes: u32) -> io::Result<u32> {
     // `cat` keeps the stream open. Once the kubelet has closed it, a ping from kubectl resets it and discards unread output.
     let script = format!("yes {} | head -c {megabytes}000000; cat", "x".repeat(79));
     let mut shell = exec(user, "recorded", &script, &format!("{megabytes}MB"))?;
-    let (mut output, mut piece, mut peak) = (shell.stdout.take().expect("a pipe"), vec![0; 100_000], 0);
+    let (mut output, mut chunk, mut peak) = (shell.stdout.take().expect("a pipe"), vec![0; 100_000], 0);
     for _ in 0..megabytes * 10 {
-        output.read_exact(&mut piece)?;
+        output.read_exact(&mut chunk)?;
         peak = peak.max(issuer.memory());
     }
     shell.wait()?;

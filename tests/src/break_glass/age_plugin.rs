@@ -20,7 +20,7 @@ pub const IDENTITY: &str = "AGE-PLUGIN-FAKE-18YX8DC";
 pub const PQ: &str = "age-plugin-pq";
 
 /// Generates a post-quantum key in age's native format and returns its recipient.
-pub fn native_key(file: &Path) -> String {
+pub fn generate_native_key(file: &Path) -> String {
     let out = Command::new(age("age-keygen"))
         .arg("-pq")
         .arg("-o")
@@ -36,10 +36,10 @@ pub fn native_key(file: &Path) -> String {
 }
 
 /// Converts a native key to an age-plugin-pq identity file.
-pub fn plugin_identity(native: &Path, file: &Path) {
+pub fn write_plugin_identity(native_key_file: &Path, file: &Path) {
     let out = Command::new(age(PQ))
         .args(["-identity", "-o"])
-        .args([file, native])
+        .args([file, native_key_file])
         .output();
     let out = out.expect("age-plugin-pq runs");
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
@@ -47,13 +47,13 @@ pub fn plugin_identity(native: &Path, file: &Path) {
 
 /// Installs the real plugin in the machine's `PATH`.
 pub fn install_pq(machine: &Machine) {
-    symlink(age(PQ), in_path(machine, PQ)).expect("the link does not exist yet");
+    symlink(age(PQ), bin_path(machine, PQ)).expect("the link does not exist yet");
 }
 
 /// Installs or replaces the fake plugin in the machine's `PATH`. The plugin reads all input from age, runs the shell code `hook`, and then
 /// wraps or unwraps the file key without encrypting it.
 pub fn install_fake(machine: &Machine, hook: &str) {
-    let path = in_path(machine, "age-plugin-fake");
+    let path = bin_path(machine, "age-plugin-fake");
     install_script(&path, &SCRIPT.replace("HOOK", hook));
 }
 
@@ -69,7 +69,7 @@ pub fn stanza_body(text: &str) -> String {
     lines.join("\n")
 }
 
-fn in_path(machine: &Machine, program: &str) -> PathBuf {
+fn bin_path(machine: &Machine, program: &str) -> PathBuf {
     machine.dir.join("bin").join(program)
 }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use age::secrecy::ExposeSecret as _;
 use serde_json::Value;
 
-use crate::break_glass::age_plugin::{self, native_key, plugin_identity};
+use crate::break_glass::age_plugin::{self, generate_native_key, write_plugin_identity};
 use crate::break_glass::piped_process::PipedProcess;
 use crate::client::machine::{CommandOutput, Machine, kubeconfig};
 use crate::kubernetes::cluster::Cluster;
@@ -48,27 +48,27 @@ pub struct Participant {
 
 impl Participant {
     /// Creates a participant in a subdirectory of `dir`. The participant's plugin stores secrets in files.
-    pub fn new(dir: &Path, name: &str, key: KeyKind) -> Self {
-        Self::on(Machine::without_idp(&dir.join(name), None, None), name, key)
+    pub fn new(dir: &Path, name: &str, key_kind: KeyKind) -> Self {
+        Self::on(Machine::without_idp(&dir.join(name), None, None), name, key_kind)
     }
 
     /// Creates a participant on an existing machine, such as one with an identity provider or a fake clock.
-    pub fn on(machine: Machine, name: &str, key: KeyKind) -> Self {
-        let file = machine.dir.join("home").join(IDENTITY);
-        let recipient = match key {
+    pub fn on(machine: Machine, name: &str, key_kind: KeyKind) -> Self {
+        let key_file = machine.dir.join("home").join(IDENTITY_FILE);
+        let recipient = match key_kind {
             KeyKind::X25519 => {
                 let identity = age::x25519::Identity::generate();
-                write_atomically(&file, &format!("{}\n", identity.to_string().expose_secret()));
+                write_atomically(&key_file, &format!("{}\n", identity.to_string().expose_secret()));
                 identity.to_public().to_string()
             }
-            KeyKind::PostQuantum => post_quantum_key(&file),
+            KeyKind::PostQuantum => generate_post_quantum_key(&key_file),
             KeyKind::Plugin => {
-                write_atomically(&file, &format!("{}\n", age_plugin::IDENTITY));
+                write_atomically(&key_file, &format!("{}\n", age_plugin::IDENTITY));
                 age_plugin::RECIPIENT.to_owned()
             }
-            KeyKind::SshEd25519 => ssh_key(&file, name, "ed25519", ""),
-            KeyKind::SshEd25519Locked(passphrase) => ssh_key(&file, name, "ed25519", passphrase),
-            KeyKind::SshRsa => ssh_key(&file, name, "rsa", ""),
+            KeyKind::SshEd25519 => generate_ssh_key(&key_file, name, "ed25519", ""),
+            KeyKind::SshEd25519Locked(passphrase) => generate_ssh_key(&key_file, name, "ed25519", passphrase),
+            KeyKind::SshRsa => generate_ssh_key(&key_file, name, "rsa", ""),
             KeyKind::Passphrase => "passphrase".to_owned(),
         };
         Self {
@@ -102,7 +102,7 @@ impl Participant {
 
     /// Returns the path of the key that decrypts the share.
     pub fn identity(&self) -> PathBuf {
-        self.file(IDENTITY)
+        self.file(IDENTITY_FILE)
     }
 
     /// Returns the contents of the key file, which must never leak.
@@ -123,8 +123,8 @@ impl Participant {
     }
 
     /// Writes a kubeconfig for a cluster with this issuer URL. The issuer need not be running.
-    pub fn configure_cluster(&self, cluster: &Cluster, issuer: &str) {
-        let entry = cluster.entry("here", issuer, &cluster.ca);
+    pub fn configure_cluster(&self, cluster: &Cluster, issuer_url: &str) {
+        let entry = cluster.entry("here", issuer_url, &cluster.ca);
         self.machine.write_kubeconfig(&kubeconfig(vec![entry]));
     }
 
@@ -135,8 +135,8 @@ impl Participant {
         if !self.offline {
             return command;
         }
-        let mut offline = unshare();
-        offline
+        let mut isolated_command = unshare();
+        isolated_command
             .arg(command.get_program())
             .args(command.get_args())
             .env_clear()
@@ -150,7 +150,7 @@ impl Participant {
                     .get_current_dir()
                     .expect("the command has a working directory"),
             );
-        offline
+        isolated_command
     }
 
     /// Runs a break-glass command with empty stdin.
@@ -175,9 +175,9 @@ impl Participant {
     /// Runs kubectl and asserts that it announces the emergency session exactly once.
     pub fn kubectl_in_emergency_session(&self, args: &[&str]) -> CommandOutput {
         let run = self.machine.kubectl(args).expect_ok();
-        let announced = format!("as break-glass:{} until ", self.name);
+        let notice = format!("as break-glass:{} until ", self.name);
         assert_eq!(run.stderr.matches("BREAK-GLASS: ").count(), 1, "{}", run.stderr);
-        assert!(run.stderr.contains(&announced), "{}", run.stderr);
+        assert!(run.stderr.contains(&notice), "{}", run.stderr);
         run
     }
 
@@ -193,16 +193,16 @@ impl Participant {
 
 pub const PROMPT: &str = "user@home$ ";
 
-const IDENTITY: &str = "key.txt";
+const IDENTITY_FILE: &str = "key.txt";
 
-fn post_quantum_key(file: &Path) -> String {
-    let native = file.with_extension("native");
-    let recipient = native_key(&native);
-    plugin_identity(&native, file);
+fn generate_post_quantum_key(file: &Path) -> String {
+    let native_key_file = file.with_extension("native");
+    let recipient = generate_native_key(&native_key_file);
+    write_plugin_identity(&native_key_file, file);
     recipient
 }
 
-fn ssh_key(file: &Path, name: &str, kind: &str, passphrase: &str) -> String {
+fn generate_ssh_key(file: &Path, name: &str, kind: &str, passphrase: &str) -> String {
     let mut command = Command::new(program("ssh-keygen"));
     command.args(["-q", "-t", kind, "-C", name, "-N", passphrase]);
     if kind == "rsa" {
@@ -211,24 +211,24 @@ fn ssh_key(file: &Path, name: &str, kind: &str, passphrase: &str) -> String {
     }
     let out = command.arg("-f").arg(file).output().expect("ssh-keygen runs");
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    let public = file.with_extension("txt.pub");
-    let public = fs::read_to_string(public).expect("ssh-keygen wrote the public key");
+    let public_key_file = file.with_extension("txt.pub");
+    let public_key = fs::read_to_string(public_key_file).expect("ssh-keygen wrote the public key");
     // Drop the key's comment.
-    let fields: Vec<_> = public.split_ascii_whitespace().take(2).collect();
+    let fields: Vec<_> = public_key.split_ascii_whitespace().take(2).collect();
     fields.join(" ")
 }
 
 /// Extracts the commands from a printed runbook: lines that start with `$ `, continued by a trailing `\`.
-pub fn runbook_commands(page: &str) -> Vec<String> {
+pub fn runbook_commands(runbook: &str) -> Vec<String> {
     let mut commands = Vec::new();
-    let mut lines = page.lines().map(str::trim);
+    let mut lines = runbook.lines().map(str::trim);
     while let Some(line) = lines.next() {
-        let Some(start) = line.strip_prefix("$ ") else {
+        let Some(first_line) = line.strip_prefix("$ ") else {
             continue;
         };
-        let mut command = start.to_owned();
-        while let Some(start) = command.strip_suffix('\\') {
-            command = format!("{start}{}", lines.next().unwrap_or_default());
+        let mut command = first_line.to_owned();
+        while let Some(head) = command.strip_suffix('\\') {
+            command = format!("{head}{}", lines.next().unwrap_or_default());
         }
         commands.push(command);
     }

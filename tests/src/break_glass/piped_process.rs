@@ -66,8 +66,8 @@ impl PipedProcess {
         let start = Instant::now();
         loop {
             let is_closed = self.stderr.is_closed();
-            if let Some((_, before)) = self.stderr.read_to(&[text]) {
-                return before;
+            if let Some((_, skipped_output)) = self.stderr.read_to(&[text]) {
+                return skipped_output;
             }
             assert!(
                 !is_closed && start.elapsed() < HANG_TIMEOUT,
@@ -84,8 +84,8 @@ impl PipedProcess {
         let start = Instant::now();
         loop {
             let is_closed = self.stdout.is_closed();
-            if let Some(text) = self.try_next_message() {
-                return text;
+            if let Some(message) = self.try_next_message() {
+                return message;
             }
             assert!(
                 !is_closed && start.elapsed() < HANG_TIMEOUT,
@@ -101,21 +101,21 @@ impl PipedProcess {
     /// Returns the next message if it is complete. Any other output on stdout fails the test, because a user who pipes stdout
     /// to another participant would send that output too.
     fn try_next_message(&mut self) -> Option<String> {
-        let printed = self.stdout.contents();
-        let new = &printed[self.consumed..];
-        let end = new.find(END)?;
-        let end = end + new[end..].find('\n')? + 1;
-        let text = new[..end].trim_start().to_owned();
-        let (first, rest) = text.split_once('\n').expect("a message has at least two lines");
+        let stdout = self.stdout.contents();
+        let unread = &stdout[self.consumed..];
+        let end = unread.find(END)?;
+        let end = end + unread[end..].find('\n')? + 1;
+        let message = unread[..end].trim_start().to_owned();
+        let (first_line, rest) = message.split_once('\n').expect("a message has at least two lines");
         let body = rest.split(END).next().expect("text before END");
-        let base64 = |c: char| c.is_ascii_alphanumeric() || "+/=\n".contains(c);
+        let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=\n".contains(c);
         assert!(
-            first.starts_with(BEGIN) && body.chars().all(base64),
-            "{} printed something other than an armored message:\n{text}",
+            first_line.starts_with(BEGIN) && body.chars().all(is_base64),
+            "{} printed something other than an armored message:\n{message}",
             self.name
         );
         self.consumed += end;
-        Some(text)
+        Some(message)
     }
 
     pub fn pid(&self) -> u32 {

@@ -53,17 +53,17 @@ impl Quorum {
     /// Creates a kit held by `participants`, for an unreachable cluster.
     pub fn with_participants(dir: &Path, participants: Vec<Participant>) -> Self {
         let creator = Participant::new(dir, "creator", KeyKind::X25519);
-        let ca = creator.file("server-ca.crt");
-        fs::write(&ca, TestCa::new("unreachable API server").pem()).expect("the home directory is writable");
-        let server = [
+        let ca_file = creator.file("server-ca.crt");
+        fs::write(&ca_file, TestCa::new("unreachable API server").pem()).expect("the home directory is writable");
+        let server_args = [
             "--cluster",
             "prod",
             "--server",
             "https://localhost:1",
             "--server-ca",
-            &path_arg(&ca),
+            &path_arg(&ca_file),
         ];
-        Self::create(&creator, participants, &server)
+        Self::create(&creator, participants, &server_args)
     }
 
     /// Creates the kit at the terminal of `creator`. `args` can select a cluster other than the one in the creator's kubeconfig.
@@ -93,19 +93,19 @@ impl Quorum {
         let mut init_args = vec!["init", "--threshold", "2"];
         init_args.extend(holders.iter().flat_map(|holder| ["--holder", holder]));
         init_args.extend_from_slice(args);
-        let rules = [&[YES], &PASSPHRASE_PROMPTS[..]].concat();
+        let prompts = [&[YES], &PASSPHRASE_PROMPTS[..]].concat();
         let output = creator
             .start_in_terminal(&init_args)
-            .answer_prompts(&rules)
+            .answer_prompts(&prompts)
             .expect_ok()
             .output;
         let file = find_file(creator, ".kit");
-        for member in participants {
-            let share = find_file(creator, &format!(".{}.share", member.name));
-            fs::rename(share, member.file(SHARE)).expect("both paths are on one file system");
+        for participant in participants {
+            let share = find_file(creator, &format!(".{}.share", participant.name));
+            fs::rename(share, participant.file(SHARE)).expect("both paths are on one file system");
             // `init` has already installed the kit for the creator.
-            if member.home() != creator.home() {
-                install_kit(member, &file);
+            if participant.home() != creator.home() {
+                install_kit(participant, &file);
             }
         }
         (file, output)
@@ -123,7 +123,7 @@ impl Quorum {
     }
 
     pub fn participant(&self, name: &str) -> &Participant {
-        let found = self.participants.iter().find(|member| member.name == name);
+        let found = self.participants.iter().find(|participant| participant.name == name);
         found.unwrap_or_else(|| panic!("{name} is not in this quorum"))
     }
 
@@ -131,10 +131,10 @@ impl Quorum {
     pub fn shares(&self, names: &[&str]) -> Vec<String> {
         let mut args = Vec::new();
         for name in names {
-            let member = self.participant(name);
-            args.extend(["--share".into(), path_arg(&member.file(SHARE))]);
-            if member.identity().exists() {
-                args.extend(["--identity".into(), path_arg(&member.identity())]);
+            let participant = self.participant(name);
+            args.extend(["--share".into(), path_arg(&participant.file(SHARE))]);
+            if participant.identity().exists() {
+                args.extend(["--identity".into(), path_arg(&participant.identity())]);
             }
         }
         args
@@ -173,19 +173,19 @@ impl Quorum {
         let mut approver = self.approve(name);
         approver.send(request);
         enter_verification_words(&mut approver, request);
-        let text = approver.next_message();
-        (approver, text)
+        let response = approver.next_message();
+        (approver, response)
     }
 }
 
 impl Issuer {
     /// Sets `breakGlass` in the running issuer's configuration, and waits for the reload.
     pub fn trust_kits(&self, kits: &Value) {
-        let reloads = || self.log().matches(r#""message":"reloaded""#).count();
-        let before = reloads();
+        let reload_count = || self.log().matches(r#""message":"reloaded""#).count();
+        let count_before = reload_count();
         self.edit(|config| config["breakGlass"] = kits.clone());
         self.send_sighup();
-        until("the issuer has reloaded", || (reloads() > before).then_some(()));
+        until("the issuer has reloaded", || (reload_count() > count_before).then_some(()));
     }
 }
 
@@ -204,14 +204,14 @@ pub fn verification_words(request: &str) -> String {
 pub const OPEN: [&str; 3] = ["open", "--reason", "IdP down, ticket 4711"];
 
 /// Installs a kit for a user who may need emergency access.
-pub fn install_kit(member: &Participant, kit: &Path) {
-    let kit = member.receive(kit);
-    member.run(&["verify", &path_arg(&kit), "--keep"]).expect_ok();
+pub fn install_kit(participant: &Participant, kit: &Path) {
+    let kit = participant.receive(kit);
+    participant.run(&["verify", &path_arg(&kit), "--keep"]).expect_ok();
 }
 
 /// Returns the only file in the home directory whose name has this suffix.
-pub fn find_file(member: &Participant, suffix: &str) -> PathBuf {
-    let files = fs::read_dir(member.home()).expect("the path exists");
+pub fn find_file(participant: &Participant, suffix: &str) -> PathBuf {
+    let files = fs::read_dir(participant.home()).expect("the path exists");
     let files = files.map(|file| file.expect("the directory is readable").path());
     let mut found: Vec<_> = files.filter(|path| path_arg(path).ends_with(suffix)).collect();
     assert_eq!(found.len(), 1, "{suffix}: {found:?}");
@@ -219,14 +219,14 @@ pub fn find_file(member: &Participant, suffix: &str) -> PathBuf {
 }
 
 /// Returns the path of the participant's break-glass log.
-pub fn log_file(member: &Participant) -> PathBuf {
-    member.machine.dir.join("state/gatepass/break-glass/log.jsonl")
+pub fn log_file(participant: &Participant) -> PathBuf {
+    participant.machine.dir.join("state/gatepass/break-glass/log.jsonl")
 }
 
 /// Returns the open emergency sessions on the participant's machine.
-pub fn emergency_sessions(member: &Participant) -> Vec<Value> {
+pub fn emergency_sessions(participant: &Participant) -> Vec<Value> {
     // Ignore the exit status: `status` fails if a kit has a problem.
-    let status = member.run(&["status", "-o", "json"]).json();
+    let status = participant.run(&["status", "-o", "json"]).json();
     status["windows"].as_array().expect("a list").clone()
 }
 

@@ -41,12 +41,12 @@ pub struct CertificateInfo {
 impl CertClient {
     /// Uses the credential that the plugin returns on `machine`, as anyone with access to the machine could.
     pub fn from_machine(machine: &Machine, issuer: &Issuer, cluster: &Cluster) -> Self {
-        let printed = machine.get_credential(issuer).expect_ok().json();
-        let text = |name: &str| printed["status"][name].as_str().expect("PEM").to_owned();
+        let exec_credential = machine.get_credential(issuer).expect_ok().json();
+        let status_field = |name: &str| exec_credential["status"][name].as_str().expect("PEM").to_owned();
         Self::new(
             Identity {
-                certificate: text("clientCertificateData"),
-                key: text("clientKeyData"),
+                certificate: status_field("clientCertificateData"),
+                key: status_field("clientKeyData"),
                 pin: String::new(),
             },
             cluster,
@@ -95,23 +95,23 @@ impl CertClient {
 
     /// Polls until the response has this status. Returns the time since `start` and the response.
     pub fn wait_for_status(&self, status: u16, start: Instant) -> (Duration, ApiResponse) {
-        let output = until(&format!("the API server responds with {status}"), || {
-            let output = self.list_pods();
-            (output.status == status).then_some(output)
+        let response = until(&format!("the API server responds with {status}"), || {
+            let response = self.list_pods();
+            (response.status == status).then_some(response)
         });
-        (start.elapsed(), output)
+        (start.elapsed(), response)
     }
 
     pub fn certificate_info(&self) -> CertificateInfo {
-        let printed = crate::net::pki::openssl(
+        let subject = crate::net::pki::openssl(
             &["x509", "-noout", "-subject", "-nameopt", "multiline,utf8"],
             &self.identity.certificate,
         );
-        let marker = printed
+        let marker = subject
             .split_whitespace()
             .find_map(Marker::parse)
             .expect("the subject's organizations include a session marker");
-        let uid = printed
+        let uid = subject
             .lines()
             .find_map(|line| line.trim().strip_prefix("1.3.6.1.4.1.57683.2")?.split('=').nth(1))
             .expect("a UID")

@@ -14,7 +14,7 @@ use crate::system::process::open_for_append;
 
 struct Chromium {
     driver: Child,
-    tabs: usize,
+    tab_count: usize,
     dir: PathBuf,
 }
 
@@ -43,7 +43,7 @@ impl Tab {
             .stderr(open_for_append(&dir.join("chromium.log")));
         let browser = Chromium {
             driver: node.spawn().expect("node runs"),
-            tabs: 0,
+            tab_count: 0,
             dir: dir.to_owned(),
         };
         Self(Rc::new(browser.into()), 0).new_tab(url)
@@ -52,8 +52,8 @@ impl Tab {
     /// Opens a URL in a new tab of the same browser.
     #[track_caller]
     pub fn new_tab(&self, url: &str) -> Self {
-        self.0.borrow_mut().tabs += 1;
-        let tab = Self(Rc::clone(&self.0), self.0.borrow().tabs);
+        self.0.borrow_mut().tab_count += 1;
+        let tab = Self(Rc::clone(&self.0), self.0.borrow().tab_count);
         tab.open(url);
         tab
     }
@@ -145,9 +145,9 @@ impl Tab {
 
     /// Returns the browser's Gatepass cookies.
     pub fn cookies(&self) -> Vec<Value> {
-        let mut all: Vec<Value> = serde_json::from_value(self.call("cookies", ())).expect("a list");
-        all.retain(|cookie| cookie["name"].to_string().contains("gatepass"));
-        all
+        let mut cookies: Vec<Value> = serde_json::from_value(self.call("cookies", ())).expect("a list");
+        cookies.retain(|cookie| cookie["name"].to_string().contains("gatepass"));
+        cookies
     }
 
     pub fn set_cookies(&self, cookies: &[Value]) {

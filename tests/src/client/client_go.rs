@@ -34,13 +34,13 @@ impl GoClient {
             .stderr(Stdio::null())
             .spawn()
             .expect("the program runs");
-        let (send, lines) = channel();
+        let (sender, lines) = channel();
         let stdout = BufReader::new(child.stdout.take().expect("the stream is piped"));
         std::thread::spawn(move || {
             stdout
                 .lines()
                 .map_while(Result::ok)
-                .try_for_each(|line| send.send(line))
+                .try_for_each(|line| sender.send(line))
         });
         Self { child, lines }
     }

@@ -16,16 +16,16 @@ pub enum Library {
 }
 
 /// A running program that uses a single API client for all of its commands.
-pub struct Process(Terminal);
+pub struct LibraryProcess(Terminal);
 
 impl Library {
     /// Starts the program with the user's kubeconfig.
-    pub fn start(self, user: &Machine) -> Process {
+    pub fn start(self, user: &Machine) -> LibraryProcess {
         self.start_under(user, &[])
     }
 
     /// Starts the program under a wrapper command, such as `lend`. The program and its arguments are appended to `wrapper`.
-    pub fn start_under(self, user: &Machine, wrapper: &[&str]) -> Process {
+    pub fn start_under(self, user: &Machine, wrapper: &[&str]) -> LibraryProcess {
         let argv: Vec<OsString> = match self {
             Self::Python => vec![nanoidp_python().into(), asset("libraries/client.py").into()],
             Self::Node => vec![
@@ -34,11 +34,11 @@ impl Library {
                 node_modules().into(),
             ],
         };
-        Process(Terminal::start(user.command("env").args(wrapper).args(argv)))
+        LibraryProcess(Terminal::start(user.command("env").args(wrapper).args(argv)))
     }
 }
 
-impl Process {
+impl LibraryProcess {
     /// Sends a command to the program, waits for the command to finish, and returns its output.
     pub fn run(&mut self, command: &str) -> String {
         self.0.type_line(command);
@@ -48,8 +48,8 @@ impl Process {
     /// Fails unless the program can list namespaces.
     #[track_caller]
     pub fn expect_list(&mut self) {
-        let printed = self.run("list");
-        assert!(printed.contains("listed default"), "{printed}");
+        let output = self.run("list");
+        assert!(output.contains("listed default"), "{output}");
     }
 
     /// Starts a watch of the ConfigMaps in the default namespace.

@@ -24,7 +24,7 @@ use crate::system::clock::Clock;
 use crate::system::paths::{binary, control_plane, program};
 use crate::system::process::write_atomically;
 
-use desktop::{BROWSER_CAS, BROWSER_USER, Desktop, write_browser, write_noop_browser};
+use desktop::{BROWSER_CA_FILE, BROWSER_USER_FILE, Desktop, write_browser, write_noop_browser};
 pub use desktop::{Browser, Keyring};
 pub use terminal::RunningCommand;
 
@@ -33,7 +33,7 @@ pub struct Machine {
     /// The directory that contains all of the machine's files.
     pub dir: PathBuf,
     environment: BTreeMap<String, String>,
-    runs: AtomicUsize,
+    run_count: AtomicUsize,
     transcript: Mutex<Vec<(String, CommandOutput)>>,
     desktop: Option<Desktop>,
 }
@@ -67,7 +67,7 @@ impl Machine {
         Self::with_keyring(dir, user, idp, browser, clock, Keyring::Unlocked)
     }
 
-    /// Like `with`, with a choice of keyring state.
+    /// Like `with_browser`, with a choice of keyring state.
     pub fn with_keyring(
         dir: &Path,
         user: &str,
@@ -93,9 +93,9 @@ impl Machine {
     pub fn without_idp(dir: &Path, clock: Option<&Clock>, keyring: Option<Keyring>) -> Self {
         fs::create_dir_all(dir).expect("the test directory is writable");
         let desktop = keyring.map(|keyring| Desktop::start(dir, keyring));
-        let in_files = desktop.is_none();
+        let uses_file_store = desktop.is_none();
         let machine = Self::build(dir, None, clock, desktop);
-        if in_files {
+        if uses_file_store {
             machine.configure(|config| config["store"] = "file".into());
         }
         machine
@@ -107,8 +107,8 @@ impl Machine {
         clock: Option<&Clock>,
         desktop: Option<Desktop>,
     ) -> Self {
-        for part in ["bin", "home", "config/gatepass", "state", "cache", "runs"] {
-            fs::create_dir_all(dir.join(part)).expect("the test directory is writable");
+        for subdir in ["bin", "home", "config/gatepass", "state", "cache", "runs"] {
+            fs::create_dir_all(dir.join(subdir)).expect("the test directory is writable");
         }
         let links = [
             ("kubectl", control_plane("kubectl")),
@@ -132,14 +132,14 @@ impl Machine {
             .as_ref()
             .map(|desktop| desktop.environment.clone())
             .unwrap_or_default();
-        let at = |name: &str| dir.join(name).display().to_string();
+        let path_of = |name: &str| dir.join(name).display().to_string();
         environment.extend([
-            ("PATH".into(), format!("{}:/usr/bin:/bin", at("bin"))),
-            ("HOME".into(), at("home")),
-            ("XDG_CONFIG_HOME".into(), at("config")),
-            ("XDG_STATE_HOME".into(), at("state")),
-            ("XDG_CACHE_HOME".into(), at("cache")),
-            ("KUBECONFIG".into(), at("kubeconfig")),
+            ("PATH".into(), format!("{}:/usr/bin:/bin", path_of("bin"))),
+            ("HOME".into(), path_of("home")),
+            ("XDG_CONFIG_HOME".into(), path_of("config")),
+            ("XDG_STATE_HOME".into(), path_of("state")),
+            ("XDG_CACHE_HOME".into(), path_of("cache")),
+            ("KUBECONFIG".into(), path_of("kubeconfig")),
         ]);
         if let Some(clock) = clock {
             environment.extend(clock.variables().map(|(name, value)| (name.into(), value)));
@@ -147,7 +147,7 @@ impl Machine {
         let machine = Self {
             dir: dir.to_owned(),
             environment,
-            runs: AtomicUsize::new(0),
+            run_count: AtomicUsize::new(0),
             transcript: Mutex::new(Vec::new()),
             desktop,
         };
@@ -155,7 +155,7 @@ impl Machine {
             *config = json!({
                 // Tests may run as root, for which the kernel keyring must be enabled explicitly.
                 "kernelKeyring": true,
-                "browserCommand": [at("bin/browser")],
+                "browserCommand": [path_of("bin/browser")],
                 // Tests count how often the browser is opened, so non-interactive commands must not open it.
                 "browserWithoutTerminal": false,
                 "identityProviders": providers,
@@ -190,14 +190,14 @@ impl Machine {
             let providers = config["identityProviders"].as_array_mut().expect("a list");
             providers.push(json!({"issuer": idp.issuer, "certificateAuthority": idp.ca_file}));
         });
-        let file = self.dir.join(BROWSER_CAS);
+        let file = self.dir.join(BROWSER_CA_FILE);
         let bundle = fs::read_to_string(&file).expect("the browser's CA bundle exists") + &idp.ca;
         write_atomically(&file, &bundle);
     }
 
     /// Sets the account for later logins.
     pub fn log_in_as(&self, user: &str) {
-        write_atomically(&self.dir.join(BROWSER_USER), user);
+        write_atomically(&self.dir.join(BROWSER_USER_FILE), user);
     }
 
     /// The exec stanza that every test and the demo use: one user entry for every cluster.
@@ -215,7 +215,7 @@ impl Machine {
     pub fn kubeconfig(&self, contexts: &[Context<'_>]) {
         let clusters = contexts
             .iter()
-            .map(|at| at.cluster.entry(at.name, &at.issuer.url, &at.issuer.serving_ca));
+            .map(|context| context.cluster.entry(context.name, &context.issuer.url, &context.issuer.serving_ca));
         self.write_kubeconfig(&kubeconfig(clusters.collect()));
     }
 
@@ -249,8 +249,8 @@ impl Machine {
     }
 
     fn which(&self, name: &str) -> PathBuf {
-        let own = self.dir.join("bin").join(name);
-        if own.exists() { own } else { program(name) }
+        let installed_path = self.dir.join("bin").join(name);
+        if installed_path.exists() { installed_path } else { program(name) }
     }
 
     /// Runs kubectl in a terminal.
@@ -297,17 +297,17 @@ impl Machine {
 
     /// Like `credential_at_gateway`, but returns the certificate and key instead of a client.
     pub fn identity_at_gateway(&self, issuer: &Issuer) -> (Identity, String) {
-        let printed = self
+        let exec_credential = self
             .run(&mut self.get_credential_command_at_gateway(issuer))
             .expect_ok()
             .json();
-        let text = |name: &str| printed["status"][name].as_str().expect("a string").to_owned();
+        let status_field = |name: &str| exec_credential["status"][name].as_str().expect("a string").to_owned();
         let identity = Identity {
-            certificate: text("clientCertificateData"),
-            key: text("clientKeyData"),
+            certificate: status_field("clientCertificateData"),
+            key: status_field("clientKeyData"),
             pin: String::new(),
         };
-        (identity, format!("Bearer {}", text("token")))
+        (identity, format!("Bearer {}", status_field("token")))
     }
 
     /// Deletes the cached credential but keeps the session.
@@ -326,7 +326,7 @@ impl Machine {
     pub fn get_credential_command(&self, issuer: &Issuer) -> Command {
         let config = json!({"issuer": issuer.url, "certificateAuthorityData": base64(&issuer.serving_ca)});
         // Make each call look like a separate kubectl, because the plugin shows each message only once per kubectl process.
-        let number = self.runs.fetch_add(1, Ordering::SeqCst);
+        let number = self.run_count.fetch_add(1, Ordering::SeqCst);
         let info = json!({
             "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": number.to_string()},
             "spec": {"interactive": true, "cluster": {"server": "https://localhost", "config": config}},
@@ -379,11 +379,11 @@ impl Machine {
 
     /// Returns the plugin's secrets in the desktop keyring, which any program of the same user can read.
     pub fn keyring_secrets(&self) -> Vec<String> {
-        let found = command_output(
+        let output = command_output(
             self.command("secret-tool")
                 .args(["search", "--all", "--unlock", "service", SERVICE]),
         );
-        let text = String::from_utf8_lossy(&found.stdout).into_owned();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.lines()
             .filter_map(|line| line.strip_prefix("secret = "))
             .map(str::to_owned)
@@ -401,10 +401,10 @@ impl Machine {
 
     /// Locks the desktop's keyring, as a screen saver may.
     pub fn lock_keyring(&self) {
-        let lock = "--session --print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
+        let lock_args = "--session --print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
                     org.freedesktop.Secret.Service.Lock array:objpath:/org/freedesktop/secrets/collection/login";
-        let locked = command_output(self.command("dbus-send").args(lock.split_ascii_whitespace()));
-        assert!(locked.status.success(), "{locked:?}");
+        let output = command_output(self.command("dbus-send").args(lock_args.split_ascii_whitespace()));
+        assert!(output.status.success(), "{output:?}");
     }
 
     /// Sends a signal to the keyring daemon. If the daemon exits, it is restarted unlocked.
@@ -428,38 +428,38 @@ impl Machine {
 
     /// Counts this machine's credentials in the kernel's user keyring.
     pub fn kernel_credentials(&self) -> usize {
-        let linked = command_output(self.command("keyctl").args(["rlist", "@u"]));
-        let linked = String::from_utf8_lossy(&linked.stdout).into_owned();
-        let linked: Vec<u32> = linked
+        let output = command_output(self.command("keyctl").args(["rlist", "@u"]));
+        let listing = String::from_utf8_lossy(&output.stdout).into_owned();
+        let linked_ids: Vec<u32> = listing
             .split_ascii_whitespace()
             .filter_map(|id| id.parse().ok())
             .collect();
         // An unlinked key stays listed until the kernel garbage-collects it.
-        let ours = self.kernel_keys().into_iter();
-        ours.filter_map(|(id, _)| u32::from_str_radix(id.strip_prefix("0x")?, 16).ok())
-            .filter(|id| linked.contains(id))
+        let machine_keys = self.kernel_keys().into_iter();
+        machine_keys.filter_map(|(id, _)| u32::from_str_radix(id.strip_prefix("0x")?, 16).ok())
+            .filter(|id| linked_ids.contains(id))
             .count()
     }
 
     /// Returns this machine's tmpfs files whose entry name starts with `kind`. The plugin uses them as a fallback for the kernel keyring.
     pub fn files_in_memory(&self, kind: &str) -> Vec<PathBuf> {
-        let files = fs::read_dir(memory_dir()).into_iter().flatten().flatten();
-        let state = self.dir.join("state").display().to_string();
-        let is_ours = |path: &PathBuf| {
+        let files = fs::read_dir(tmpfs_dir()).into_iter().flatten().flatten();
+        let state_dir = self.dir.join("state").display().to_string();
+        let belongs_to_machine = |path: &PathBuf| {
             let content = fs::read(path).unwrap_or_default();
             let content = String::from_utf8_lossy(&content);
             let name = content.lines().nth(1).unwrap_or_default();
-            name.starts_with(&format!("{SERVICE}:{kind}")) && name.contains(&state)
+            name.starts_with(&format!("{SERVICE}:{kind}")) && name.contains(&state_dir)
         };
-        files.map(|file| file.path()).filter(is_ours).collect()
+        files.map(|file| file.path()).filter(belongs_to_machine).collect()
     }
 
     /// Returns the ID and `/proc/keys` line of each of this machine's entries in the kernel's user keyring.
     pub fn kernel_keys(&self) -> Vec<(String, String)> {
         let keys = fs::read_to_string("/proc/keys").unwrap_or_default();
-        let state = self.dir.join("state").display().to_string();
+        let state_dir = self.dir.join("state").display().to_string();
         keys.lines()
-            .filter(|line| line.contains(&format!(" {SERVICE}:")) && line.contains(&state))
+            .filter(|line| line.contains(&format!(" {SERVICE}:")) && line.contains(&state_dir))
             .filter_map(|line| {
                 let id = line.split_ascii_whitespace().next()?;
                 Some((format!("0x{id}"), line.to_owned()))
@@ -474,17 +474,17 @@ impl Drop for Machine {
         for file in self.files_in_memory("") {
             let _ = fs::remove_file(file);
         }
-        let state = self.dir.join("state/gatepass");
-        let state_hash = digest(&SHA256, state.as_os_str().as_encoded_bytes());
-        let _ = fs::remove_dir_all(memory_dir().join(BASE64URL_NOPAD.encode(state_hash.as_ref())));
+        let state_dir = self.dir.join("state/gatepass");
+        let state_hash = digest(&SHA256, state_dir.as_os_str().as_encoded_bytes());
+        let _ = fs::remove_dir_all(tmpfs_dir().join(BASE64URL_NOPAD.encode(state_hash.as_ref())));
         for (id, _) in self.kernel_keys() {
             let _ = command_output(self.command("keyctl").args(["unlink", &id, "@u"]));
         }
-        let runs = self
+        let entries = self
             .transcript()
             .into_iter()
             .map(|(line, run)| format!("$ {line}\n{}{}", run.stdout, run.stderr));
-        let _ = fs::write(self.dir.join("transcript.txt"), runs.collect::<String>());
+        let _ = fs::write(self.dir.join("transcript.txt"), entries.collect::<String>());
     }
 }
 
@@ -555,9 +555,9 @@ fn exec_info(command: &Command) -> &str {
 }
 
 /// Returns the tmpfs directory that the plugin uses when it cannot write to the home directory or the kernel keyring.
-fn memory_dir() -> PathBuf {
-    let login = fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
-    format!("/dev/shm/gatepass-{}-{login}", rustix::process::getuid().as_raw()).into()
+fn tmpfs_dir() -> PathBuf {
+    let login_uid = fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
+    format!("/dev/shm/gatepass-{}-{login_uid}", rustix::process::getuid().as_raw()).into()
 }
 
 /// The service name under which the plugin stores its entries in every keyring.

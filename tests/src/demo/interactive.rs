@@ -12,11 +12,11 @@ use crate::idp::Provider;
 use crate::net::http::runtime;
 use crate::system::paths::{asset, binary, control_plane, env_var};
 
-/// Lets the user log in to `idp` until Ctrl-C. `setup` is the setup command, and `extra_commands` lists further commands to try.
+/// Lets the user log in to `idp` until Ctrl-C. The instructions suggest `setup_command`, and `extra_commands` as further things to try.
 pub fn run_interactive(
     dir: &Path,
     idp: &Provider,
-    setup: &str,
+    setup_command: &str,
     extra_commands: &[&str],
     admin_kubeconfig: &Path,
 ) -> io::Result<()> {
@@ -26,7 +26,7 @@ pub fn run_interactive(
         let _needed_for_signals = runtime.enter();
         signal(SignalKind::interrupt())?
     };
-    user_env.print_instructions(setup, extra_commands, admin_kubeconfig)?;
+    user_env.print_instructions(setup_command, extra_commands, admin_kubeconfig)?;
     runtime.block_on(interrupt.recv());
     print_line("\nStopping …")
 }
@@ -38,8 +38,8 @@ struct UserEnv {
 
 impl UserEnv {
     fn new(dir: &Path, idp: &Provider) -> io::Result<Self> {
-        for part in ["bin", "config/gatepass", "state"] {
-            fs::create_dir_all(dir.join(part))?;
+        for subdir in ["bin", "config/gatepass", "state"] {
+            fs::create_dir_all(dir.join(subdir))?;
         }
         for (name, target) in [
             ("kubectl", control_plane("kubectl")),
@@ -48,16 +48,16 @@ impl UserEnv {
             symlink(std::path::absolute(target)?, dir.join("bin").join(name))?;
         }
         let user_env = Self { dir: dir.to_owned() };
-        fs::write(dir.join("env"), user_env.environment())?;
+        fs::write(dir.join("env"), user_env.env_script())?;
         fs::write(dir.join("config/gatepass/config.yaml"), user_env.config(idp))?;
         let browser = dir.join("bin/browser");
-        fs::write(&browser, user_env.browser(idp)?)?;
+        fs::write(&browser, user_env.browser_script(idp)?)?;
         fs::set_permissions(&browser, fs::Permissions::from_mode(0o755))?;
         Ok(user_env)
     }
 
     /// Returns the script that the user's shell sources.
-    fn environment(&self) -> String {
+    fn env_script(&self) -> String {
         let dir = quote(&self.dir);
         format!(
             "export PATH={dir}/bin:\"$PATH\"\nexport KUBECONFIG={dir}/kubeconfig\n\
@@ -66,7 +66,7 @@ impl UserEnv {
     }
 
     fn config(&self, idp: &Provider) -> String {
-        let text = |path: &Path| serde_json::Value::from(path.display().to_string());
+        let yaml_string = |path: &Path| serde_json::Value::from(path.display().to_string());
         format!(
             "identityProviders:\n\
              - issuer: {}\n  certificateAuthority: {}\n\
@@ -74,14 +74,14 @@ impl UserEnv {
              # The file store needs no desktop, and these test credentials need no keyring.\n\
              store: file\n",
             idp.issuer,
-            text(&idp.ca_file),
-            text(&self.dir.join("bin/browser")),
+            yaml_string(&idp.ca_file),
+            yaml_string(&self.dir.join("bin/browser")),
         )
     }
 
     /// Returns the browser script. Chromium gets a separate profile that trusts only the provider's key; other browsers show a warning.
     /// Without a display, the login runs unattended. The script restores the user's own XDG directories first.
-    fn browser(&self, idp: &Provider) -> io::Result<String> {
+    fn browser_script(&self, idp: &Provider) -> io::Result<String> {
         let mut restore_xdg = String::new();
         for name in ["XDG_CONFIG_HOME", "XDG_STATE_HOME"] {
             match env_var(name) {
@@ -114,13 +114,13 @@ impl UserEnv {
 
     fn print_instructions(
         &self,
-        setup: &str,
+        setup_command: &str,
         extra_commands: &[&str],
         admin_kubeconfig: &Path,
     ) -> io::Result<()> {
-        let env = format!(". {}", quote(&self.dir.join("env")));
+        let source_command = format!(". {}", quote(&self.dir.join("env")));
         print_line("\nReady. In another terminal, run:\n")?;
-        [&env, setup, "kubectl auth whoami", "kubectl get pods"]
+        [&source_command, setup_command, "kubectl auth whoami", "kubectl get pods"]
             .iter()
             .chain(extra_commands)
             .chain(&["kubectl gatepass status", "kubectl gatepass logout"])

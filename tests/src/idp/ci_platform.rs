@@ -23,7 +23,7 @@ pub struct CiPlatform {
     /// The details needed for the issuer's configuration.
     pub provider: Provider,
     idp: Arc<fakes::Idp>,
-    job: Arc<Mutex<Value>>,
+    job_claims: Arc<Mutex<Value>>,
 }
 
 impl CiPlatform {
@@ -38,11 +38,11 @@ impl CiPlatform {
         let (listener, port) = listen();
         let issuer = format!("https://localhost:{port}");
         let idp = Arc::new(fakes::Idp::new(&issuer));
-        let job = Arc::new(Mutex::new(json!({})));
-        let (signer, running, keys) = (Arc::clone(&idp), Arc::clone(&job), jwks(&idp));
+        let job_claims = Arc::new(Mutex::new(json!({})));
+        let (signer, shared_job_claims, key_set) = (Arc::clone(&idp), Arc::clone(&job_claims), jwks(&idp));
         let router = Router::new().fallback(move |request: Request| {
-            let job = running.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let (status, body) = respond(&signer, &keys, &job, &request);
+            let job_claims = shared_job_claims.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let (status, body) = respond(&signer, &key_set, &job_claims, &request);
             let response = Response::builder()
                 .status(status)
                 .header("content-type", "application/json");
@@ -60,17 +60,17 @@ impl CiPlatform {
             ca_file,
             pin_file,
         };
-        Self { provider, idp, job }
+        Self { provider, idp, job_claims }
     }
 
     /// Sets the job claims for later requests to the token endpoint.
-    pub fn set_job_claims(&self, job: &Value) {
-        *self.job.lock().unwrap_or_else(PoisonError::into_inner) = job.clone();
+    pub fn set_job_claims(&self, job_claims: &Value) {
+        *self.job_claims.lock().unwrap_or_else(PoisonError::into_inner) = job_claims.clone();
     }
 
     /// Signs a token for a job. The job's claims override the defaults.
-    pub fn token(&self, audience: &str, job: &Value) -> String {
-        token(&self.idp, audience, job)
+    pub fn token(&self, audience: &str, job_claims: &Value) -> String {
+        sign_token(&self.idp, audience, job_claims)
     }
 
     /// Returns the environment variables that a GitHub job uses to request tokens.
@@ -83,12 +83,12 @@ impl CiPlatform {
     }
 }
 
-fn token(idp: &fakes::Idp, audience: &str, job: &Value) -> String {
+fn sign_token(idp: &fakes::Idp, audience: &str, job_claims: &Value) -> String {
     let now = unix_time();
     let mut claims = json!({
         "iss": idp.issuer(), "aud": audience, "sub": "job", "jti": "token-1", "iat": now, "nbf": now - 5, "exp": now + 300,
     });
-    for (name, value) in job.as_object().expect("claims") {
+    for (name, value) in job_claims.as_object().expect("claims") {
         claims[name] = value.clone();
     }
     idp.sign("RS256", &claims)
@@ -107,19 +107,19 @@ fn jwks(idp: &fakes::Idp) -> Value {
     json!({"keys": [jwk("next", &fakes::SigningKey::rsa()), jwk(kid, key)]})
 }
 
-fn respond(idp: &fakes::Idp, keys: &Value, job: &Value, request: &Request) -> (u16, Value) {
+fn respond(idp: &fakes::Idp, key_set: &Value, job_claims: &Value, request: &Request) -> (u16, Value) {
     let path = request.uri().path();
     // Every path prefix is a separate OIDC issuer URL. All share one JWKS.
-    if let Some(issuer) = path.strip_suffix("/.well-known/openid-configuration") {
+    if let Some(path_prefix) = path.strip_suffix("/.well-known/openid-configuration") {
         let mut metadata = idp.metadata(&format!("{}/keys", idp.issuer()));
-        metadata["issuer"] = format!("{}{issuer}", idp.issuer()).into();
+        metadata["issuer"] = format!("{}{path_prefix}", idp.issuer()).into();
         // A CI platform has no login endpoints.
         let members = metadata.as_object_mut().expect("an object");
         members.retain(|name, _| !name.ends_with("_endpoint"));
         return (200, metadata);
     }
     match path {
-        "/keys" => (200, keys.clone()),
+        "/keys" => (200, key_set.clone()),
         "/idtoken" => {
             let authorization = request.headers().get("authorization");
             if authorization.is_none_or(|authorization| authorization != &format!("Bearer {REQUEST_TOKEN}")) {
@@ -128,7 +128,7 @@ fn respond(idp: &fakes::Idp, keys: &Value, job: &Value, request: &Request) -> (u
             let query = request.uri().query().unwrap_or_default();
             let mut query = form_urlencoded::parse(query.as_bytes());
             let (_, audience) = query.find(|(name, _)| name == "audience").expect("an audience");
-            (200, json!({"count": 1, "value": token(idp, &audience, job)}))
+            (200, json!({"count": 1, "value": sign_token(idp, &audience, job_claims)}))
         }
         _ => (404, Value::Null),
     }

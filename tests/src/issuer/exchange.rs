@@ -43,12 +43,12 @@ impl ManualLogin {
     pub fn at(idp: &Idp, user: &str, login_time: i64) -> Self {
         let keys = fakes::ClientSession::new(login_time.unsigned_abs());
         let verifier = b64(fakes::salt(0));
-        let redirect = "http://127.0.0.1/callback";
+        let redirect_uri = "http://127.0.0.1/callback";
         let challenge = b64(sha256(&verifier));
         let query = [
             ("response_type", "code"),
             ("client_id", CLIENT_ID),
-            ("redirect_uri", redirect),
+            ("redirect_uri", redirect_uri),
             ("scope", &SCOPES.join(" ")),
             ("prompt", "consent"),
             ("state", "the-test-is-its-own-browser"),
@@ -56,46 +56,46 @@ impl ManualLogin {
             ("code_challenge", &challenge),
             ("code_challenge_method", "S256"),
         ];
-        let start = Url::parse_with_params(&format!("{}/auth", idp.issuer), query).expect("a URL");
+        let authorization_url = Url::parse_with_params(&format!("{}/auth", idp.issuer), query).expect("a URL");
         let out = Command::new(program("python3"))
             .arg(asset("idp/browser-http.py"))
             .args(["--user", user, "--ca"])
             .arg(&idp.ca_file)
-            .args(["--no-deliver", start.as_str()])
+            .args(["--no-deliver", authorization_url.as_str()])
             .output()
             .expect("the browser runs");
-        let last: Value = serde_json::from_slice(&out.stdout).unwrap_or_else(|error| {
+        let browser_result: Value = serde_json::from_slice(&out.stdout).unwrap_or_else(|error| {
             panic!(
                 "the browser failed ({error}): {}",
                 String::from_utf8_lossy(&out.stderr)
             )
         });
-        let final_url = Url::parse(last["final"].as_str().expect("a final URL")).expect("a URL");
+        let final_url = Url::parse(browser_result["final"].as_str().expect("a final URL")).expect("a URL");
         let code = final_url
             .query_pairs()
             .find(|(name, _)| name == "code")
             .expect("a code")
             .1
             .into_owned();
-        let tokens = grant(
+        let tokens = request_tokens(
             idp,
             &[
                 ("grant_type", "authorization_code"),
                 ("client_id", CLIENT_ID),
-                ("redirect_uri", redirect),
+                ("redirect_uri", redirect_uri),
                 ("code", &code),
                 ("code_verifier", &verifier),
             ],
         );
-        let text = |name: &str| {
+        let token_field = |name: &str| {
             tokens[name]
                 .as_str()
                 .unwrap_or_else(|| panic!("no {name} in {tokens}"))
                 .to_owned()
         };
         Self {
-            id_token: text("id_token"),
-            access_token: text("access_token"),
+            id_token: token_field("id_token"),
+            access_token: token_field("access_token"),
             keys,
         }
     }
@@ -104,7 +104,7 @@ impl ManualLogin {
     pub fn request(&self, issuer: &Issuer) -> Request {
         let mut claims =
             self.keys
-                .proof_claims(&certificates(&issuer.url), &issuer.cluster_id, b"", unix_time());
+                .proof_claims(&certificates_url(&issuer.url), &issuer.cluster_id, b"", unix_time());
         claims["body"].take();
         Request {
             claims,
@@ -130,7 +130,7 @@ impl ManualLogin {
     }
 }
 
-fn certificates(url: &str) -> String {
+fn certificates_url(url: &str) -> String {
     format!("{url}{}", path::CERTIFICATES)
 }
 
@@ -179,7 +179,7 @@ pub fn post(http: &Http, url: &str, proof: Option<&str>, body: Vec<u8>) -> Issue
     let mut headers = vec![("content-type", "application/json")];
     headers.extend(proof.map(|proof| (PROOF_HEADER, proof)));
     let response = http
-        .send("POST", &certificates(url), &headers, body)
+        .send("POST", &certificates_url(url), &headers, body)
         .expect("the issuer responds");
     let body = response.json();
     IssuerResponse {
@@ -220,11 +220,11 @@ pub fn refresh(idp: &Provider, refresh_token: &str) -> Value {
         ("client_id", CLIENT_ID),
         ("refresh_token", refresh_token),
     ];
-    grant(idp, &form)
+    request_tokens(idp, &form)
 }
 
 /// Posts a form to the token endpoint.
-pub fn grant(idp: &Provider, form: &[(&str, &str)]) -> Value {
+pub fn request_tokens(idp: &Provider, form: &[(&str, &str)]) -> Value {
     let body = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(form)
         .finish();

@@ -106,22 +106,22 @@ async fn forward(
     let mut headers = vec![("content-type", "application/json")];
     headers.extend(proof.as_deref().map(|proof| (gatepass_api::PROOF_HEADER, proof)));
     let url = format!("{upstream}{}", head.uri.path());
-    let mut reply = http
+    let mut upstream_response = http
         .send_async(head.method.as_str(), &url, &headers, body)
         .await
         .expect("the issuer responds");
     if let Some(rewriter) = rewriter {
         let line = format!("{} {}", head.method, head.uri.path());
-        match rewriter(&line, reply.status, reply.json()) {
-            Some((status, body)) => (reply.status, reply.body) = (status, body.to_string().into_bytes()),
+        match rewriter(&line, upstream_response.status, upstream_response.json()) {
+            Some((status, body)) => (upstream_response.status, upstream_response.body) = (status, body.to_string().into_bytes()),
             None => std::future::pending().await,
         }
     }
-    let mut response = Response::builder().status(reply.status);
-    if let Some(kind) = reply.headers.get("content-type") {
-        response = response.header("content-type", kind);
+    let mut response = Response::builder().status(upstream_response.status);
+    if let Some(content_type) = upstream_response.headers.get("content-type") {
+        response = response.header("content-type", content_type);
     }
     response
-        .body(Body::from(reply.body))
+        .body(Body::from(upstream_response.body))
         .expect("the response is valid")
 }

@@ -21,9 +21,9 @@ use crate::system::paths::{binary, control_plane, root};
 use crate::system::process::{ManagedProcess, StopSignal, until, write_atomically};
 
 /// The file with the API server's optional AuthenticationConfiguration.
-const AUTHENTICATION: &str = "authentication.yaml";
+const AUTHENTICATION_FILE: &str = "authentication.yaml";
 /// The file with optional extra API server flags, one per line.
-const FLAGS: &str = "flags";
+const FLAGS_FILE: &str = "flags";
 
 /// An API server and its etcd. Dropping the value stops both.
 pub struct Cluster {
@@ -33,7 +33,7 @@ pub struct Cluster {
     pub ca: String,
     client_cas: Mutex<String>,
     issuer_kubeconfig: OnceLock<PathBuf>,
-    /// The cluster's own client CA, which signs the administrator's certificate among others.
+    /// The cluster's own client CA, which signs the administrator's certificate and others that bypass Gatepass.
     admin_ca: TestCa,
     /// The administrator's certificate.
     pub administrator: Identity,
@@ -41,7 +41,7 @@ pub struct Cluster {
     // Drop the API server before etcd, so that it logs no errors about losing etcd.
     apiserver: Mutex<ManagedProcess>,
     etcd: Option<ManagedProcess>,
-    start: Box<dyn Fn() -> ManagedProcess + Send + Sync>,
+    launch: Box<dyn Fn() -> ManagedProcess + Send + Sync>,
 }
 
 impl Cluster {
@@ -53,23 +53,23 @@ impl Cluster {
     /// Like `start`, with extra API server flags.
     pub fn start_with(dir: &Path, flags: &[&str]) -> Self {
         let (etcd, etcd_url) = start_etcd(dir);
-        write_atomically(&dir.join(FLAGS), &flags.join("\n"));
-        let cas = TestCa::new("test administrators");
-        Self::start_api_server(dir, Some(etcd), etcd_url, cas, "", None)
+        write_atomically(&dir.join(FLAGS_FILE), &flags.join("\n"));
+        let admin_ca = TestCa::new("test administrators");
+        Self::start_api_server(dir, Some(etcd), etcd_url, admin_ca, "", None)
     }
 
     /// Starts an API server that trusts the issuer's CA and calls its authorization and audit webhooks.
-    pub fn with_webhooks(dir: &Path, client_ca: &str, files: &Path) -> Self {
+    pub fn with_webhooks(dir: &Path, client_ca: &str, webhook_dir: &Path) -> Self {
         let (etcd, etcd_url) = start_etcd(dir);
-        let cas = TestCa::new("test administrators");
-        Self::start_api_server(dir, Some(etcd), etcd_url, cas, client_ca, Some(files))
+        let admin_ca = TestCa::new("test administrators");
+        Self::start_api_server(dir, Some(etcd), etcd_url, admin_ca, client_ca, Some(webhook_dir))
     }
 
-    /// Starts another API server for the same cluster, with the webhook configuration in `files`.
-    pub fn another_api_server(&self, dir: &Path, files: &Path) -> Self {
+    /// Starts another API server for the same cluster, with the webhook configuration in `webhook_dir`.
+    pub fn another_api_server(&self, dir: &Path, webhook_dir: &Path) -> Self {
         let bundle = self.client_cas.lock().expect("the mutex is not poisoned").clone();
-        let cas = TestCa::new("more test administrators");
-        Self::start_api_server(dir, None, self.etcd_url.clone(), cas, &bundle, Some(files))
+        let admin_ca = TestCa::new("more test administrators");
+        Self::start_api_server(dir, None, self.etcd_url.clone(), admin_ca, &bundle, Some(webhook_dir))
     }
 
     /// Starts another API server for the same cluster that authenticates ID tokens itself. `jwt` becomes the `jwt` list of its
@@ -79,9 +79,9 @@ impl Cluster {
         let configuration = json!({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt,
         });
-        write_atomically(&dir.join(AUTHENTICATION), &configuration.to_string());
-        let cas = TestCa::new("more test administrators");
-        Self::start_api_server(dir, None, self.etcd_url.clone(), cas, "", None)
+        write_atomically(&dir.join(AUTHENTICATION_FILE), &configuration.to_string());
+        let admin_ca = TestCa::new("more test administrators");
+        Self::start_api_server(dir, None, self.etcd_url.clone(), admin_ca, "", None)
     }
 
     /// Returns the `userInfo` that this API server derives from an ID token, or `None` if it rejects the token.
@@ -100,49 +100,49 @@ impl Cluster {
     }
 
     /// Like `another_api_server`, with the `failurePolicy` of `init --strict`. Its audit events are not delivered to any issuer.
-    pub fn another_strict_api_server(&self, dir: &Path, files: &Path) -> Self {
-        let strict = dir.with_extension("strict");
+    pub fn another_strict_api_server(&self, dir: &Path, webhook_dir: &Path) -> Self {
+        let strict_dir = dir.with_extension("strict");
         let out = Command::new(binary("gatepass-issuer"))
             .args(["init", "--strict", "--dir"])
-            .arg(&strict)
+            .arg(&strict_dir)
             .arg("--apiserver-dir")
-            .arg(files)
+            .arg(webhook_dir)
             .output()
             .expect("gatepass-issuer runs");
         assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-        self.another_api_server(dir, &strict.join("apiserver"))
+        self.another_api_server(dir, &strict_dir.join("apiserver"))
     }
 
-    /// `files` is the directory that `init` generates for API servers.
+    /// `webhook_dir` is the directory that `init` generates for API servers.
     fn start_api_server(
         dir: &Path,
         etcd: Option<ManagedProcess>,
         etcd_url: String,
         admin_ca: TestCa,
         client_cas: &str,
-        files: Option<&Path>,
+        webhook_dir: Option<&Path>,
     ) -> Self {
         let port = free_port();
         let url = format!("https://localhost:{port}");
-        let (owned_dir, files) = (dir.to_owned(), files.map(Path::to_owned));
+        let (owned_dir, webhook_dir) = (dir.to_owned(), webhook_dir.map(Path::to_owned));
         Self::serve(
             dir,
             url,
             admin_ca,
             client_cas,
             (etcd, etcd_url.clone()),
-            move || api_server(&owned_dir, port, &etcd_url, files.as_deref()),
+            move || spawn_api_server(&owned_dir, port, &etcd_url, webhook_dir.as_deref()),
         )
     }
 
-    /// Writes the API server's files, calls `start`, and waits until the API server is ready.
+    /// Writes the API server's files, calls `launch`, and waits until the API server is ready.
     pub(crate) fn serve(
         dir: &Path,
         url: String,
         admin_ca: TestCa,
         client_cas: &str,
         (etcd, etcd_url): (Option<ManagedProcess>, String),
-        start: impl Fn() -> ManagedProcess + Send + Sync + 'static,
+        launch: impl Fn() -> ManagedProcess + Send + Sync + 'static,
     ) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let control_plane_ca = TestCa::new("test control plane");
@@ -151,13 +151,13 @@ impl Cluster {
         std::fs::write(dir.join("ca.crt"), &ca).expect("the test directory is writable");
         let admin = admin_ca.client("test-admin", "system:masters");
         admin.write(dir, "admin");
-        let (private, public) = pki::key_pair();
-        std::fs::write(dir.join("service-accounts.key"), private).expect("the test directory is writable");
-        std::fs::write(dir.join("service-accounts.pub"), public).expect("the test directory is writable");
+        let (private_key, public_key) = pki::key_pair();
+        std::fs::write(dir.join("service-accounts.key"), private_key).expect("the test directory is writable");
+        std::fs::write(dir.join("service-accounts.pub"), public_key).expect("the test directory is writable");
         let client_cas = format!("{}{client_cas}", admin_ca.pem());
         write_atomically(&dir.join("client-ca.crt"), &client_cas);
         write_kubeconfig(&dir.join("admin.kubeconfig"), &url, &ca, &admin);
-        let mut apiserver = start();
+        let mut apiserver = launch();
         let http = Http::trusting(&ca);
         until("the API server is ready (see kube-apiserver.log)", || {
             assert!(
@@ -178,7 +178,7 @@ impl Cluster {
             etcd_url,
             apiserver: Mutex::new(apiserver),
             etcd,
-            start: Box::new(start),
+            launch: Box::new(launch),
         }
     }
 
@@ -187,7 +187,7 @@ impl Cluster {
         let mut apiserver = self.apiserver.lock().expect("the mutex is not poisoned");
         apiserver.stop();
         meanwhile();
-        *apiserver = (self.start)();
+        *apiserver = (self.launch)();
     }
 
     /// Sends a signal to the API server. `STOP` makes it unresponsive until `CONT`.
@@ -243,14 +243,14 @@ impl Cluster {
     /// Counts the open connections to the API server in the kernel's TCP table.
     pub fn connections(&self) -> usize {
         const ESTABLISHED: &str = "01";
-        let end = format!(":{:04X}", self.port());
+        let port_suffix = format!(":{:04X}", self.port());
         let table = std::fs::read_to_string("/proc/net/tcp").expect("this path exists on Linux");
         let rows = table
             .lines()
             .map(|row| row.split_whitespace().collect::<Vec<_>>());
         // A row can appear twice if the table changes during the read.
         let clients: HashSet<_> = rows
-            .filter(|row| row[2].ends_with(&end) && row[3] == ESTABLISHED)
+            .filter(|row| row[2].ends_with(&port_suffix) && row[3] == ESTABLISHED)
             .map(|row| row[1])
             .collect();
         clients.len()
@@ -369,11 +369,11 @@ impl Cluster {
         let binding = ["create", "rolebinding", &name, "--role", &name, "--group", group];
         for args in [&role[..], &binding] {
             let out = self.admin(args);
-            let output = String::from_utf8_lossy(&out.stderr);
+            let stderr = String::from_utf8_lossy(&out.stderr);
             // Another test may have created the object already.
             assert!(
-                out.status.success() || output.contains("already exists"),
-                "{output}"
+                out.status.success() || stderr.contains("already exists"),
+                "{stderr}"
             );
         }
         until("the role binding takes effect", || {
@@ -408,8 +408,8 @@ pub fn revocation(name: &str, spec: &Value) -> Value {
     })
 }
 
-fn api_server(dir: &Path, port: u16, etcd_url: &str, files: Option<&Path>) -> ManagedProcess {
-    let at = |name: &str| dir.join(name).display().to_string();
+fn spawn_api_server(dir: &Path, port: u16, etcd_url: &str, webhook_dir: Option<&Path>) -> ManagedProcess {
+    let path_of = |name: &str| dir.join(name).display().to_string();
     let mut apiserver = Command::new(control_plane("kube-apiserver"));
     apiserver.args([
         format!("--etcd-servers={etcd_url}"),
@@ -418,36 +418,36 @@ fn api_server(dir: &Path, port: u16, etcd_url: &str, files: Option<&Path>) -> Ma
         // Advertise an address reserved for documentation (RFC 5737). Without this flag, the API server looks for a local address, and
         // fails if the host has no route.
         "--advertise-address=192.0.2.1".into(),
-        format!("--cert-dir={}", at("certs")),
-        format!("--tls-cert-file={}", at("apiserver.crt")),
-        format!("--tls-private-key-file={}", at("apiserver.key")),
-        format!("--client-ca-file={}", at("client-ca.crt")),
+        format!("--cert-dir={}", path_of("certs")),
+        format!("--tls-cert-file={}", path_of("apiserver.crt")),
+        format!("--tls-private-key-file={}", path_of("apiserver.key")),
+        format!("--client-ca-file={}", path_of("client-ca.crt")),
         format!("--service-account-issuer=https://localhost:{port}"),
         format!("--service-account-jwks-uri=https://localhost:{port}/openid/v1/jwks"),
-        format!("--service-account-key-file={}", at("service-accounts.pub")),
+        format!("--service-account-key-file={}", path_of("service-accounts.pub")),
         format!(
             "--service-account-signing-key-file={}",
-            at("service-accounts.key")
+            path_of("service-accounts.key")
         ),
         "--service-cluster-ip-range=10.0.0.0/24".into(),
         "--enable-priority-and-fairness=false".into(),
     ]);
     apiserver.args(
-        std::fs::read_to_string(dir.join(FLAGS))
+        std::fs::read_to_string(dir.join(FLAGS_FILE))
             .unwrap_or_default()
             .lines(),
     );
-    if dir.join(AUTHENTICATION).exists() {
-        apiserver.arg(format!("--authentication-config={}", at(AUTHENTICATION)));
+    if dir.join(AUTHENTICATION_FILE).exists() {
+        apiserver.arg(format!("--authentication-config={}", path_of(AUTHENTICATION_FILE)));
     }
-    match files {
+    match webhook_dir {
         None => apiserver.arg("--authorization-mode=RBAC"),
-        Some(files) => {
-            let at = |name: &str| files.join(name).display().to_string();
+        Some(webhook_dir) => {
+            let path_of = |name: &str| webhook_dir.join(name).display().to_string();
             apiserver.args([
-                format!("--authorization-config={}", at("authorization.yaml")),
-                format!("--audit-policy-file={}", at("audit-policy.yaml")),
-                format!("--audit-webhook-config-file={}", at("audit.kubeconfig")),
+                format!("--authorization-config={}", path_of("authorization.yaml")),
+                format!("--audit-policy-file={}", path_of("audit-policy.yaml")),
+                format!("--audit-webhook-config-file={}", path_of("audit.kubeconfig")),
                 format!("--audit-log-path={}", dir.join("audit.jsonl").display()),
                 // The default of 30 seconds would slow the tests down.
                 "--audit-webhook-batch-max-wait=1s".into(),

@@ -76,7 +76,7 @@ impl Node {
     }
 
     /// Builds a command that runs `program` in the node's namespaces.
-    fn inside(&self, program: &str) -> Command {
+    fn command_in_node(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.pid(), "--all", program]);
         command
@@ -100,56 +100,56 @@ impl Node {
     }
 
     /// Like `load_issuer`, with another name and program.
-    pub fn load_issuer_as(&self, name: &str, issuer: &Path, ca_bundle: &Path) {
-        let files = tempfile::tempdir().expect("a temporary directory");
-        let files = files.path().join("image");
+    pub fn load_issuer_as(&self, name: &str, issuer_binary: &Path, ca_bundle: &Path) {
+        let temp_dir = tempfile::tempdir().expect("a temporary directory");
+        let rootfs = temp_dir.path().join("image");
         let image = Image::read(&root().join("deploy/Containerfile"));
-        image.unpack(&files, |file| match file {
+        image.unpack(&rootfs, |file| match file {
             "ca-certificates.crt" => ca_bundle.to_owned(),
-            _ => issuer.to_owned(),
+            _ => issuer_binary.to_owned(),
         });
-        self.load(name, &files, &image.config);
+        self.load_image(name, &rootfs, &image.config);
     }
 
     /// Loads `headlamp:test`, which has `cp` and the frontend at the same paths as Headlamp's image.
     pub fn load_headlamp(&self) {
-        let files = self.dir.join("headlamp");
-        copy_with_libraries(&files, &program("busybox"), "/bin/cp");
-        fs::create_dir(files.join("headlamp")).expect("the test directory is writable");
+        let rootfs = self.dir.join("headlamp");
+        copy_with_libraries(&rootfs, &program("busybox"), "/bin/cp");
+        fs::create_dir(rootfs.join("headlamp")).expect("the test directory is writable");
         run_ok(
             Command::new("cp")
                 .arg("-r")
                 .arg(headlamp())
-                .arg(files.join("headlamp/frontend")),
+                .arg(rootfs.join("headlamp/frontend")),
         );
-        self.load(
+        self.load_image(
             "headlamp:test",
-            &files,
+            &rootfs,
             &json!({"Env": ["PATH=/bin"], "User": "headlamp"}),
         );
     }
 
     /// Loads an image with BusyBox and these host files. A file's path in the image is its host path from the last `/usr/` onwards.
     pub fn load_programs(&self, name: &str, programs: &[&Path]) {
-        let files = self.dir.join(name);
-        copy_with_libraries(&files, &program("busybox"), "/bin/busybox");
+        let rootfs = self.dir.join(name);
+        copy_with_libraries(&rootfs, &program("busybox"), "/bin/busybox");
         for file in programs {
-            let path = file.to_str().expect("a string");
+            let path = file.to_str().expect("a UTF-8 path");
             copy_with_libraries(
-                &files,
+                &rootfs,
                 file,
                 &path[path.rfind("/usr/").expect("the path contains /usr/")..],
             );
         }
-        fs::create_dir(files.join("tmp")).expect("the test directory is writable");
+        fs::create_dir(rootfs.join("tmp")).expect("the test directory is writable");
         run_ok(
             Command::new("chroot")
-                .arg(&files)
+                .arg(&rootfs)
                 .args(["/bin/busybox", "--install", "-s", "/bin"]),
         );
-        self.load(
+        self.load_image(
             name,
-            &files,
+            &rootfs,
             &json!({"Cmd": ["sleep", "infinity"], "Env": ["PATH=/bin:/usr/bin:/usr/sbin"]}),
         );
     }
@@ -157,49 +157,49 @@ impl Node {
     /// Stops a node component with a signal, after which it restarts. This affects all tests on the node.
     pub fn restart(&self, component: &str, signal: &str) {
         let kill = format!("kill -s {signal} $(cat /run/node/{component}.pid)");
-        run_ok(self.inside("sh").args(["-c", &kill]));
+        run_ok(self.command_in_node("sh").args(["-c", &kill]));
     }
 
-    /// Returns a directory on a 64 MB file system that disappears with the node.
-    pub fn small_disk(&self) -> PathBuf {
+    /// Mounts a 64 MB file system that disappears with the node, and returns its path.
+    pub fn mount_small_disk(&self) -> PathBuf {
         let mount = "mkdir /run/disk && mount -t tmpfs -o size=64m tmpfs /run/disk";
-        run_ok(self.inside("sh").args(["-c", mount]));
+        run_ok(self.command_in_node("sh").args(["-c", mount]));
         format!("/proc/{}/root/run/disk", self.pid()).into()
     }
 
     fn load_busybox(&self) {
         until("containerd is ready (see containerd.log)", || {
-            let out = self.inside("ctr").arg("version").output();
+            let out = self.command_in_node("ctr").arg("version").output();
             out.expect("nsenter runs").status.success().then_some(())
         });
         self.load_programs("busybox:1", &[]);
     }
 
-    /// Loads a single-layer image that contains `files`.
-    fn load(&self, name: &str, files: &Path, config: &Value) {
+    /// Loads a single-layer image with the files under `rootfs`.
+    fn load_image(&self, name: &str, rootfs: &Path, config: &Value) {
         let image = tempfile::tempdir().expect("a temporary directory");
-        let at = |name: &str| image.path().join(name);
-        let tar = |archive: &str, from: &Path, content: &[&str]| {
+        let path_of = |name: &str| image.path().join(name);
+        let tar = |archive: &str, source_dir: &Path, members: &[&str]| {
             let mut tar = Command::new("tar");
-            tar.args(["--owner=0", "--group=0", "-cf"]).arg(at(archive));
-            run_ok(tar.arg("-C").arg(from).args(content));
+            tar.args(["--owner=0", "--group=0", "-cf"]).arg(path_of(archive));
+            run_ok(tar.arg("-C").arg(source_dir).args(members));
         };
-        tar("layer.tar", files, &["."]);
-        let layer = fs::read(at("layer.tar")).expect("the file was just written");
+        tar("layer.tar", rootfs, &["."]);
+        let layer = fs::read(path_of("layer.tar")).expect("the file was just written");
         let layer = format!("sha256:{}", HEXLOWER.encode(digest(&SHA256, &layer).as_ref()));
         let manifest = json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
         let config =
             json!({"os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": [layer]}});
-        write_atomically(&at("manifest.json"), &manifest.to_string());
-        write_atomically(&at("config.json"), &config.to_string());
+        write_atomically(&path_of("manifest.json"), &manifest.to_string());
+        write_atomically(&path_of("config.json"), &config.to_string());
         tar(
             "image.tar",
             image.path(),
             &["manifest.json", "config.json", "layer.tar"],
         );
-        let archive = File::open(at("image.tar")).expect("the file was just written");
+        let archive = File::open(path_of("image.tar")).expect("the file was just written");
         run_ok(
-            self.inside("ctr")
+            self.command_in_node("ctr")
                 .args(["--namespace=k8s.io", "images", "import", "--all-platforms", "-"])
                 .stdin(archive),
         );

@@ -166,18 +166,18 @@ impl Http {
 /// Returns a free port. The port is below the kernel's ephemeral range, in a block reserved for this process, so no other test or
 /// outgoing connection takes it before the caller binds it.
 pub fn free_port() -> u16 {
-    const BLOCK: u16 = 2_000;
+    const BLOCK_SIZE: u16 = 2_000;
     /// A process reserves a block by listening on its first port.
-    static RESERVED: OnceLock<(TcpListener, u16)> = OnceLock::new();
-    static NEXT: AtomicU16 = AtomicU16::new(0);
+    static RESERVED_BLOCK: OnceLock<(TcpListener, u16)> = OnceLock::new();
+    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
     let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
-    let (_, first) = RESERVED.get_or_init(|| {
-        let mut blocks = (12_000..32_000).step_by(BLOCK.into());
-        let free = blocks.find_map(|first| Some((listen(first)?, first)));
-        free.expect("a block of ports is free")
+    let (_, first_port) = RESERVED_BLOCK.get_or_init(|| {
+        let mut blocks = (12_000..32_000).step_by(BLOCK_SIZE.into());
+        let free_block = blocks.find_map(|first_port| Some((listen(first_port)?, first_port)));
+        free_block.expect("a block of ports is free")
     });
     loop {
-        let port = first + 1 + NEXT.fetch_add(1, Ordering::Relaxed) % (BLOCK - 1);
+        let port = first_port + 1 + NEXT_OFFSET.fetch_add(1, Ordering::Relaxed) % (BLOCK_SIZE - 1);
         if listen(port).is_some() {
             return port;
         }

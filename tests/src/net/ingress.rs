@@ -61,7 +61,7 @@ impl IngressConfig<'_> {
         }
     }
 
-    fn traefik(self, dir: &Path, Ports { port, upstream }: Ports) -> Command {
+    fn configure_traefik(self, dir: &Path, Ports { port, upstream }: Ports) -> Command {
         let routes = match self.mode {
             Mode::Terminate => json!({
                 "tls": {"stores": {"default": {"defaultCertificate": {"certFile": "public.crt", "keyFile": "public.key"}}}},
@@ -94,12 +94,12 @@ impl IngressConfig<'_> {
         command
     }
 
-    fn nginx(self, dir: &Path, Ports { port, upstream }: Ports) -> Command {
+    fn configure_nginx(self, dir: &Path, Ports { port, upstream }: Ports) -> Command {
         let (program, extra) = (nginx(), self.extra);
         let upgrade = if self.upgrades { "$http_upgrade" } else { "''" };
         let section = match self.mode {
             Mode::Terminate => {
-                let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+                let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
                     .map(|kind| format!("{kind}_temp_path .;"));
                 format!(
                     "http {{
@@ -129,7 +129,7 @@ impl IngressConfig<'_> {
     }}
   }}
 }}",
-                    temporary.join(" ")
+                    temp_paths.join(" ")
                 )
             }
             Mode::Passthrough => format!(
@@ -147,7 +147,7 @@ impl IngressConfig<'_> {
         command
     }
 
-    fn haproxy(self, dir: &Path, Ports { port, upstream }: Ports) -> Command {
+    fn configure_haproxy(self, dir: &Path, Ports { port, upstream }: Ports) -> Command {
         let extra = self.extra;
         let section = match self.mode {
             Mode::Terminate => format!(
@@ -178,15 +178,15 @@ impl Ingress {
     pub fn start(dir: &Path, config: IngressConfig<'_>, upstream: u16, backend_ca: &str) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let (ca, port) = (TestCa::new("public CA"), free_port());
-        let public = ca.server();
-        public.write(dir, "public");
-        write_atomically(&dir.join("public.pem"), &(public.certificate + &public.key));
+        let public_identity = ca.server();
+        public_identity.write(dir, "public");
+        write_atomically(&dir.join("public.pem"), &(public_identity.certificate + &public_identity.key));
         write_atomically(&dir.join("backend-ca.crt"), backend_ca);
         let ports = Ports { port, upstream };
         let mut command = match config.product {
-            Product::Traefik => config.traefik(dir, ports),
-            Product::Nginx => config.nginx(dir, ports),
-            Product::Haproxy => config.haproxy(dir, ports),
+            Product::Traefik => config.configure_traefik(dir, ports),
+            Product::Nginx => config.configure_nginx(dir, ports),
+            Product::Haproxy => config.configure_haproxy(dir, ports),
         };
         let log = dir.join("proxy.log");
         let mut process = ManagedProcess::spawn(

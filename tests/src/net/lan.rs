@@ -10,7 +10,7 @@ use crate::system::paths::program;
 use crate::system::process::{ManagedProcess, StopSignal, until};
 
 /// Mounts `$0/etc` as the host's `/etc`, then writes the PID of the process that holds its namespaces.
-const BOOT: &str = r#"
+const BOOT_SCRIPT: &str = r#"
 cp -a /etc "$0/etc"
 cp "$0/hosts" "$0/etc/hosts"
 mount --bind "$0/etc" /etc
@@ -30,16 +30,16 @@ pub struct Host {
 
 /// Starts one host per name. The first also acts as the network switch.
 pub fn start_hosts<const N: usize>(dir: &Path, names: [&str; N]) -> [Host; N] {
-    let addresses: Vec<_> = (1..).take(N).map(|last| Ipv4Addr::new(192, 0, 2, last)).collect();
+    let addresses: Vec<_> = (1..).take(N).map(|last_octet| Ipv4Addr::new(192, 0, 2, last_octet)).collect();
     let entries = addresses.iter().zip(names);
-    let hosts: String = entries
+    let etc_hosts: String = entries
         .map(|(address, name)| format!("{address} {name}\n"))
         .collect();
-    let started = names.map(|name| Host::start(&dir.join(name), &format!("127.0.0.1 localhost\n{hosts}")));
-    let switch = &started[0];
+    let hosts = names.map(|name| Host::start(&dir.join(name), &format!("127.0.0.1 localhost\n{etc_hosts}")));
+    let switch = &hosts[0];
     switch.ip("link add switch type bridge");
     switch.ip("link set switch up");
-    for (number, (host, address)) in started.iter().zip(&addresses).enumerate() {
+    for (number, (host, address)) in hosts.iter().zip(&addresses).enumerate() {
         let device = if number == 0 {
             "switch".to_owned()
         } else {
@@ -53,15 +53,15 @@ pub fn start_hosts<const N: usize>(dir: &Path, names: [&str; N]) -> [Host; N] {
         host.ip(&format!("address add {address}/24 dev {device}"));
         host.ip(&format!("link set {device} up"));
     }
-    started
+    hosts
 }
 
 impl Host {
-    fn start(dir: &Path, hosts: &str) -> Self {
+    fn start(dir: &Path, etc_hosts: &str) -> Self {
         fs::create_dir_all(dir).expect("the test directory is writable");
-        fs::write(dir.join("hosts"), hosts).expect("the test directory is writable");
+        fs::write(dir.join("hosts"), etc_hosts).expect("the test directory is writable");
         let mut boot = Command::new(program("unshare"));
-        boot.args(["--net", "--mount", "--propagation", "private", "sh", "-euc", BOOT])
+        boot.args(["--net", "--mount", "--propagation", "private", "sh", "-euc", BOOT_SCRIPT])
             .arg(dir);
         let namespaces = ManagedProcess::spawn(
             "a virtual host",

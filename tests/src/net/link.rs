@@ -62,14 +62,14 @@ impl Link {
 }
 
 async fn relay(
-    from: &mut (impl AsyncRead + Unpin),
-    to: &mut (impl AsyncWrite + Unpin),
+    reader: &mut (impl AsyncRead + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
     mut is_connected: watch::Receiver<bool>,
 ) {
-    let mut bytes = vec![0; 16 * 1024];
-    while let Ok(count @ 1..) = from.read(&mut bytes).await {
+    let mut buffer = vec![0; 16 * 1024];
+    while let Ok(count @ 1..) = reader.read(&mut buffer).await {
         if is_connected.wait_for(|is_connected| *is_connected).await.is_err()
-            || to.write_all(&bytes[..count]).await.is_err()
+            || writer.write_all(&buffer[..count]).await.is_err()
         {
             return;
         }

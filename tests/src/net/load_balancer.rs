@@ -23,7 +23,7 @@ pub struct LoadBalancer {
     pub port: u16,
     connections: Arc<AtomicU64>,
     upstreams: Arc<Mutex<Vec<u16>>>,
-    ingress: Arc<OnceLock<u16>>,
+    ingress_port: Arc<OnceLock<u16>>,
 }
 
 /// Connects to a loopback port from [`CLIENT_ADDRESS`].
@@ -34,11 +34,11 @@ pub async fn connect_as_client(port: u16) -> io::Result<TcpStream> {
 }
 
 /// Connects to the next replica that listens.
-async fn connect(upstreams: &Mutex<Vec<u16>>, turn: &AtomicUsize) -> Option<TcpStream> {
+async fn connect(upstreams: &Mutex<Vec<u16>>, next_index: &AtomicUsize) -> Option<TcpStream> {
     let upstreams = upstreams.lock().expect("the mutex is not poisoned").clone();
-    let first = turn.fetch_add(1, Ordering::Relaxed);
-    for at in 0..upstreams.len() {
-        let port = upstreams[(first + at) % upstreams.len()];
+    let first = next_index.fetch_add(1, Ordering::Relaxed);
+    for offset in 0..upstreams.len() {
+        let port = upstreams[(first + offset) % upstreams.len()];
         if let Ok(stream) = TcpStream::connect(("127.0.0.1", port)).await {
             return Some(stream);
         }
@@ -53,21 +53,21 @@ impl LoadBalancer {
         let connections = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&connections);
         let upstreams = Arc::new(Mutex::new(vec![upstream]));
-        let (replicas, turn) = (Arc::clone(&upstreams), Arc::new(AtomicUsize::new(0)));
-        let ingress = Arc::new(OnceLock::new());
-        let shared_ingress = Arc::clone(&ingress);
+        let (replicas, next_index) = (Arc::clone(&upstreams), Arc::new(AtomicUsize::new(0)));
+        let ingress_port = Arc::new(OnceLock::new());
+        let shared_ingress_port = Arc::clone(&ingress_port);
         runtime().spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
                 count.fetch_add(1, Ordering::SeqCst);
-                let (replicas, turn, ingress) = (
+                let (replicas, next_index, ingress_port) = (
                     Arc::clone(&replicas),
-                    Arc::clone(&turn),
-                    shared_ingress.get().copied(),
+                    Arc::clone(&next_index),
+                    shared_ingress_port.get().copied(),
                 );
                 tokio::spawn(async move {
-                    let server = match ingress {
+                    let server = match ingress_port {
                         Some(port) => connect_as_client(port).await.ok(),
-                        None => connect(&replicas, &turn).await,
+                        None => connect(&replicas, &next_index).await,
                     };
                     // If no replica is up, the client sees its connection close, as with any proxy.
                     let Some(mut server) = server else {
@@ -81,13 +81,13 @@ impl LoadBalancer {
             port,
             connections,
             upstreams,
-            ingress,
+            ingress_port,
         }
     }
 
     /// Forwards all new connections to an ingress instead of the replicas.
     pub fn forward_to_ingress(&self, port: u16) {
-        self.ingress.set(port).expect("there is one ingress");
+        self.ingress_port.set(port).expect("there is one ingress");
     }
 
     /// Adds a replica's port to the rotation.

@@ -31,7 +31,7 @@ pub struct Identity {
 impl TestCa {
     /// Creates a CA with the common name `name`.
     pub fn new(name: &str) -> Self {
-        let mut params = base(name);
+        let mut params = base_params(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().expect("key generation succeeds");
@@ -45,11 +45,11 @@ impl TestCa {
         self.issuer.pem()
     }
 
-    /// Like [`TestCa::server`], with the validity period of the certificate `like`.
-    pub fn server_like(&self, like: &str) -> Identity {
-        let (_, like) = x509_parser::pem::parse_x509_pem(like.as_bytes()).expect("PEM");
-        let validity = like.parse_x509().expect("a certificate").validity().clone();
-        let mut params = server();
+    /// Like [`TestCa::server`], with the validity period of the certificate `template`.
+    pub fn server_like(&self, template: &str) -> Identity {
+        let (_, template) = x509_parser::pem::parse_x509_pem(template.as_bytes()).expect("PEM");
+        let validity = template.parse_x509().expect("a certificate").validity().clone();
+        let mut params = server_params();
         params.not_before = validity.not_before.to_datetime();
         params.not_after = validity.not_after.to_datetime();
         self.sign(params)
@@ -57,12 +57,12 @@ impl TestCa {
 
     /// Issues a server certificate for loopback, the hosts of [`crate::net::lan`], and the addresses that pods use.
     pub fn server(&self) -> Identity {
-        self.sign(server())
+        self.sign(server_params())
     }
 
     /// Issues a client certificate for `name` in `group`.
     pub fn client(&self, name: &str, group: &str) -> Identity {
-        let mut params = base(name);
+        let mut params = base_params(name);
         params.distinguished_name.push(DnType::OrganizationName, group);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(params)
@@ -73,18 +73,18 @@ impl TestCa {
         // Use rcgen for exactly two groups, because openssl limits an attribute to 64 characters and a session marker group is longer.
         // rcgen can write two organization attributes if the second is specified by its OID.
         if let [first, second] = groups {
-            let mut params = base(name);
-            let again = DnType::CustomDnType(vec![2, 5, 4, 10]);
+            let mut params = base_params(name);
+            let organization_oid = DnType::CustomDnType(vec![2, 5, 4, 10]);
             params.distinguished_name.push(DnType::OrganizationName, *first);
-            params.distinguished_name.push(again, *second);
+            params.distinguished_name.push(organization_oid, *second);
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
             return self.sign(params);
         }
         let organizations: String = groups
             .iter()
-            .map(|group| format!("/O={}", escaped(group)))
+            .map(|group| format!("/O={}", escape_slashes(group)))
             .collect();
-        let subject = format!("{organizations}/CN={}", escaped(name));
+        let subject = format!("{organizations}/CN={}", escape_slashes(name));
         sign_with_openssl(&self.pem(), &self.issuer.key().serialize_pem(), &subject)
     }
 
@@ -115,9 +115,9 @@ impl Identity {
 /// Issues a client certificate from any CA, for a subject in openssl's notation. It uses openssl because rcgen cannot repeat an attribute.
 pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let at = |name: &str| dir.path().join(name).display().to_string();
-    std::fs::write(at("ca.crt"), ca).expect("the file is writable");
-    std::fs::write(at("ca.key"), ca_key).expect("the file is writable");
+    let path_of = |name: &str| dir.path().join(name).display().to_string();
+    std::fs::write(path_of("ca.crt"), ca).expect("the file is writable");
+    std::fs::write(path_of("ca.key"), ca_key).expect("the file is writable");
     let out = std::process::Command::new("openssl")
         .args([
             "req",
@@ -136,12 +136,12 @@ pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
             "-addext",
             "basicConstraints=critical,CA:FALSE",
         ])
-        .args(["-CA", &at("ca.crt"), "-CAkey", &at("ca.key")])
-        .args(["-keyout", &at("key"), "-out", &at("crt")])
+        .args(["-CA", &path_of("ca.crt"), "-CAkey", &path_of("ca.key")])
+        .args(["-keyout", &path_of("key"), "-out", &path_of("crt")])
         .output()
         .expect("openssl runs");
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    let read = |name: &str| std::fs::read_to_string(at(name)).expect("openssl wrote the file");
+    let read = |name: &str| std::fs::read_to_string(path_of(name)).expect("openssl wrote the file");
     Identity {
         certificate: read("crt"),
         key: read("key"),
@@ -174,7 +174,7 @@ pub fn openssl_bytes(args: &[&str], input: &str) -> Vec<u8> {
     output.stdout
 }
 
-fn escaped(text: &str) -> String {
+fn escape_slashes(text: &str) -> String {
     text.replace('/', "\\/")
 }
 
@@ -184,8 +184,8 @@ pub fn key_pair() -> (String, String) {
     (key.serialize_pem(), key.public_key_pem())
 }
 
-fn server() -> CertificateParams {
-    let mut params = base("localhost");
+fn server_params() -> CertificateParams {
+    let mut params = base_params("localhost");
     let names = [
         "localhost",
         "127.0.0.1",
@@ -205,7 +205,7 @@ fn server() -> CertificateParams {
     params
 }
 
-fn base(name: &str) -> CertificateParams {
+fn base_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);

@@ -10,11 +10,11 @@ use serde_json::json;
 
 use crate::endpoint::{Endpoint, Protocol};
 use crate::rounds::{alternate, quartiles};
-use crate::{programs, proxies, seconds};
+use crate::{programs_from_env, proxies, elapsed_seconds};
 
 /// How long each table is measured.
-const STREAMING_TABLE: Duration = Duration::from_secs(25);
-const CPU_TABLE: Duration = Duration::from_secs(12);
+const STREAMING_TABLE_DURATION: Duration = Duration::from_secs(25);
+const CPU_TABLE_DURATION: Duration = Duration::from_secs(12);
 /// The values of `get-credential --credential`.
 const CREDENTIAL_FORMS: [&str; 3] = ["both", "certificate", "token"];
 const CLIENTS: usize = 32;
@@ -37,7 +37,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    fn through(name: impl Into<String>, replica: &'a Replica, mut endpoint: Endpoint) -> Self {
+    fn via_replica(name: impl Into<String>, replica: &'a Replica, mut endpoint: Endpoint) -> Self {
         endpoint.port = replica.port;
         Self::new(name, endpoint, || replica.cpu_time())
     }
@@ -56,9 +56,9 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
     world.cluster.add_pod("small", 10_000);
     let gateway = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let direct = Endpoint::direct(world, &gateway);
-    let (process, haproxy) = proxies::haproxy(world, &direct);
+    let (process, haproxy) = proxies::start_haproxy(world, &direct);
     let mut replicas = vec![("gateway".to_owned(), world.issuer.replica("measured"))];
-    for (number, program) in programs("ISSUERS").enumerate() {
+    for (number, program) in programs_from_env("ISSUERS").enumerate() {
         let name = program.display().to_string();
         // Older releases reject `gateway.bearerTokens`.
         let replica = world
@@ -73,15 +73,15 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
         Route::new("haproxy", haproxy, || process.cpu_time()),
     ];
     for (name, replica) in &replicas {
-        routes.push(Route::through(name, replica, gateway.clone()));
+        routes.push(Route::via_replica(name, replica, gateway.clone()));
     }
     for (protocol, name) in Protocol::BOTH {
         let title = format!("List of 10,000 pods over {name}");
-        streaming_table(world, &title, &routes, |endpoint| {
+        print_streaming_table(world, &title, &routes, |endpoint| {
             endpoint.connect(protocol).get("")
         })?;
         let title = format!("100 MB of a watch over {name}");
-        streaming_table(world, &title, &routes, |endpoint| {
+        print_streaming_table(world, &title, &routes, |endpoint| {
             endpoint.connect(protocol).read_watch()
         })?;
     }
@@ -89,31 +89,31 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
 }
 
 /// The first route is the baseline. `download` returns the number of bytes read.
-fn streaming_table(
+fn print_streaming_table(
     world: &World,
     title: &str,
     routes: &[Route<'_>],
     download: impl Fn(&Endpoint) -> usize,
 ) -> io::Result<()> {
-    let rounds = alternate(STREAMING_TABLE, routes, |route| {
-        let (before, mut took, mut bytes) = (world.cluster.cpu_time(), 0.0, 0);
-        let proxy = route.cpu_per_unit(|| {
-            took = seconds(|| bytes = download(&route.endpoint));
+    let rounds = alternate(STREAMING_TABLE_DURATION, routes, |route| {
+        let (cpu_before, mut seconds, mut bytes) = (world.cluster.cpu_time(), 0.0, 0);
+        let proxy_cpu = route.cpu_per_unit(|| {
+            seconds = elapsed_seconds(|| bytes = download(&route.endpoint));
             gigabytes(bytes)
         });
-        let api_server = world.cluster.cpu_time().saturating_sub(before);
-        [took, proxy, api_server.as_secs_f64() / gigabytes(bytes)]
+        let api_server_cpu = world.cluster.cpu_time().saturating_sub(cpu_before);
+        [seconds, proxy_cpu, api_server_cpu.as_secs_f64() / gigabytes(bytes)]
     });
     print_line(format!(
         "\n{title}, {} rounds (goal: ratio to direct access ≤ 1.05)\n  seconds  ratio  quartiles  CPU s/GB: proxy  API server",
         rounds.len()
     ))?;
     for (index, Route { name, .. }) in routes.iter().enumerate() {
-        let [took, proxy, api_server] =
+        let [seconds, proxy_cpu, api_server_cpu] =
             [0, 1, 2].map(|column| quartiles(&rounds, |round| round[index][column])[1]);
         let [low, ratio, high] = quartiles(&rounds, |round| round[index][0] / round[0][0]);
         print_line(format!(
-            "{took:>9.2}{ratio:>7.2}  {low:.2}–{high:.2}{proxy:>17.2}{api_server:>12.2}  {name}"
+            "{seconds:>9.2}{ratio:>7.2}  {low:.2}–{high:.2}{proxy_cpu:>17.2}{api_server_cpu:>12.2}  {name}"
         ))?;
     }
     Ok(())
@@ -125,7 +125,7 @@ pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
     world.cluster.add_pod("small", 10_000);
     let alice = world.machine_via_gateway("alice");
     let direct = Endpoint::direct(world, &Endpoint::through_gateway(world, &alice));
-    let (process, haproxy) = proxies::haproxy(world, &direct);
+    let (process, haproxy) = proxies::start_haproxy(world, &direct);
     let replica = world.issuer.replica("measured");
     let mut routes = vec![Route::new("haproxy", haproxy, || process.cpu_time())];
     for form in CREDENTIAL_FORMS {
@@ -133,16 +133,16 @@ pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
             format!("gateway, --credential {form}"),
             Endpoint::with_credential(world, &alice, form),
         );
-        routes.push(Route::through(name, &replica, endpoint));
+        routes.push(Route::via_replica(name, &replica, endpoint));
     }
     for (protocol, name) in Protocol::BOTH {
         let title = format!("µs per small GET over {name}, {CLIENTS} clients");
-        cpu_table(&title, &routes, |route| {
+        print_cpu_table(&title, &routes, |route| {
             let connections = route.endpoint.connect_all(protocol, CLIENTS);
             1e6 * route.cpu_per_unit(|| connections.get_concurrently(REQUESTS_PER_CLIENT) as f64)
         })?;
         let title = format!("seconds per GB of a list over {name}");
-        cpu_table(&title, &routes, |route| {
+        print_cpu_table(&title, &routes, |route| {
             let mut connection = route.endpoint.connect(protocol);
             route.cpu_per_unit(|| gigabytes(connection.get("")))
         })?;
@@ -151,8 +151,8 @@ pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
 }
 
 /// The first route is the baseline.
-fn cpu_table(title: &str, routes: &[Route<'_>], measure: impl Fn(&Route<'_>) -> f64) -> io::Result<()> {
-    let rounds = alternate(CPU_TABLE, routes, measure);
+fn print_cpu_table(title: &str, routes: &[Route<'_>], measure: impl Fn(&Route<'_>) -> f64) -> io::Result<()> {
+    let rounds = alternate(CPU_TABLE_DURATION, routes, measure);
     print_line(format!(
         "\nCPU {title}, {} rounds\n   median  ratio  quartiles",
         rounds.len()

@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::{PODS, seconds};
+use crate::{PODS, elapsed_seconds};
 
 /// kubectl, k9s and other client-go programs use HTTP/2. The Python client uses HTTP/1.1.
 #[derive(Clone, Copy, PartialEq)]
@@ -60,12 +60,12 @@ impl Endpoint {
     /// Like `through_gateway`, but passes `form` to `get-credential --credential`.
     pub(crate) fn with_credential(world: &World, machine: &Machine, form: &str) -> Self {
         let mut command = machine.get_credential_command_at_gateway(&world.issuer);
-        let printed = machine
+        let exec_credential = machine
             .run(command.args(["--credential", form]))
             .expect_ok()
             .json();
-        let text = |name: &str| printed["status"][name].as_str().map(str::to_owned);
-        let identity = text("clientCertificateData").zip(text("clientKeyData"));
+        let status_field = |name: &str| exec_credential["status"][name].as_str().map(str::to_owned);
+        let identity = status_field("clientCertificateData").zip(status_field("clientKeyData"));
         Self {
             // Bypass the connection-counting load balancer that listens at the issuer's URL.
             port: world.issuer.upstream_port(),
@@ -75,7 +75,7 @@ impl Endpoint {
                 key,
                 pin: String::new(),
             }),
-            token: text("token").map(|token| format!("Bearer {token}")),
+            token: status_field("token").map(|token| format!("Bearer {token}")),
         }
     }
 
@@ -126,7 +126,7 @@ impl Endpoint {
     }
 
     /// Opens idle watches on as few connections as the protocol allows.
-    pub(crate) fn idle_watches(&self, protocol: Protocol, count: usize) -> Vec<Response<Incoming>> {
+    pub(crate) fn open_idle_watches(&self, protocol: Protocol, count: usize) -> Vec<Response<Incoming>> {
         let per_connection = if protocol == Protocol::Http2 { 100 } else { 1 };
         let mut watches = Vec::new();
         while watches.len() < count {
@@ -139,7 +139,7 @@ impl Endpoint {
     /// Returns a latency percentile, in milliseconds, for a small response on a persistent connection.
     pub(crate) fn latency(&self, protocol: Protocol, percent: usize) -> f64 {
         let mut connection = self.connect(protocol);
-        let mut times: Vec<_> = (0..300).map(|_| seconds(|| connection.get("/small"))).collect();
+        let mut times: Vec<_> = (0..300).map(|_| elapsed_seconds(|| connection.get("/small"))).collect();
         times.sort_by(f64::total_cmp);
         times[times.len() * percent / 100] * 1e3
     }
@@ -147,31 +147,31 @@ impl Endpoint {
     /// Returns the requests per second, with one connection per client.
     pub(crate) fn throughput(&self, protocol: Protocol, clients: usize) -> f64 {
         let (connections, mut requests) = (self.connect_all(protocol, clients), 0);
-        let took = seconds(|| requests = connections.get_concurrently(1600 / clients));
-        requests as f64 / took
+        let seconds = elapsed_seconds(|| requests = connections.get_concurrently(1600 / clients));
+        requests as f64 / seconds
     }
 
     /// Returns the seconds it takes to list all pods.
-    pub(crate) fn list(&self, protocol: Protocol) -> f64 {
+    pub(crate) fn time_list(&self, protocol: Protocol) -> f64 {
         let mut connection = self.connect(protocol);
-        seconds(|| connection.get(""))
+        elapsed_seconds(|| connection.get(""))
     }
 
     /// Returns the seconds it takes to read 100 MB from a watch.
-    pub(crate) fn stream(&self, protocol: Protocol) -> f64 {
+    pub(crate) fn time_watch(&self, protocol: Protocol) -> f64 {
         let mut connection = self.connect(protocol);
-        seconds(|| connection.read_watch())
+        elapsed_seconds(|| connection.read_watch())
     }
 }
 
 impl Connections {
-    /// Requests a small response `each` times on every connection. Returns the number of requests.
-    pub(crate) fn get_concurrently(self, each: usize) -> usize {
-        let requests = self.0.len() * each;
+    /// Requests a small response `per_connection` times on every connection. Returns the number of requests.
+    pub(crate) fn get_concurrently(self, per_connection: usize) -> usize {
+        let requests = self.0.len() * per_connection;
         std::thread::scope(|scope| {
             for mut connection in self.0 {
                 scope.spawn(move || {
-                    for _ in 0..each {
+                    for _ in 0..per_connection {
                         connection.get("/small");
                     }
                 });
@@ -208,12 +208,12 @@ impl Connection {
     pub(crate) fn get(&mut self, path: &str) -> usize {
         let response = self.open(path);
         assert_eq!(response.status(), 200);
-        read(response, usize::MAX)
+        read_body(response, usize::MAX)
     }
 
     /// Reads 100 MB from a watch, which starts with one event per pod. Returns the exact number of bytes.
     pub(crate) fn read_watch(&mut self) -> usize {
-        let bytes = read(self.watch(), 100_000_000);
+        let bytes = read_body(self.watch(), 100_000_000);
         assert!(bytes >= 100_000_000);
         bytes
     }
@@ -226,18 +226,18 @@ impl Connection {
 }
 
 /// Reads until the body ends or `limit` bytes have arrived. Returns the number of bytes read.
-fn read(mut response: Response<Incoming>, limit: usize) -> usize {
-    let reading = runtime().spawn(async move {
-        let mut read = 0;
-        while read < limit
+fn read_body(mut response: Response<Incoming>, limit: usize) -> usize {
+    let task = runtime().spawn(async move {
+        let mut bytes_read = 0;
+        while bytes_read < limit
             && let Some(frame) = response.frame().await
         {
-            read += frame
+            bytes_read += frame
                 .expect("the body is complete")
                 .data_ref()
                 .map_or(0, |data| data.len());
         }
-        read
+        bytes_read
     });
-    runtime().block_on(reading).expect("the response is read")
+    runtime().block_on(task).expect("the response is read")
 }

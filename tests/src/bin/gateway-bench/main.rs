@@ -63,12 +63,12 @@ fn main() -> ExitCode {
 }
 
 /// Returns the programs in a colon-separated environment variable.
-fn programs(variable: &str) -> impl Iterator<Item = PathBuf> {
+fn programs_from_env(variable: &str) -> impl Iterator<Item = PathBuf> {
     let programs = env_var(variable).map(|list| std::env::split_paths(&list).collect::<Vec<_>>());
     programs.into_iter().flatten()
 }
 
-fn seconds<T>(work: impl FnOnce() -> T) -> f64 {
+fn elapsed_seconds<T>(work: impl FnOnce() -> T) -> f64 {
     let start = Instant::now();
     work();
     start.elapsed().as_secs_f64()

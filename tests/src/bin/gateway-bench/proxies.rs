@@ -13,17 +13,17 @@ use crate::PODS;
 use crate::endpoint::Endpoint;
 
 /// Starts haproxy. It does not authenticate users, and connects to the API server with the certificate of `direct`.
-pub(crate) fn haproxy(world: &World, direct: &Endpoint) -> (ManagedProcess, Endpoint) {
-    let at = |name: &str| world.dir.join(name);
+pub(crate) fn start_haproxy(world: &World, direct: &Endpoint) -> (ManagedProcess, Endpoint) {
+    let path_of = |name: &str| world.dir.join(name);
     let read =
         |name| std::fs::read_to_string(world.issuer.dir().join(name)).expect("the issuer's file exists");
-    write_atomically(&at("serving.pem"), &(read("serving.crt") + &read("serving.key")));
+    write_atomically(&path_of("serving.pem"), &(read("serving.crt") + &read("serving.key")));
     let identity = direct
         .identity
         .as_ref()
         .expect("the endpoint has a client certificate");
-    let client = format!("{}{}", identity.certificate, identity.key);
-    write_atomically(&at("client.pem"), &client);
+    let client_pem = format!("{}{}", identity.certificate, identity.key);
+    write_atomically(&path_of("client.pem"), &client_pem);
     let port = free_port();
     let config = format!(
         "defaults
@@ -39,7 +39,7 @@ listen api-server
         upstream = direct.port,
         ca = world.cluster.ca_file().display(),
     );
-    write_atomically(&at("haproxy.cfg"), &config);
+    write_atomically(&path_of("haproxy.cfg"), &config);
     let mut command = Command::new("/usr/sbin/haproxy");
     command.args(["-f", "haproxy.cfg"]);
     start(
@@ -54,7 +54,7 @@ listen api-server
 
 /// Starts a third-party gateway as `PROGRAM PORT IDENTITY-PROVIDER CLIENT-ID`, in a directory that contains the files listed below.
 /// Requests to it present the certificate of `direct` and an ID token.
-pub(crate) fn other(world: &World, direct: &Endpoint, program: &Path) -> (ManagedProcess, String, Endpoint) {
+pub(crate) fn start_third_party(world: &World, direct: &Endpoint, program: &Path) -> (ManagedProcess, String, Endpoint) {
     for (name, file) in [
         ("serving.crt", world.issuer.dir().join("serving.crt")),
         ("serving.key", world.issuer.dir().join("serving.key")),

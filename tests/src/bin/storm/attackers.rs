@@ -19,27 +19,27 @@ const MAX_ACCESS_DURATION: Duration = Duration::from_secs(32);
 const MAX_REVOCATION_DELAY: Duration = Duration::from_secs(2);
 
 struct StolenCredential {
-    key: Identity,
-    /// Connections opened before the revocation. Only the newest attacker keeps them, so that the load does not grow during the run.
-    connected: Option<Http>,
+    identity: Identity,
+    /// A client with connections from before the revocation. Only the newest attacker keeps it, so that the load does not grow over time.
+    warm_client: Option<Http>,
     token: String,
-    revoked: Instant,
+    revoked_at: Instant,
     /// Time from the revocation to the last successful request or the end of the shell.
-    lasted: Duration,
+    access_duration: Duration,
 }
 
 #[derive(Default)]
 pub(crate) struct AttackStats {
-    stolen: Vec<StolenCredential>,
+    credentials: Vec<StolenCredential>,
     requests: usize,
     /// Requests that succeeded with the token but without its key.
-    without_key: usize,
+    accepted_without_key: usize,
 }
 
 pub(crate) fn attack(scenario: &Scenario, replicas: &[String]) -> AttackStats {
     let (sender, receiver) = channel();
     std::thread::scope(|scope| {
-        let trying = scope.spawn(|| keep_trying(scenario, replicas, receiver));
+        let retry_thread = scope.spawn(|| keep_trying(scenario, replicas, receiver));
         for number in (0..).take_while(|_| scenario.is_running()) {
             // Faults start once a minute. This interval does not divide a minute, so revocations occur in every phase of a fault.
             pause(17.0);
@@ -49,7 +49,7 @@ pub(crate) fn attack(scenario: &Scenario, replicas: &[String]) -> AttackStats {
                 let _receiver_may_have_exited = sender.send(stolen);
             }
         }
-        trying.join().expect("the thread does not panic")
+        retry_thread.join().expect("the thread does not panic")
     })
 }
 
@@ -71,24 +71,24 @@ fn steal_credential(
             (is_open || shell.exit_status().is_some()).then_some(is_open)
         },
     );
-    let (key, token) = is_open.then(|| machine.identity_at_gateway(&scenario.issuer))?;
-    let connected = client(scenario, &key);
+    let (identity, token) = is_open.then(|| machine.identity_at_gateway(&scenario.issuer))?;
+    let warm_client = mtls_client(scenario, &identity);
     for replica in replicas {
-        let _may_be_down = is_accepted(&connected, replica, &token);
+        let _may_be_down = is_accepted(&warm_client, replica, &token);
     }
     if !by_logout || !machine.gatepass(&["logout"]).ok {
         revoke(scenario, name, &machine);
     }
-    let revoked = Instant::now();
+    let revoked_at = Instant::now();
     within(Duration::from_secs(300), "the attacker's shell is closed", || {
         shell.exit_status()
     });
     Some(StolenCredential {
-        key,
-        connected: Some(connected),
+        identity,
+        warm_client: Some(warm_client),
         token,
-        revoked,
-        lasted: revoked.elapsed(),
+        revoked_at,
+        access_duration: revoked_at.elapsed(),
     })
 }
 
@@ -104,37 +104,37 @@ fn revoke(scenario: &Scenario, name: &str, machine: &Machine) {
     });
 }
 
-fn keep_trying(scenario: &Scenario, replicas: &[String], new: Receiver<StolenCredential>) -> AttackStats {
-    let (mut stats, without_key) = (
+fn keep_trying(scenario: &Scenario, replicas: &[String], new_credentials: Receiver<StolenCredential>) -> AttackStats {
+    let (mut stats, keyless_client) = (
         AttackStats::default(),
         Http::trusting(&scenario.issuer.serving_ca),
     );
     for round in (0..).take_while(|_| scenario.is_running()) {
         pause(0.25);
-        stats.stolen.extend(new.try_iter());
-        let Some(newest) = stats.stolen.len().checked_sub(1) else {
+        stats.credentials.extend(new_credentials.try_iter());
+        let Some(newest) = stats.credentials.len().checked_sub(1) else {
             continue;
         };
-        for older in &mut stats.stolen[..newest] {
-            older.connected = None;
+        for older in &mut stats.credentials[..newest] {
+            older.warm_client = None;
         }
         for index in [newest, round % (newest + 1)] {
-            let stolen = &mut stats.stolen[index];
-            let with_key = stolen
-                .connected
+            let stolen = &mut stats.credentials[index];
+            let client = stolen
+                .warm_client
                 .clone()
-                .unwrap_or_else(|| client(scenario, &stolen.key));
+                .unwrap_or_else(|| mtls_client(scenario, &stolen.identity));
             for replica in replicas {
-                let after = stolen.revoked.elapsed();
-                if is_accepted(&with_key, replica, &stolen.token) {
-                    stolen.lasted = stolen.lasted.max(after);
-                    if after > MAX_REVOCATION_DELAY {
+                let since_revocation = stolen.revoked_at.elapsed();
+                if is_accepted(&client, replica, &stolen.token) {
+                    stolen.access_duration = stolen.access_duration.max(since_revocation);
+                    if since_revocation > MAX_REVOCATION_DELAY {
                         scenario.log(&format!(
-                            "  an attacker had access {after:.1?} after the revocation"
+                            "  an attacker had access {since_revocation:.1?} after the revocation"
                         ));
                     }
                 }
-                stats.without_key += usize::from(is_accepted(&without_key, replica, &stolen.token));
+                stats.accepted_without_key += usize::from(is_accepted(&keyless_client, replica, &stolen.token));
                 stats.requests += 2;
             }
         }
@@ -142,8 +142,8 @@ fn keep_trying(scenario: &Scenario, replicas: &[String], new: Receiver<StolenCre
     stats
 }
 
-fn client(scenario: &Scenario, key: &Identity) -> Http {
-    Http::with_client_cert(&scenario.issuer.serving_ca, &key.certificate, &key.key)
+fn mtls_client(scenario: &Scenario, identity: &Identity) -> Http {
+    Http::with_client_cert(&scenario.issuer.serving_ca, &identity.certificate, &identity.key)
 }
 
 fn is_accepted(http: &Http, replica: &str, token: &str) -> bool {
@@ -158,37 +158,37 @@ fn is_accepted(http: &Http, replica: &str, token: &str) -> bool {
 
 impl AttackStats {
     pub(crate) fn all_blocked(&self) -> bool {
-        !self.stolen.is_empty()
-            && self.without_key == 0
+        !self.credentials.is_empty()
+            && self.accepted_without_key == 0
             && self
-                .stolen
+                .credentials
                 .iter()
-                .all(|stolen| stolen.lasted < MAX_ACCESS_DURATION)
+                .all(|stolen| stolen.access_duration < MAX_ACCESS_DURATION)
     }
 }
 
 impl fmt::Display for AttackStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lasted = || self.stolen.iter().map(|stolen| stolen.lasted);
-        let (late, longest) = (
-            lasted().filter(|lasted| *lasted > MAX_REVOCATION_DELAY).count(),
-            lasted().max(),
+        let durations = || self.credentials.iter().map(|stolen| stolen.access_duration);
+        let (late_count, longest_access) = (
+            durations().filter(|duration| *duration > MAX_REVOCATION_DELAY).count(),
+            durations().max(),
         );
         writeln!(
             f,
             "\n{} attackers sent {} requests.",
-            self.stolen.len(),
+            self.credentials.len(),
             self.requests
         )?;
         writeln!(
             f,
             "Requests accepted with a stolen token but without its key: {}",
-            self.without_key
+            self.accepted_without_key
         )?;
         write!(
             f,
-            "Attackers who still had access {MAX_REVOCATION_DELAY:?} after the revocation: {late}. Longest access after a revocation: {:.1?}",
-            longest.unwrap_or_default()
+            "Attackers who still had access {MAX_REVOCATION_DELAY:?} after the revocation: {late_count}. Longest access after a revocation: {:.1?}",
+            longest_access.unwrap_or_default()
         )
     }
 }

@@ -26,28 +26,28 @@ pub(crate) struct FaultInjector<'a> {
 impl FaultInjector<'_> {
     /// Injects faults until the run ends. Returns the memory use, in KB, of the long-lived replica after each fault.
     pub(crate) fn run(&mut self) -> io::Result<Vec<u32>> {
-        let (mut memory, scenario) = (Vec::new(), self.scenario);
+        let (mut memory_samples, scenario) = (Vec::new(), self.scenario);
         while scenario.is_running() {
             pause(20.0);
-            let end = scenario.began.elapsed().as_secs_f64() + FAULT_SECONDS + 10.0;
-            self.fault(memory.len())?;
-            pause((end - scenario.began.elapsed().as_secs_f64()).max(0.0));
-            let now = scenario.issuer.memory();
-            scenario.log(&format!("  the issuer uses {now} KB"));
-            memory.push(now);
+            let fault_end = scenario.started_at.elapsed().as_secs_f64() + FAULT_SECONDS + 10.0;
+            self.inject_fault(memory_samples.len())?;
+            pause((fault_end - scenario.started_at.elapsed().as_secs_f64()).max(0.0));
+            let memory_kb = scenario.issuer.memory();
+            scenario.log(&format!("  the issuer uses {memory_kb} KB"));
+            memory_samples.push(memory_kb);
         }
-        Ok(memory)
+        Ok(memory_samples)
     }
 
-    fn fault(&mut self, minute: usize) -> io::Result<()> {
+    fn inject_fault(&mut self, minute: usize) -> io::Result<()> {
         let scenario = self.scenario;
-        let jump = |clock_name: &str, clock: &Clock, seconds: i64| {
-            scenario.log(&format!("{clock_name} jump by {seconds} s"));
-            clock.set(seconds);
+        let jump_clock = |clock_name: &str, clock: &Clock, offset_seconds: i64| {
+            scenario.log(&format!("{clock_name} jump by {offset_seconds} s"));
+            clock.set(offset_seconds);
             pause(FAULT_SECONDS);
             clock.set(0);
         };
-        let seconds = [3600, -3600, 100, -100, 86_400, -86_400][minute / 8 % 6];
+        let offset_seconds = [3600, -3600, 100, -100, 86_400, -86_400][minute / 8 % 6];
         match minute % 8 {
             0 => {
                 scenario.log("two replicas are killed");
@@ -57,7 +57,7 @@ impl FaultInjector<'_> {
             1 => {
                 scenario.log("the audit log's disk is full");
                 let filler = self.disk.join("filler");
-                let _full = io::copy(&mut io::repeat(1), &mut File::create(&filler)?);
+                let _fails_when_full = io::copy(&mut io::repeat(1), &mut File::create(&filler)?);
                 pause(FAULT_SECONDS);
                 std::fs::remove_file(filler)?;
             }
@@ -65,7 +65,7 @@ impl FaultInjector<'_> {
                 scenario.log("etcd is killed");
                 scenario.node.restart("etcd", "KILL");
             }
-            3 => jump("the clocks of two replicas", &self.server_clock, seconds),
+            3 => jump_clock("the clocks of two replicas", &self.server_clock, offset_seconds),
             4 => {
                 scenario.log("the identity provider takes 8 s for each response");
                 scenario.idp.set(&json!({"latencyMs": {"*": 8000}}));
@@ -76,7 +76,7 @@ impl FaultInjector<'_> {
                 scenario.log("the API server is killed");
                 scenario.node.restart("kube-apiserver", "KILL");
             }
-            6 => jump("the clients' clocks", self.client_clock, seconds),
+            6 => jump_clock("the clients' clocks", self.client_clock, offset_seconds),
             _ => {
                 scenario.log("the identity provider stops responding");
                 scenario.idp.freeze();

@@ -31,8 +31,8 @@ struct Scenario {
     idp: Idp,
     node: Node,
     dir: PathBuf,
-    began: Instant,
-    length: Duration,
+    started_at: Instant,
+    duration: Duration,
 }
 
 fn main() -> ExitCode {
@@ -50,7 +50,7 @@ fn storm() -> Result<(), Box<dyn Error>> {
     ] {
         node.admin_ok(&command.split(' ').collect::<Vec<_>>());
     }
-    let disk = node.small_disk();
+    let disk = node.mount_small_disk();
     let setup = IssuerSetup::init(&dir.join("issuer"), "storm", &idp);
     setup.enable_gateway();
     setup.edit(|config| {
@@ -61,15 +61,15 @@ fn storm() -> Result<(), Box<dyn Error>> {
     let issuer = setup.for_cluster(&node).serve();
     let [server_clock, client_clock] = ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
     let replicas = ["second", "third"].map(|name| issuer.replica_at(name, &server_clock));
-    let mut addresses = vec![issuer.upstream()];
-    addresses.extend(replicas.iter().map(|replica| replica.upstream.clone()));
+    let mut replica_urls = vec![issuer.upstream()];
+    replica_urls.extend(replicas.iter().map(|replica| replica.upstream.clone()));
     let scenario = Scenario {
         issuer,
         idp,
         node,
         dir,
-        began: Instant::now(),
-        length: Duration::from_mins(minutes),
+        started_at: Instant::now(),
+        duration: Duration::from_mins(minutes),
     };
     let mut injector = faults::FaultInjector {
         scenario: &scenario,
@@ -78,10 +78,10 @@ fn storm() -> Result<(), Box<dyn Error>> {
         server_clock,
         client_clock: &client_clock,
     };
-    let (memory, user_stats, attack_stats) = std::thread::scope(|scope| {
-        let working = scope.spawn(|| users::work(&scenario, &client_clock));
-        let stealing = scope.spawn(|| attackers::attack(&scenario, &addresses));
-        (injector.run(), working.join(), stealing.join())
+    let (memory_samples, user_stats, attack_stats) = std::thread::scope(|scope| {
+        let user_thread = scope.spawn(|| users::simulate(&scenario, &client_clock));
+        let attacker_thread = scope.spawn(|| attackers::attack(&scenario, &replica_urls));
+        (injector.run(), user_thread.join(), attacker_thread.join())
     });
     let (user_stats, attack_stats) = (
         user_stats.expect("the thread does not panic"),
@@ -91,20 +91,20 @@ fn storm() -> Result<(), Box<dyn Error>> {
     print_line("\nuser                       successes  failures  longest time between two successes")?;
     user_stats.iter().try_for_each(print_line)?;
     print_line(&attack_stats)?;
-    let memory = memory?;
-    let highest = |part: &[u32]| part.iter().copied().max().unwrap_or_default();
-    let (first, second) = memory.split_at(memory.len() / 2);
-    let (first, second) = (highest(first), highest(second));
+    let memory_samples = memory_samples?;
+    let peak = |samples: &[u32]| samples.iter().copied().max().unwrap_or_default();
+    let (first_half, second_half) = memory_samples.split_at(memory_samples.len() / 2);
+    let (first_peak, second_peak) = (peak(first_half), peak(second_half));
     print_line(format!(
-        "Peak issuer memory: {first} KB in the first half, {second} KB in the second"
+        "Peak issuer memory: {first_peak} KB in the first half, {second_peak} KB in the second"
     ))?;
     if !attack_stats.all_blocked() {
         return Err("an attacker gained access".into());
     }
-    if user_stats.iter().any(|user| user.longest > MAX_LOCKOUT) {
+    if user_stats.iter().any(|user| user.longest_gap > MAX_LOCKOUT) {
         return Err("a user was locked out for more than a minute".into());
     }
-    if second > first + first / 10 {
+    if second_peak > first_peak + first_peak / 10 {
         return Err("the issuer's memory has grown by more than 10%".into());
     }
     Ok(())
@@ -112,12 +112,12 @@ fn storm() -> Result<(), Box<dyn Error>> {
 
 impl Scenario {
     fn is_running(&self) -> bool {
-        self.began.elapsed() < self.length
+        self.started_at.elapsed() < self.duration
     }
 
     /// Prints a line with the elapsed time.
     fn log(&self, message: &str) {
-        let seconds = self.began.elapsed().as_secs();
+        let seconds = self.started_at.elapsed().as_secs();
         print_line(format!("{:>3}:{:02}  {message}", seconds / 60, seconds % 60))
             .expect("stdout is writable");
     }

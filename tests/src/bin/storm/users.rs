@@ -34,17 +34,17 @@ pub(crate) struct UserStats {
     successes: usize,
     failures: usize,
     /// The longest gap between two successes.
-    pub(crate) longest: Duration,
+    pub(crate) longest_gap: Duration,
 }
 
 /// Runs kubectl and presses Ctrl-C after 30 seconds. The plugin would otherwise wait for minutes after a failed browser login.
 fn kubectl(machine: &Machine, line: &str) -> CommandOutput {
-    let (began, mut kubectl) = (
+    let (start, mut kubectl) = (
         Instant::now(),
         machine.start_kubectl(&line.split(' ').collect::<Vec<_>>()),
     );
     while kubectl.exit_status().is_none() {
-        if began.elapsed() > Duration::from_secs(30) {
+        if start.elapsed() > Duration::from_secs(30) {
             kubectl.press("\x03");
             break;
         }
@@ -53,45 +53,45 @@ fn kubectl(machine: &Machine, line: &str) -> CommandOutput {
     kubectl.finish(machine)
 }
 
-pub(crate) fn work(scenario: &Scenario, client_clock: &Clock) -> Vec<UserStats> {
+pub(crate) fn simulate(scenario: &Scenario, client_clock: &Clock) -> Vec<UserStats> {
     // Background load: a client-go program with an informer and twenty requests per second.
-    let programs = scenario.new_user("programs", None);
-    programs.whoami();
-    let mut client = programs.command(&node("client").display().to_string());
-    client.arg(programs.dir.join("kubeconfig")).args(["2", ""]);
+    let machine = scenario.new_user("programs", None);
+    machine.whoami();
+    let mut client = machine.command(&node("client").display().to_string());
+    client.arg(machine.dir.join("kubeconfig")).args(["2", ""]);
     client
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let mut client = client.spawn().expect("the program runs");
     let all_stats = std::thread::scope(|scope| {
-        let threads = JOBS.map(|(name, job)| scope.spawn(move || repeat(scenario, name, job, client_clock)));
-        threads.map(|user| user.join().expect("the thread does not panic"))
+        let threads = JOBS.map(|(name, job)| scope.spawn(move || repeat_job(scenario, name, job, client_clock)));
+        threads.map(|thread| thread.join().expect("the thread does not panic"))
     });
     client.wait().expect("the client exits when stdin closes");
     all_stats.into()
 }
 
-fn repeat(scenario: &Scenario, name: &'static str, job: Job, client_clock: &Clock) -> UserStats {
+fn repeat_job(scenario: &Scenario, name: &'static str, job: Job, client_clock: &Clock) -> UserStats {
     let machine = scenario.new_user(name, Some(client_clock));
     let mut stats = UserStats {
         name,
         successes: 0,
         failures: 0,
-        longest: Duration::ZERO,
+        longest_gap: Duration::ZERO,
     };
-    let (mut last, mut last_error) = (Instant::now(), String::new());
+    let (mut last_success, mut last_error) = (Instant::now(), String::new());
     while scenario.is_running() {
         let run = job(&machine);
-        stats.longest = stats.longest.max(last.elapsed());
+        stats.longest_gap = stats.longest_gap.max(last_success.elapsed());
         if run.ok {
-            if last.elapsed() > Duration::from_secs(15) {
+            if last_success.elapsed() > Duration::from_secs(15) {
                 scenario.log(&format!(
                     "  user {name}: recovered after {:.0?}. {last_error}",
-                    last.elapsed()
+                    last_success.elapsed()
                 ));
             }
-            (last, last_error) = (Instant::now(), String::new());
+            (last_success, last_error) = (Instant::now(), String::new());
             stats.successes += 1;
         } else {
             last_error = run.stderr.chars().take_while(|c| *c != '\n').take(140).collect();
@@ -108,8 +108,8 @@ impl fmt::Display for UserStats {
             name,
             successes,
             failures,
-            longest,
+            longest_gap,
         } = self;
-        write!(f, "{name:<26}{successes:>10}{failures:>10}  {longest:.0?}")
+        write!(f, "{name:<26}{successes:>10}{failures:>10}  {longest_gap:.0?}")
     }
 }

@@ -39,9 +39,9 @@ pub enum Keyring {
 }
 
 /// The file that names the account to log in with.
-pub(super) const BROWSER_USER: &str = "browser.user";
+pub(super) const BROWSER_USER_FILE: &str = "browser.user";
 /// The file with the CAs that the browser trusts.
-pub(super) const BROWSER_CAS: &str = "browser.ca";
+pub(super) const BROWSER_CA_FILE: &str = "browser.ca";
 
 /// A running desktop keyring.
 pub(super) struct Desktop {
@@ -60,8 +60,8 @@ impl Desktop {
             Keyring::NoService => "--no-service",
             Keyring::NoBus => "--no-bus",
         };
-        for needed in ["dbus-daemon", "gnome-keyring-daemon", "secret-tool", "keyctl"] {
-            program(needed);
+        for dependency in ["dbus-daemon", "gnome-keyring-daemon", "secret-tool", "keyctl"] {
+            program(dependency);
         }
         // The wrapped command prints its environment, then sleeps until the managed process is stopped.
         let mut command = Command::new("bash");
@@ -85,21 +85,21 @@ impl Desktop {
             .lines()
             .map_while(Result::ok)
             .take_while(|line| !line.is_empty());
-        let mut output: BTreeMap<_, _> = lines
+        let mut variables: BTreeMap<_, _> = lines
             .filter_map(|line| {
                 line.split_once('=')
                     .map(|(name, value)| (name.to_owned(), value.to_owned()))
             })
             .collect();
-        let pid_file = output.remove("KEYRING_PID_FILE");
-        let bus = (keyring != Keyring::NoBus).then_some("DBUS_SESSION_BUS_ADDRESS");
+        let pid_file = variables.remove("KEYRING_PID_FILE");
+        let bus_variable = (keyring != Keyring::NoBus).then_some("DBUS_SESSION_BUS_ADDRESS");
         let environment: BTreeMap<_, _> = ["XDG_RUNTIME_DIR", "XDG_DATA_HOME"]
             .into_iter()
-            .chain(bus)
-            .filter_map(|name| Some((name.to_owned(), output.remove(name)?)))
+            .chain(bus_variable)
+            .filter_map(|name| Some((name.to_owned(), variables.remove(name)?)))
             .collect();
         assert!(
-            pid_file.is_some() && environment.len() == 2 + bus.iter().len(),
+            pid_file.is_some() && environment.len() == 2 + bus_variable.iter().len(),
             "the keyring did not start: see {}",
             log.display()
         );
@@ -122,7 +122,7 @@ impl Desktop {
 /// Writes `bin/browser`, which logs each URL, and `bin/simulated-user`, which opens the URL in the chosen browser and logs in.
 pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser) {
     let path = env_var("PATH").unwrap_or_default();
-    let open = match browser {
+    let browser_command = match browser {
         Browser::Fast => format!("python3 {}", quote_path(&asset("idp/browser-http.py"))),
         Browser::Chromium => {
             program("chromium");
@@ -132,22 +132,22 @@ pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Bro
         Browser::Idle => format!("python3 {}", quote_path(&asset("idp/browser-http.py"))),
     };
     let login_script = format!(
-        "#!/bin/sh\nPATH={path} IDP_USER=$(cat {user}) IDP_CA={ca} IDP_SPKI={pin} IDP_MODULES={modules} \\\n  exec {open} \"$@\" >> {out} 2>&1\n",
+        "#!/bin/sh\nPATH={path} IDP_USER=$(cat {user}) IDP_CA={ca} IDP_SPKI={pin} IDP_MODULES={modules} \\\n  exec {browser_command} \"$@\" >> {out} 2>&1\n",
         path = quote(&path.to_string_lossy()),
-        user = quote_path(&dir.join(BROWSER_USER)),
-        ca = quote_path(&dir.join(BROWSER_CAS)),
+        user = quote_path(&dir.join(BROWSER_USER_FILE)),
+        ca = quote_path(&dir.join(BROWSER_CA_FILE)),
         pin = quote_path(&idp.pin_file),
         modules = quote_path(&node_modules()),
         out = quote_path(&dir.join("browser.out")),
     );
-    write_atomically(&dir.join(BROWSER_USER), user);
-    write_atomically(&dir.join(BROWSER_CAS), &idp.ca);
+    write_atomically(&dir.join(BROWSER_USER_FILE), user);
+    write_atomically(&dir.join(BROWSER_CA_FILE), &idp.ca);
     write_script(dir, "simulated-user", &login_script);
-    let then = match browser {
+    let next_command = match browser {
         Browser::Idle => String::new(),
         _ => format!("exec {} \"$@\"\n", quote_path(&dir.join("bin/simulated-user"))),
     };
-    write_logging_browser(dir, &then);
+    write_logging_browser(dir, &next_command);
 }
 
 /// Writes a `bin/browser` that logs each URL without opening it.
@@ -155,9 +155,9 @@ pub(super) fn write_noop_browser(dir: &Path) {
     write_logging_browser(dir, "");
 }
 
-fn write_logging_browser(dir: &Path, then: &str) {
+fn write_logging_browser(dir: &Path, next_command: &str) {
     let log = dir.join("browser.log");
-    let browser = format!("#!/bin/sh\nprintf '%s\\n' \"$*\" >> {}\n{then}", quote_path(&log));
+    let browser = format!("#!/bin/sh\nprintf '%s\\n' \"$*\" >> {}\n{next_command}", quote_path(&log));
     write_script(dir, "browser", &browser);
     drop(open_for_append(&log));
 }

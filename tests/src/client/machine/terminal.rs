@@ -18,16 +18,16 @@ impl Machine {
 
     /// Like `start_kubectl`, for any program.
     pub fn start(&self, program: &str, args: &[&str]) -> RunningCommand {
-        let number = self.runs.fetch_add(1, Ordering::SeqCst);
+        let number = self.run_count.fetch_add(1, Ordering::SeqCst);
         let file = |kind: &str| self.dir.join("runs").join(format!("{number}.{kind}"));
-        let (out, err) = (file("out"), file("err"));
+        let (stdout_file, stderr_file) = (file("out"), file("err"));
         let argv: Vec<_> = [program].iter().chain(args).map(|word| quote(word)).collect();
         // Restore the default signal handling: tests that run in the background ignore Ctrl-C, and child processes inherit that.
         let line = format!(
             "exec env --default-signal=INT,QUIT {} >{} 2>{}",
             argv.join(" "),
-            quote_path(&out),
-            quote_path(&err)
+            quote_path(&stdout_file),
+            quote_path(&stderr_file)
         );
         let mut command = self.command("script");
         command.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
@@ -40,8 +40,8 @@ impl Machine {
         RunningCommand {
             line,
             child,
-            out,
-            err,
+            stdout_file,
+            stderr_file,
         }
     }
 }
@@ -50,23 +50,23 @@ impl Machine {
 pub struct RunningCommand {
     line: String,
     child: Child,
-    out: PathBuf,
-    err: PathBuf,
+    stdout_file: PathBuf,
+    stderr_file: PathBuf,
 }
 
 impl RunningCommand {
     /// Sends keystrokes to the terminal; `\x03` is Ctrl-C.
     pub fn press(&mut self, keys: &str) {
-        let keyboard = self.child.stdin.as_mut().expect("stdin is still open");
-        let pressed = keyboard
+        let stdin = self.child.stdin.as_mut().expect("stdin is still open");
+        let result = stdin
             .write_all(keys.as_bytes())
-            .and_then(|()| keyboard.flush());
-        pressed.expect("the terminal stays open while the program runs");
+            .and_then(|()| stdin.flush());
+        result.expect("the terminal stays open while the program runs");
     }
 
     /// Returns the stderr output so far.
     pub fn stderr(&self) -> String {
-        read(&self.err)
+        read(&self.stderr_file)
     }
 
     /// Returns the exit status if the program has exited. The status follows the shell's convention, so it is 130 after Ctrl-C.
@@ -87,8 +87,8 @@ impl RunningCommand {
             &self.line,
             CommandOutput {
                 ok,
-                stdout: read(&self.out),
-                stderr: read(&self.err),
+                stdout: read(&self.stdout_file),
+                stderr: read(&self.stderr_file),
             },
         )
     }

@@ -9,11 +9,11 @@ use crate::system::paths::root;
 impl Machine {
     /// Switches this machine to the Windows builds of kubectl and the plugin, with Credential Manager and the default browser.
     pub fn switch_to_windows(&self) {
-        let built = root().join("target/windows");
-        let plugin = built.join("cargo/x86_64-pc-windows-gnu/debug");
+        let build_dir = root().join("target/windows");
+        let plugin_dir = build_dir.join("cargo/x86_64-pc-windows-gnu/debug");
         for (name, program) in [
-            ("kubectl", built.join("kubectl.exe")),
-            ("kubectl-gatepass", plugin.join("kubectl-gatepass.exe")),
+            ("kubectl", build_dir.join("kubectl.exe")),
+            ("kubectl-gatepass", plugin_dir.join("kubectl-gatepass.exe")),
         ] {
             assert!(
                 program.exists(),
@@ -26,8 +26,8 @@ impl Machine {
                 "#!/bin/sh\n[ ! -t 0 ] || stty -icanon -icrnl -echo\n\
                  export WINEPREFIX={} WINEDEBUG=-all WINEPATH={} XDG_CONFIG_HOME=Z:$XDG_CONFIG_HOME XDG_STATE_HOME=Z:$XDG_STATE_HOME\n\
                  exec wine {} \"$@\"\n",
-                quote_path(&built.join("wine")),
-                quote(&format!("Z:{};Z:{}", plugin.display(), built.display())),
+                quote_path(&build_dir.join("wine")),
+                quote(&format!("Z:{};Z:{}", plugin_dir.display(), build_dir.display())),
                 quote_path(&program),
             );
             write_script(&self.dir, name, &script);

@@ -30,26 +30,26 @@ impl Cluster {
 
     /// Writes objects under `prefix` in etcd, and waits until the API server's cache serves the last one at `path`.
     pub fn write_to_etcd(&self, prefix: &str, path: &str, objects: impl Iterator<Item = Value>) {
-        let (http, mut objects, mut name) = (Http::plain(), objects.peekable(), String::new());
+        let (http, mut objects, mut last_name) = (Http::plain(), objects.peekable(), String::new());
         while objects.peek().is_some() {
             let puts = objects.by_ref().take(BATCH_SIZE).map(|mut object| {
                 let metadata = &mut object["metadata"];
-                name = metadata["name"].as_str().expect("a name").to_owned();
-                metadata["uid"] = name.clone().into();
+                last_name = metadata["name"].as_str().expect("a name").to_owned();
+                metadata["uid"] = last_name.clone().into();
                 metadata["creationTimestamp"] = "2026-01-01T00:00:00Z".into();
-                let key = format!("/registry/{prefix}/{name}");
+                let key = format!("/registry/{prefix}/{last_name}");
                 json!({"requestPut": {"key": base64(&key), "value": base64(&object.to_string())}})
             });
             let transaction = json!({"success": puts.collect::<Vec<_>>()});
             http.post_json(&format!("{}/v3/kv/txn", self.etcd_url), &transaction);
         }
-        let cached = format!("{path}?resourceVersion=0&fieldSelector=metadata.name={name}");
+        let cache_query = format!("{path}?resourceVersion=0&fieldSelector=metadata.name={last_name}");
         within(
             Duration::from_secs(300),
             "the API server's cache contains the new objects",
             || {
-                let list = self.admin(&["get", "--raw", &cached]).stdout;
-                String::from_utf8_lossy(&list).contains(&name).then_some(())
+                let list = self.admin(&["get", "--raw", &cache_query]).stdout;
+                String::from_utf8_lossy(&list).contains(&last_name).then_some(())
             },
         );
     }

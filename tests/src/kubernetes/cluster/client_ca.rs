@@ -67,13 +67,13 @@ impl Cluster {
         let mut tcp = TcpStream::connect(address).expect("the API server listens");
         tls.complete_io(&mut tcp)
             .expect("a handshake without a certificate succeeds");
-        let mut listed = recorder
+        let mut ca_names = recorder
             .subjects
             .lock()
             .expect("the mutex is not poisoned")
             .clone();
-        listed.sort();
-        listed
+        ca_names.sort();
+        ca_names
     }
 }
 
