@@ -91,7 +91,7 @@ impl Gateway {
         max_connections: usize,
         max_age: Option<Duration>,
     ) -> Result<Self, kube::Error> {
-        app.store.names.mark_enforced();
+        app.store.issued_names.mark_enforced();
         Ok(Self {
             app,
             api_server: ApiServer::new(config)?,
@@ -281,7 +281,7 @@ impl Gateway {
             let slot = Arc::clone(&self.connection_slots).try_acquire_owned();
             connection.mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
         } else if connection.is_shared() {
-            connection.reassign(|| self.streams.connect(&credential))?;
+            connection.reassign_user_slot(|| self.streams.connect(&credential))?;
         }
         connection.cancel_handle().mark_used();
         Ok(credential)

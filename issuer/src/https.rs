@@ -32,7 +32,7 @@ pub(crate) fn proxy() -> Proxy {
 }
 
 /// Returns a builder for a client that trusts the system's CAs.
-pub(crate) fn builder() -> reqwest::ClientBuilder {
+pub(crate) fn client_builder() -> reqwest::ClientBuilder {
     let proxy = proxy();
     let proxy_for_url = move |url: &reqwest::Url| proxy.to(url.host_str()?, url.port_or_known_default()?);
     reqwest::Client::builder()
@@ -47,7 +47,7 @@ pub(crate) fn builder() -> reqwest::ClientBuilder {
 
 /// Builds a client that trusts only the CAs in `ca_bundle` (PEM), or the system's CAs if that is `None`.
 pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
-    let mut builder = builder();
+    let mut builder = client_builder();
     if let Some(pem) = ca_bundle {
         builder = builder.tls_backend_preconfigured(tls::client_config(pem)?);
     }

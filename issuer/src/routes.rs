@@ -48,7 +48,7 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let routes = match &gateway {
         Some(gateway) => routes
             .route(gatepass_api::gateway::probe::PATH, get(probe::probe))
-            .merge(web::paths().layer(Extension(Arc::clone(gateway)))),
+            .merge(web::routes().layer(Extension(Arc::clone(gateway)))),
         None => routes,
     };
     let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, /v1/certificates, /v1/sudo, /v1/logout and \

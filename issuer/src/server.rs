@@ -105,13 +105,13 @@ impl ListenerConfig {
 }
 
 /// A listener's current configuration. New TLS settings affect only new connections.
-pub type ListenerTls = Arc<ArcSwap<ListenerConfig>>;
+pub type SharedListenerConfig = Arc<ArcSwap<ListenerConfig>>;
 
 /// Serves `router` on `listener` until `shutdown` completes, then drains queued connections, handshakes and requests in flight. Without
 /// `tls` it serves plain HTTP, for health checks.
 pub async fn serve(
     listener: TcpListener,
-    tls: Option<ListenerTls>,
+    tls: Option<SharedListenerConfig>,
     router: Router,
     limits: Limits,
     shutdown: impl Future<Output = ()>,
@@ -168,7 +168,7 @@ impl Acceptor {
             let slot = tokio::select! {
                 biased;
                 slot = slot.as_mut() => slot,
-                () = self.make_room(), if self.handler.limits.evicts_unauthenticated => slot.await,
+                () = self.evict_oldest(), if self.handler.limits.evicts_unauthenticated => slot.await,
             };
             let Ok(slot) = slot else { return };
             match listener.accept().await {
@@ -183,7 +183,7 @@ impl Acceptor {
     }
 
     /// Evicts the oldest unauthenticated connection, so that anonymous clients cannot lock users out by holding connections open.
-    async fn make_room(&mut self) {
+    async fn evict_oldest(&mut self) {
         while let Some((accepted_at, oldest)) = self.eviction_queue.front() {
             if oldest.is_unauthenticated() {
                 tokio::time::sleep_until(*accepted_at + GRACE_PERIOD).await;

@@ -65,7 +65,7 @@ fn proofs() {
     use proof::Error::*;
     let refusals = [
         Missing,
-        Several,
+        MultipleHeaders,
         TooLarge,
         IdTooLarge,
         Header("jwk"),

@@ -133,7 +133,7 @@ impl CredentialKey {
 
 /// Converts a P-256 key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that every client library reads. Returns `None` for
 /// other keys.
-pub fn sec1(pkcs8: &str) -> Option<Zeroizing<String>> {
+pub fn pkcs8_to_sec1(pkcs8: &str) -> Option<Zeroizing<String>> {
     let pkcs8 = Zeroizing::new(pem::parse(pkcs8).ok()?.into_contents());
     let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &pkcs8).ok()?;
     let der: EcPrivateKeyRfc5915Der<'_> = AsDer::as_der(&pair.private_key()).ok()?;

@@ -86,7 +86,7 @@ pub use crate::clients::{
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
     if args.first().is_some_and(|name| completion::is_completer(name)) {
-        let printed = completion::print_choices(args, &mut io::stdout().lock());
+        let printed = completion::print_candidates(args, &mut io::stdout().lock());
         return printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let command = cli::parse(&args);

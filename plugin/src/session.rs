@@ -242,7 +242,7 @@ impl Session {
     }
 
     /// Whether the latest ID token has expired. `now` is the issuer's time.
-    pub fn has_expired(&self, now: OffsetDateTime) -> bool {
+    pub fn is_id_token_expired(&self, now: OffsetDateTime) -> bool {
         self.iat_and_exp().1.is_some_and(|exp| exp <= now.unix_timestamp())
     }
 
@@ -254,7 +254,7 @@ impl Session {
     /// Whether the issuer still accepts the latest ID token. `now` is the issuer's time.
     pub fn is_fresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
         let age = Duration::seconds(now.unix_timestamp().saturating_sub(self.iat_and_exp().0));
-        age <= max_token_age && !self.has_expired(now)
+        age <= max_token_age && !self.is_id_token_expired(now)
     }
 
     /// The `required` scopes that were not requested at login. Returns `None` if there are none or the requested scopes are unknown.

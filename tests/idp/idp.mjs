@@ -2,7 +2,7 @@
 //
 //   node idp.mjs     IDP_MODULES  directory whose node_modules holds oidc-provider
 //                    IDP_PKI      directory with tls.crt, tls.key and signing.key (RSA)
-//                    IDP_CONFIG   initial values for `ctl` below, as JSON (optional)
+//                    IDP_CONFIG   initial values for `settings` below, as JSON (optional)
 //                    IDP_URL      the provider's https URL, whose host must be this machine; by default it listens on loopback
 //
 // Prints one JSON line when ready: {"issuer":…,"control":…,"pid":…}. `control` is a plain HTTP API on a port of its own:
@@ -21,7 +21,7 @@ const pki = process.env.IDP_PKI ?? './pki';
 console.info = console.error; // send oidc-provider's notices to standard error, because nothing reads standard output after the ready line
 
 // ---- settings that a test can change while the IdP runs ----------------------------------------
-const ctl = {
+const settings = {
   ttl: { IdToken: 600, AccessToken: 300, RefreshToken: 86400, Session: 86400, Grant: 86400, Interaction: 600, DeviceCode: 600 },
   disabled: [],            // disabled accounts, which can neither log in nor refresh
   latencyMs: {},           // {"/token": 3000, "*": 100}
@@ -59,11 +59,11 @@ const ctl = {
   askedOffline: false,     // refresh tokens only for logins with `access_type=offline` and `prompt=consent` (Google)
   appKey: false,           // the signing key is published at `?appid=…` only
 };
-const defaults = structuredClone(ctl);
+const defaults = structuredClone(settings);
 const applySettings = (changes) => {
   for (const [k, v] of Object.entries(changes)) {
-    if (!(k in ctl) && k !== 'backchannelUri') throw new Error(`unknown setting ${k}`);
-    ctl[k] = k === 'ttl' ? { ...ctl.ttl, ...v } : v;
+    if (!(k in settings) && k !== 'backchannelUri') throw new Error(`unknown setting ${k}`);
+    settings[k] = k === 'ttl' ? { ...settings.ttl, ...v } : v;
   }
 };
 if (process.env.IDP_CONFIG) applySettings(JSON.parse(process.env.IDP_CONFIG));
@@ -73,7 +73,7 @@ const users = {
   alice: { password: 'alice-pw', email: 'alice@example.test', groups: ['dev', 'ops'], name: 'Alice A' },
   bob: { password: 'bob-pw', email: 'bob@example.test', groups: ['dev'], name: 'Bob B' },
 };
-const isActiveUser = (sub) => users[sub] && !ctl.disabled.includes(sub);
+const isActiveUser = (sub) => users[sub] && !settings.disabled.includes(sub);
 
 // ---- storage -----------------------------------------------------------------------------------
 const store = new Map();
@@ -82,14 +82,14 @@ class Store {
   key(id) { return `${this.model}:${id}`; }
   ifUnexpired(entry) { return entry && (entry.exp === undefined || entry.exp > Date.now() / 1000) ? entry : undefined; }
   async upsert(id, payload, ttl) {
-    if (this.model === 'DeviceCode' && ctl.deviceNonce) payload.nonce = payload.params.nonce;
+    if (this.model === 'DeviceCode' && settings.deviceNonce) payload.nonce = payload.params.nonce;
     store.set(this.key(id), { model: this.model, id, exp: ttl ? Date.now() / 1000 + ttl + 30 : undefined, payload });
     if (['AccessToken', 'AuthorizationCode', 'DeviceCode', 'RefreshToken'].includes(this.model)) secrets.add(id);
   }
   async find(id) {
     const entry = this.ifUnexpired(store.get(this.key(id)));
     const payload = entry && structuredClone(entry.payload);
-    if (payload?.consumed > Date.now() / 1000 - ctl.reuseGrace) delete payload.consumed;
+    if (payload?.consumed > Date.now() / 1000 - settings.reuseGrace) delete payload.consumed;
     return payload;
   }
   async findBy(field, value) {
@@ -120,12 +120,12 @@ const merge = (target, patch) => { for (const [k, v] of Object.entries(patch)) {
 // Applies the configured quirks to an ID token, and signs it again.
 function withQuirks(jwt, grantType) {
   const [header, claims] = jwt.split('.').slice(0, 2).map((part) => JSON.parse(Buffer.from(part, 'base64url')));
-  if (ctl.iatLag) claims.nbf = claims.iat -= ctl.iatLag;
-  for (const [original, renamed] of Object.entries(ctl.claimNames)) {
+  if (settings.iatLag) claims.nbf = claims.iat -= settings.iatLag;
+  for (const [original, renamed] of Object.entries(settings.claimNames)) {
     const [outer, inner] = renamed.startsWith('realm_access.') ? renamed.split('.') : [renamed];
     merge(claims, { [outer]: inner ? { [inner]: claims[original] } : claims[original], [original]: null });
   }
-  merge(claims, ctl.tamper[grantType] ?? {});
+  merge(claims, settings.tamper[grantType] ?? {});
   const input = [header, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
   return `${input}.${crypto.sign('sha256', Buffer.from(input), signingKey).toString('base64url')}`;
 }
@@ -138,15 +138,15 @@ const client = (client_id, overrides = {}) => ({
 });
 const clients = () => [
   client('gatepass', {
-    ...(ctl.backchannelUri && { backchannel_logout_uri: ctl.backchannelUri }),
-    ...(ctl.scopes && !ctl.dropScopes && { scope: ctl.scopes }),
-    ...(ctl.secret && { token_endpoint_auth_method: 'client_secret_basic', client_secret: ctl.secret }),
-    ...(ctl.redirectPort && { application_type: 'web', redirect_uris: [`http://127.0.0.1:${ctl.redirectPort}/callback`] }),
-    ...(ctl.webRedirect?.includes('localhost') === false && { redirect_uris: ['http://127.0.0.1/callback', ctl.webRedirect] }),
+    ...(settings.backchannelUri && { backchannel_logout_uri: settings.backchannelUri }),
+    ...(settings.scopes && !settings.dropScopes && { scope: settings.scopes }),
+    ...(settings.secret && { token_endpoint_auth_method: 'client_secret_basic', client_secret: settings.secret }),
+    ...(settings.redirectPort && { application_type: 'web', redirect_uris: [`http://127.0.0.1:${settings.redirectPort}/callback`] }),
+    ...(settings.webRedirect?.includes('localhost') === false && { redirect_uris: ['http://127.0.0.1/callback', settings.webRedirect] }),
   }),
-  ctl.webRedirect && client('gatepass-web', {
-    application_type: 'web', redirect_uris: [ctl.webRedirect], token_endpoint_auth_method: 'client_secret_basic', client_secret: 'web secret',
-    ...(ctl.backchannelUri && { backchannel_logout_uri: ctl.backchannelUri }),
+  settings.webRedirect && client('gatepass-web', {
+    application_type: 'web', redirect_uris: [settings.webRedirect], token_endpoint_auth_method: 'client_secret_basic', client_secret: 'web secret',
+    ...(settings.backchannelUri && { backchannel_logout_uri: settings.backchannelUri }),
   }),
 ].filter(Boolean);
 
@@ -155,21 +155,21 @@ const escapeHtml = (text) => String(text ?? '').replace(/[&<>"']/g, (c) => `&#${
 const page = (title, body) => `<!doctype html><meta charset=utf-8><title>${escapeHtml(title)}</title><link rel=icon href="data:,"><h1>${escapeHtml(title)}</h1>${body}`;
 const cookieKey = crypto.randomBytes(32).toString('hex'); // outlives rebuild(), so browsers stay signed in
 const log = [];
-let issuer; let serverUrl; // the current OIDC issuer URL, and the server's own URL before `ctl.issuer` is applied
+let issuer; let serverUrl; // the current OIDC issuer URL, and the server's own URL before `settings.issuer` is applied
 
 const offlineNonces = new Set(); // the nonces of logins that sent `access_type=offline` and `prompt=consent`
 const accountAtLogin = new Map(); // a copy of the account at login time, by grant ID
 function loadAccount(sub, token) {
   if (token?.kind === 'AuthorizationCode') accountAtLogin.set(token.grantId, structuredClone(users[sub]));
-  const user = (ctl.frozenClaims && accountAtLogin.get(token?.grantId)) || users[sub];
-  const groups = user.groups.length <= ctl.groupLimit ? { groups: user.groups }
+  const user = (settings.frozenClaims && accountAtLogin.get(token?.grantId)) || users[sub];
+  const groups = user.groups.length <= settings.groupLimit ? { groups: user.groups }
     : { _claim_names: { groups: 'src1' }, _claim_sources: { src1: { endpoint: `${issuer}/getMemberObjects` } } };
   const names = { email: user.email, email_verified: user.emailVerified ?? true, preferred_username: user.username ?? sub, name: user.name };
-  return { accountId: sub, claims: async (use) => ({ sub, ...(use !== 'id_token' || !ctl.leanIdToken) && { ...names, ...groups } }) };
+  return { accountId: sub, claims: async (use) => ({ sub, ...(use !== 'id_token' || !settings.leanIdToken) && { ...names, ...groups } }) };
 }
 
 const postBackchannel = (url, { method, headers, body }) => new Promise((resolve, reject) => {
-  const req = https.request(url, { method, headers: Object.fromEntries(new Headers(headers)), ca: ctl.backchannelCa }, (res) => {
+  const req = https.request(url, { method, headers: Object.fromEntries(new Headers(headers)), ca: settings.backchannelCa }, (res) => {
     let received = '';
     res.setEncoding('utf8').on('data', (s) => { received += s; }).on('end', () => {
       log.push({ backchannel: { status: res.statusCode, body: received, form: String(body) } });
@@ -183,8 +183,8 @@ const postBackchannel = (url, { method, headers, body }) => new Promise((resolve
 const SCOPES = { openid: ['sub'], offline_access: [], email: ['email', 'email_verified'], profile: ['preferred_username', 'name'], groups: ['groups'] };
 
 function buildProvider() {
-  const allowedScopes = ctl.scopes?.split(' ') ?? Object.keys(SCOPES);
-  const scopes = Object.keys(SCOPES).filter((scope) => !ctl.dropScopes || allowedScopes.includes(scope));
+  const allowedScopes = settings.scopes?.split(' ') ?? Object.keys(SCOPES);
+  const scopes = Object.keys(SCOPES).filter((scope) => !settings.dropScopes || allowedScopes.includes(scope));
   const unscopedClaims = Object.keys(SCOPES).filter((scope) => !allowedScopes.includes(scope)).flatMap((scope) => SCOPES[scope]); // claims that need no scope
   const provider = new Provider(issuer, {
     adapter: Store,
@@ -202,16 +202,16 @@ function buildProvider() {
     },
     conformIdTokenClaims: false, // claims of the granted scopes go into the ID token, not only to userinfo
     findAccount: async (ctx, sub, token) => (isActiveUser(sub) ? loadAccount(sub, token) : undefined),
-    issueRefreshToken: async (ctx, oidcClient, code) => oidcClient.grantTypeAllowed('refresh_token') && (!ctl.askedOffline || offlineNonces.has(code.nonce)) && (code.scopes.has('offline_access') || !allowedScopes.includes('offline_access')),
+    issueRefreshToken: async (ctx, oidcClient, code) => oidcClient.grantTypeAllowed('refresh_token') && (!settings.askedOffline || offlineNonces.has(code.nonce)) && (code.scopes.has('offline_access') || !allowedScopes.includes('offline_access')),
     rotateRefreshToken: ({ oidc: { params: { scope } } }) => { // called before the refresh token is used up
-      if (ctl.refreshScope === 'offline_access' && scope && !scope.split(' ').includes('offline_access')) throw new errors.InvalidScope('offline_access is missing');
-      return ctl.rotate;
+      if (settings.refreshScope === 'offline_access' && scope && !scope.split(' ').includes('offline_access')) throw new errors.InvalidScope('offline_access is missing');
+      return settings.rotate;
     },
-    ttl: Object.fromEntries(Object.keys(ctl.ttl).map((k) => [k, () => ctl.ttl[k]])),
+    ttl: Object.fromEntries(Object.keys(settings.ttl).map((k) => [k, () => settings.ttl[k]])),
     enabledJWA: { idTokenSigningAlgValues: ['RS256'] },
     // Back-channel logout needs a custom fetch: oidc-provider's own refuses to connect to loopback, and cannot trust the receiver's CA,
     // which is created after this process starts.
-    fetch: (url, { dispatcher, ...options }) => (ctl.backchannelCa ? postBackchannel(url, options) : fetch(url, options)),
+    fetch: (url, { dispatcher, ...options }) => (settings.backchannelCa ? postBackchannel(url, options) : fetch(url, options)),
     interactions: { url: (ctx, i) => `/interaction/${i.uid}` },
     renderError: async (ctx, out) => { ctx.type = 'html'; ctx.body = page('error', `<pre>${escapeHtml(JSON.stringify(out))}</pre>`); },
     loadExistingGrant: async (ctx) => {
@@ -221,13 +221,13 @@ function buildProvider() {
     },
     features: {
       devInteractions: { enabled: false },
-      revocation: { enabled: ctl.revocation },
+      revocation: { enabled: settings.revocation },
       backchannelLogout: { enabled: true },
       deviceFlow: { enabled: true },
       rpInitiatedLogout: { enabled: false },
       resourceIndicators: {
         enabled: true,
-        defaultResource: async () => (ctl.jwtAccessTokens ? 'urn:gatepass-test:resource' : undefined),
+        defaultResource: async () => (settings.jwtAccessTokens ? 'urn:gatepass-test:resource' : undefined),
         useGrantedResource: async () => true,
         getResourceServerInfo: async (ctx, resource, oidcClient) => ({ scope: '', audience: oidcClient.clientId, accessTokenFormat: 'jwt', jwt: { sign: { alg: 'RS256' } } }),
       },
@@ -236,22 +236,22 @@ function buildProvider() {
   provider.use(async (ctx, next) => {
     await next();
     const route = ctx.oidc?.route;
-    const patch = ctl.patch[route === 'token' ? `token ${ctx.oidc.params?.grant_type}` : route];
+    const patch = settings.patch[route === 'token' ? `token ${ctx.oidc.params?.grant_type}` : route];
     if (patch && ctx.status === 200) {
       const body = { ...ctx.body };
       merge(body, patch);
       ctx.body = body;
     }
-    if (route === 'jwks' && ctl.appKey && !ctx.query.appid) ctx.body = { keys: [] };
+    if (route === 'jwks' && settings.appKey && !ctx.query.appid) ctx.body = { keys: [] };
     if (route !== 'token') return;
     const { grant_type: grantType, scope, code_verifier: verifier } = ctx.oidc.params ?? {};
     count(`grant ${grantType}`);
     if (verifier) secrets.add(verifier);
-    if (grantType === 'refresh_token' && ctx.body.error === 'invalid_grant') ctx.body.error = ctl.deadRefresh;
+    if (grantType === 'refresh_token' && ctx.body.error === 'invalid_grant') ctx.body.error = settings.deadRefresh;
     if (ctx.status !== 200) return;
     const isEarlier = (id) => id !== ctx.oidc.grant.jti && [...store.values()].some((entry) => entry.model === 'RefreshToken' && entry.payload.grantId === id);
-    if (ctl.oneGrant && grantType === 'authorization_code' && ctx.body.refresh_token) await revokeGrants(ctx.oidc.account.accountId, isEarlier);
-    if (grantType === 'refresh_token' && ctl.refreshScope === 'openid' && !scope?.split(' ').includes('openid')) delete ctx.body.id_token;
+    if (settings.oneGrant && grantType === 'authorization_code' && ctx.body.refresh_token) await revokeGrants(ctx.oidc.account.accountId, isEarlier);
+    if (grantType === 'refresh_token' && settings.refreshScope === 'openid' && !scope?.split(' ').includes('openid')) delete ctx.body.id_token;
     if (ctx.body.id_token) ctx.body.id_token = withQuirks(ctx.body.id_token, grantType);
     for (const name of ['id_token', 'access_token', 'refresh_token']) if (ctx.body[name]) secrets.add(ctx.body[name]);
   });
@@ -307,10 +307,10 @@ const server = https.createServer({ key: fs.readFileSync(`${pki}/tls.key`), cert
     count(url.pathname.replace(/^(\/interaction|\/auth)\/.*/, '$1'));
     const query = Object.fromEntries(url.searchParams);
     if (query.access_type === 'offline' && query.prompt === 'consent') offlineNonces.add(query.nonce);
-    const latency = ctl.latencyMs[url.pathname] ?? ctl.latencyMs['*'];
+    const latency = settings.latencyMs[url.pathname] ?? settings.latencyMs['*'];
     if (latency) await sleep(latency);
-    let failure = ctl.fail[url.pathname] ?? ctl.fail['*'];
-    if (failure && ctl.failTimes[url.pathname] !== undefined && ctl.failTimes[url.pathname]-- <= 0) failure = undefined;
+    let failure = settings.fail[url.pathname] ?? settings.fail['*'];
+    if (failure && settings.failTimes[url.pathname] !== undefined && settings.failTimes[url.pathname]-- <= 0) failure = undefined;
     if (failure === 'reset') return void (req.socket._parent ?? req.socket).resetAndDestroy(); // the TCP socket under the TLS one
     if (failure === 'hang') return;
     if (failure) {
@@ -330,7 +330,7 @@ const server = https.createServer({ key: fs.readFileSync(`${pki}/tls.key`), cert
 });
 server.on('connection', () => { connections += 1; });
 const rebuild = () => {
-  issuer = ctl.issuer ? Object.assign(new URL(ctl.issuer, serverUrl), { port: new URL(serverUrl).port }).href : serverUrl;
+  issuer = settings.issuer ? Object.assign(new URL(settings.issuer, serverUrl), { port: new URL(serverUrl).port }).href : serverUrl;
   provider = buildProvider();
   callback = provider.callback();
 };
@@ -338,7 +338,7 @@ const rebuild = () => {
 // ---- control -----------------------------------------------------------------------------------
 const ops = {
   stats: () => ({ connections, counts, log }),
-  set: (changes) => { applySettings(changes); if (['backchannelUri', 'revocation', 'scopes', 'secret', 'redirectPort', 'webRedirect'].some((k) => k in changes)) rebuild(); return ctl; },
+  set: (changes) => { applySettings(changes); if (['backchannelUri', 'revocation', 'scopes', 'secret', 'redirectPort', 'webRedirect'].some((k) => k in changes)) rebuild(); return settings; },
   // resets all settings, then applies the given ones
   imitate: (changes) => { applySettings({ ...defaults, ...changes }); rebuild(); return { issuer }; },
   user: ({ sub, ...changes }) => { users[sub] = { password: `${sub}-pw`, email: `${sub}@example.test`, groups: [], name: sub, ...users[sub], ...changes }; return users[sub]; },

@@ -105,11 +105,11 @@ fn string_field(ready_line: &Value, key: &str) -> String {
 impl Idp {
     /// Starts a provider in `dir`.
     pub fn start(dir: &Path) -> Self {
-        Self::start_at(dir, None)
+        Self::start_with_clock(dir, None)
     }
 
     /// Starts a provider with an optional fake clock.
-    pub fn start_at(dir: &Path, clock: Option<&Clock>) -> Self {
+    pub fn start_with_clock(dir: &Path, clock: Option<&Clock>) -> Self {
         let mut command = idp_command(dir);
         if let Some(clock) = clock {
             clock.apply_to(&mut command);
@@ -152,7 +152,7 @@ impl Idp {
         IdpStats(self.control_request("stats", &json!({})))
     }
 
-    /// Changes lifetimes, failures, latency or tampering; see `ctl` in idp.mjs.
+    /// Changes lifetimes, failures, latency or tampering; see `settings` in idp.mjs.
     pub fn set(&self, changes: &Value) {
         self.control_request("set", changes);
     }
@@ -163,7 +163,7 @@ impl Idp {
     }
 
     /// Changes or adds an account: `groups`, `username`, `password`, `emailVerified`, `secondFactor`.
-    pub fn user(&self, sub: &str, changes: &Value) {
+    pub fn set_user(&self, sub: &str, changes: &Value) {
         let mut body = changes.clone();
         body["sub"] = json!(sub);
         self.control_request("user", &body);

@@ -75,11 +75,11 @@ pub struct Issuer {
 impl IssuerSetup {
     /// Runs `init` for a cluster called `name`, whose users come from `idp`.
     pub fn init(dir: &Path, name: &str, idp: &Provider) -> Self {
-        Self::init_at(dir, name, idp, None)
+        Self::init_with_clock(dir, name, idp, None)
     }
 
     /// Like `init`, with an optional fake clock.
-    pub fn init_at(dir: &Path, name: &str, idp: &Provider, clock: Option<&Clock>) -> Self {
+    pub fn init_with_clock(dir: &Path, name: &str, idp: &Provider, clock: Option<&Clock>) -> Self {
         Self::init_with(dir, name, idp, clock, &[])
     }
 
@@ -133,7 +133,7 @@ impl IssuerSetup {
         let test_ca = TestCa::new("serving certificates");
         let generated_ca =
             std::fs::read_to_string(dir.join("serving-ca.crt")).expect("init created the directory");
-        test_ca.server_like(&generated_ca).write(dir, "serving");
+        test_ca.server_with_validity_of(&generated_ca).write(dir, "serving");
         let owner_only = Permissions::from_mode(0o600);
         std::fs::set_permissions(dir.join("serving.key"), owner_only).expect("the test owns the file");
         write_atomically(&dir.join("serving-ca.crt"), &test_ca.pem());
@@ -224,11 +224,11 @@ impl IssuerSetup {
 
     /// Starts `serve` and waits until it is ready.
     pub fn serve(self) -> Issuer {
-        self.serve_at(None)
+        self.serve_with_clock(None)
     }
 
     /// Starts `serve` with an optional fake clock.
-    pub fn serve_at(self, clock: Option<&Clock>) -> Issuer {
+    pub fn serve_with_clock(self, clock: Option<&Clock>) -> Issuer {
         let audit = open_for_append(&self.audit_file());
         self.serve_into(audit.into(), clock)
     }
@@ -433,7 +433,7 @@ impl Replica {
     }
 
     /// Counts the issued certificates in the audit log.
-    pub fn issued(&self) -> usize {
+    pub fn issued_count(&self) -> usize {
         count_issued(&self.audit_file)
     }
 }
@@ -474,7 +474,7 @@ impl Issuer {
     }
 
     /// Makes another API server trust this issuer's client certificates.
-    pub fn trusted_by(&self, cluster: &Cluster) {
+    pub fn add_client_ca_to(&self, cluster: &Cluster) {
         cluster.trust_client_ca(&self.setup.client_ca());
     }
 
@@ -504,7 +504,7 @@ impl Issuer {
     }
 
     /// Counts the issued certificates in the audit log.
-    pub fn issued(&self) -> usize {
+    pub fn issued_count(&self) -> usize {
         count_issued(&self.setup.audit_file())
     }
 
@@ -560,12 +560,12 @@ impl Issuer {
     }
 
     /// Stops the issuer, leaving nothing listening on its address.
-    pub fn halt(&mut self) {
+    pub fn shut_down(&mut self) {
         self.server.process.stop();
     }
 
-    /// Starts the issuer again after [`Issuer::halt`].
-    pub fn resume(&mut self) {
+    /// Starts the issuer again after [`Issuer::shut_down`].
+    pub fn start_again(&mut self) {
         let audit = open_for_append(&self.setup.audit_file());
         self.server.process = ServeProcess::spawn(
             &self.server.program,
@@ -583,11 +583,11 @@ impl Issuer {
 
     /// Like `replica`, with a modified configuration.
     pub fn replica_with(&self, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
-        self.replica_of(binary("gatepass-issuer"), name, change)
+        self.replica_from_binary(binary("gatepass-issuer"), name, change)
     }
 
     /// Like `replica_with`, with another binary, such as an earlier release.
-    pub fn replica_of(&self, program: PathBuf, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
+    pub fn replica_from_binary(&self, program: PathBuf, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
         let mut variables = self.server.variables.clone();
         if program != self.server.program {
             // The first release fails to start if `HTTPS_PROXY` is set.
@@ -597,7 +597,7 @@ impl Issuer {
     }
 
     /// Starts a replica with a fake clock.
-    pub fn replica_at(&self, name: &str, clock: &Clock) -> Replica {
+    pub fn replica_with_clock(&self, name: &str, clock: &Clock) -> Replica {
         self.start_replica(binary("gatepass-issuer"), name, clock.variables().into(), |_| {})
     }
 

@@ -16,11 +16,11 @@ impl Operator {
     /// Creates an operator who is the administrator of `world.cluster`.
     pub fn new(world: &World) -> Self {
         let dir = world.dir.join("operator");
-        Self::with(&dir, &world.idp, world.cluster.admin_kubeconfig())
+        Self::with_kubeconfig(&dir, &world.idp, world.cluster.admin_kubeconfig())
     }
 
     /// Creates an operator with their own directory and kubeconfig.
-    pub fn with(dir: &Path, idp: &Provider, kubeconfig: PathBuf) -> Self {
+    pub fn with_kubeconfig(dir: &Path, idp: &Provider, kubeconfig: PathBuf) -> Self {
         Self {
             machine: Machine::without_desktop(dir, "operator", idp, None),
             kubeconfig,

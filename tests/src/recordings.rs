@@ -38,7 +38,7 @@ impl Auditor {
     }
 
     /// Returns the `recording` section of the issuer's configuration.
-    pub fn section(&self) -> Value {
+    pub fn config_section(&self) -> Value {
         json!({"storage": self.storage, "recipients": [self.recipient]})
     }
 

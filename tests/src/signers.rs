@@ -27,18 +27,18 @@ pub enum Fault {
 /// A service that holds a signing key.
 pub trait KeyService {
     /// Returns the `signer` section of issuer.yaml.
-    fn signer(&self) -> Value;
+    fn config_section(&self) -> Value;
 
     /// Injects `fault` if `active` is true, and removes it otherwise.
-    fn set(&self, fault: Fault, active: bool);
+    fn set_fault(&self, fault: Fault, active: bool);
 }
 
 impl KeyService for Pkcs11Token {
-    fn signer(&self) -> Value {
+    fn config_section(&self) -> Value {
         json!({"agent": {"certificate": "ca.crt", "socket": self.socket()}})
     }
 
-    fn set(&self, fault: Fault, active: bool) {
+    fn set_fault(&self, fault: Fault, active: bool) {
         self.shell(match (fault, active) {
             (Fault::Slow, _) => return set_suspended(self.agent(), active),
             (Fault::Down, true) => "mv $SSH_AUTH_SOCK $SOCKETS/away",
@@ -101,7 +101,7 @@ impl Server {
         write_atomically(&self.dir.join("token"), &token);
     }
 
-    fn signer(&self, kind: &str, mut section: Value) -> Value {
+    fn config_section(&self, kind: &str, mut section: Value) -> Value {
         section["url"] = json!(self.url);
         section["certificateAuthority"] = json!(self.ca);
         section["certificate"] = json!("ca.crt");
@@ -134,7 +134,7 @@ impl Vault {
         let init_response =
             Http::trusting(&server.ca).post_json(&format!("{}/v1/sys/init", server.url), &init_request);
         let vault = Self { server, init_response };
-        vault.set(Fault::Down, false);
+        vault.set_fault(Fault::Down, false);
         let kubectl = |args: String| cluster.admin_ok(&args.split(' ').collect::<Vec<_>>());
         kubectl(format!("create serviceaccount vault -n {namespace}"));
         kubectl(format!(
@@ -174,14 +174,14 @@ impl Vault {
 }
 
 impl KeyService for Vault {
-    fn signer(&self) -> Value {
-        self.server.signer(
+    fn config_section(&self) -> Value {
+        self.server.config_section(
             "vault",
             json!({"key": "gatepass", "version": 1, "role": "gatepass"}),
         )
     }
 
-    fn set(&self, fault: Fault, active: bool) {
+    fn set_fault(&self, fault: Fault, active: bool) {
         match (fault, active) {
             (Fault::Slow, _) => set_suspended(&self.server.process, active),
             (Fault::Down, true) => self.shell("vault operator seal"),
@@ -219,14 +219,14 @@ impl Aws {
 }
 
 impl KeyService for Aws {
-    fn signer(&self) -> Value {
-        self.server.signer(
+    fn config_section(&self) -> Value {
+        self.server.config_section(
             "aws",
             json!({"key": self.account["key"], "role": self.account["role"], "stsUrl": self.server.url}),
         )
     }
 
-    fn set(&self, fault: Fault, active: bool) {
+    fn set_fault(&self, fault: Fault, active: bool) {
         let fault_file = self.server.dir.join(format!("{fault:?}").to_lowercase());
         match (fault, active) {
             (Fault::Slow, _) => set_suspended(&self.server.process, active),

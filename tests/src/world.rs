@@ -39,7 +39,7 @@ impl World {
     }
 
     /// Like `new`, with a fake clock that is `clock_offset` seconds ahead.
-    pub fn at(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
+    pub fn with_clock(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
         Self::start(dirs, name, Some(clock_offset), |setup, _| {
             shared_cluster_trusting(dirs, setup)
         })
@@ -84,7 +84,7 @@ impl World {
     }
 
     /// Like `with_webhooks`, with an unmodified issuer and a fake clock that is `clock_offset` seconds ahead.
-    pub fn with_webhooks_at(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
+    pub fn with_webhooks_and_clock(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
         Self::start(dirs, name, Some(clock_offset), cluster_with_webhooks)
     }
 
@@ -96,10 +96,10 @@ impl World {
     ) -> Self {
         let dir = dirs.dir(name);
         let clock = clock_offset.map(|clock_offset| Clock::new(&dir, clock_offset));
-        let idp = Idp::start_at(&dir.join("idp"), clock.as_ref());
-        let setup = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, clock.as_ref());
+        let idp = Idp::start_with_clock(&dir.join("idp"), clock.as_ref());
+        let setup = IssuerSetup::init_with_clock(&dir.join("issuer"), name, &idp, clock.as_ref());
         let cluster = make_cluster(&setup, &dir);
-        let issuer = setup.for_cluster(&cluster).serve_at(clock.as_ref());
+        let issuer = setup.for_cluster(&cluster).serve_with_clock(clock.as_ref());
         Self {
             issuer,
             idp,
@@ -111,9 +111,9 @@ impl World {
 
     /// Starts another issuer for `cluster`, with the same identity provider.
     pub fn another_issuer(&self, name: &'static str, cluster: &Cluster) -> Issuer {
-        let setup = IssuerSetup::init_at(&self.dir.join(name), name, &self.idp, self.clock.as_ref());
+        let setup = IssuerSetup::init_with_clock(&self.dir.join(name), name, &self.idp, self.clock.as_ref());
         cluster.trust_client_ca(&setup.client_ca());
-        setup.for_cluster(cluster).serve_at(self.clock.as_ref())
+        setup.for_cluster(cluster).serve_with_clock(self.clock.as_ref())
     }
 
     /// Creates a machine for `user` that trusts the issuer and has a kubeconfig for the cluster.
@@ -139,7 +139,7 @@ impl World {
     }
 
     fn create_machine(&self, dir: &str, user: &str, browser: Browser) -> Machine {
-        let machine = Machine::with(&self.dir.join(dir), user, &self.idp, browser, self.clock.as_ref());
+        let machine = Machine::with_browser(&self.dir.join(dir), user, &self.idp, browser, self.clock.as_ref());
         self.configure_machine(machine)
     }
 
@@ -152,7 +152,7 @@ impl World {
     /// Makes a machine trust the issuer, and writes its kubeconfig for the cluster.
     pub fn configure_machine(&self, machine: Machine) -> Machine {
         machine.trust_issuer(&self.issuer);
-        machine.kubeconfig(&[Context {
+        machine.write_contexts(&[Context {
             name: "here",
             cluster: &self.cluster,
             issuer: &self.issuer,

@@ -105,7 +105,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     const NAMES: [&str; 3] = ["dev", "eu", "us"];
     let dir = DIRS.dir("three");
     let idp = Idp::start(&dir.join("idp"));
-    idp.user("bob", &json!({"groups": ["security"]}));
+    idp.set_user("bob", &json!({"groups": ["security"]}));
     let start_site = |name: &str| -> (Issuer, Cluster) {
         let cluster = Cluster::start(&dir.join(name).join("cluster"));
         let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
@@ -158,11 +158,11 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
         outcomes(&run(&bob, list)),
         "dev=login-required eu=login-required us=login-required"
     );
-    sites[0].0.halt();
+    sites[0].0.shut_down();
     let listed = run_in_terminal(&bob, list);
     assert_eq!(outcomes(&listed), "dev=unreachable eu=listed us=listed");
     assert!(listed.stdout.contains("mallory"), "{}", listed.stdout);
-    sites[0].0.resume();
+    sites[0].0.start_again();
 
     // From here on, the operator reaches one gateway through a tunnel.
     let tunnel = format!(
@@ -199,12 +199,12 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     .expect_ok();
 
     // If a cluster is down, the receipt lists it as unreachable and includes a command that retries the revocation there.
-    sites[1].0.halt();
+    sites[1].0.shut_down();
     let partial = run(&bob, &format!("{revoke} -o json"));
     assert_eq!(outcomes(&partial), "dev=revoked eu=unreachable us=revoked");
     let retry = text(&partial.json()["retry"]).to_owned();
     assert!(partial.stderr.contains(&retry), "{}", partial.stderr);
-    sites[1].0.resume();
+    sites[1].0.start_again();
     alice.kubectl(&["--context", "eu", "get", "pods"]).expect_ok();
     assert_eq!(outcomes(&run(&bob, &retry)), "eu=revoked");
     for name in NAMES {
@@ -229,11 +229,11 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
 }
 
 #[test]
-fn direct_mode_fleet_needs_consent_and_spares_other_contexts() {
+fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     let world = World::with_setup(&DIRS, "direct", |issuer| {
         issuer.advertise_cluster(DIRS.shared_cluster())
     });
-    world.idp.user("bob", &json!({"groups": ["fleet-operators"]}));
+    world.idp.set_user("bob", &json!({"groups": ["fleet-operators"]}));
     allow_revoking(&world.cluster, "fleet-operators");
     let bob = Machine::new(&world.dir.join("bob"), "bob", &world.idp);
     let unrelated_server = LoadBalancer::start(world.cluster.port());
@@ -273,7 +273,7 @@ fn direct_mode_fleet_needs_consent_and_spares_other_contexts() {
 
     // The issuer gets a new CA, and the fleet file lists its hash.
     let (dir, ca) = (world.issuer.dir().to_owned(), TestCa::new("another serving CA"));
-    let serving_identity = ca.server_like(&world.issuer.serving_ca);
+    let serving_identity = ca.server_with_validity_of(&world.issuer.serving_ca);
     write_atomically(&dir.join("serving.crt"), &serving_identity.certificate);
     write_secret(&dir.join("serving.key"), &serving_identity.key);
     write_atomically(&dir.join("serving-ca.crt"), &ca.pem());
@@ -290,16 +290,16 @@ fn direct_mode_fleet_needs_consent_and_spares_other_contexts() {
 #[test]
 fn old_id_token_is_refreshed_once_for_all_clusters() {
     const HOUR: i64 = 3600;
-    let world = World::at(&DIRS, "old-token", -3 * HOUR);
+    let world = World::with_clock(&DIRS, "old-token", -3 * HOUR);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
-    world.idp.user("bob", &json!({"groups": ["on-call-revokers"]}));
+    world.idp.set_user("bob", &json!({"groups": ["on-call-revokers"]}));
     allow_revoking(&world.cluster, "on-call-revokers");
     let bob = world.machine("bob");
     let [used, unused] = ["used", "unused"].map(|name| world.another_issuer(name, &world.cluster));
     bob.trust_issuer(&used);
     bob.trust_issuer(&unused);
     let issuers = [("a", &world.issuer), ("b", &used), ("c", &unused)];
-    bob.kubeconfig(&issuers.map(|(name, issuer)| Context {
+    bob.write_contexts(&issuers.map(|(name, issuer)| Context {
         name,
         cluster: &world.cluster,
         issuer,
@@ -318,7 +318,7 @@ fn old_id_token_is_refreshed_once_for_all_clusters() {
         "a=validated b=validated c=validated"
     );
     assert_eq!(logins_and_refreshes(), (1, 1));
-    assert_eq!(issuers.map(|(_, issuer)| issuer.issued()), [2, 2, 1]);
+    assert_eq!(issuers.map(|(_, issuer)| issuer.issued_count()), [2, 2, 1]);
 
     // The rotated refresh token was stored.
     clock.set(HOUR);

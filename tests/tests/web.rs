@@ -13,7 +13,7 @@ use e2e::net::ingress::{IngressConfig, Mode, Product};
 use e2e::net::pki::TestCa;
 use e2e::system::paths::binary;
 use e2e::system::process::until;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use serde_json::{Value, json};
 
 use crate::deploy::helm::{prepare, set_up_user};
@@ -46,12 +46,12 @@ fn dashboard_works_when_installed_by_chart() {
     release
         .idp
         .set(&json!({"webRedirect": format!("{url}/v1/callback")}));
-    release.idp.user("dave", &json!({"groups": ["shop"]}));
-    release.idp.user("cleo", &json!({"groups": ["security"]}));
+    release.idp.set_user("dave", &json!({"groups": ["shop"]}));
+    release.idp.set_user("cleo", &json!({"groups": ["security"]}));
     let cleo = set_up_user(&release, "cleo", &release.kubectl(check));
 
     let dave = Tab::start(&dir, &url);
-    dave.inspect("start").press("Open the dashboard").log_in("dave");
+    dave.check_accessibility("start").press("Open the dashboard").log_in("dave");
     assert!(
         !dave
             .open(&format!("{url}/ui/c/main/pods?namespace=shop+kube-system"))
@@ -85,7 +85,7 @@ fn revocation_closes_dashboard_streams() {
         open_log(&list_tab, &fixture.issuer.url),
         open_shell(&list_tab, &fixture.issuer.url),
     );
-    let loads = list_tab.loads();
+    let loads = list_tab.load_count();
     node_with_shop().revoke(
         "web-rita",
         &json!({"target": {"user": "rita"}, "reason": "laptop <b>stolen"}),
@@ -94,13 +94,13 @@ fn revocation_closes_dashboard_streams() {
     until("all streams are closed", || {
         (fixture.open_requests() == 0).then_some(())
     });
-    assert_prompt("the browser's streams are closed", revoked_at.elapsed());
+    assert_no_long_delay("the browser's streams are closed", revoked_at.elapsed());
     for tab in [&list_tab, &log_tab, &shell_tab] {
         tab.wait_for_text("Access was revoked: laptop <b>stolen");
     }
     assert_eq!(
         (
-            list_tab.inspect("revoked").loads(),
+            list_tab.check_accessibility("revoked").load_count(),
             fixture.idp.stats().requests("/token")
         ),
         (loads + 1, 1)
@@ -143,18 +143,18 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
     });
     fixture
         .idp
-        .user("hugo", &json!({"groups": ["shop", "only-for-kubectl"]}));
+        .set_user("hugo", &json!({"groups": ["shop", "only-for-kubectl"]}));
     let hugo = fixture.machine("hugo");
     let mut watch = hugo.start_kubectl(&["get", "pods", "-n", "shop", "--watch"]);
     until("the watch is open", || {
         (fixture.open_requests() == 1).then_some(())
     });
-    fixture.idp.user("hugo", &json!({"groups": ["shop"]}));
+    fixture.idp.set_user("hugo", &json!({"groups": ["shop"]}));
     list_tab.open(&fixture.url("/ui/c/main/pods?namespace=shop"))
         .wait_for_text("till");
     let shell_tab = open_shell(&list_tab, &fixture.issuer.url);
 
-    let (page_url, loads) = (list_tab.url(), list_tab.loads());
+    let (page_url, loads) = (list_tab.url(), list_tab.load_count());
     list_tab.set_cookies(&expired_cookies);
     assert_eq!(
         list_tab.run("fetch('/ui/clusters/main/healthz').then(r => [r.status, r.headers.has('x-reload')])"),
@@ -163,11 +163,11 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
     shell_tab.type_keys("echo $((6 * 8))th\n").wait_for_text("48th");
     shell_tab.open("about:blank");
     until("the page is loaded again", || {
-        (list_tab.loads() > loads).then_some(())
+        (list_tab.load_count() > loads).then_some(())
     });
     list_tab.wait_for_text("till");
     assert_eq!(
-        (list_tab.url(), list_tab.loads(), fixture.idp.stats().logins()),
+        (list_tab.url(), list_tab.load_count(), fixture.idp.stats().logins()),
         (page_url, loads + 1, 2)
     );
     assert!(watch.exit_status().is_none(), "{}", watch.stderr());
@@ -185,7 +185,7 @@ fn browser_session_does_not_affect_kubectl() {
     for provider in ["dex", "keycloak"] {
         let fixture = Fixture::with_provider(provider);
         fixture.idp.set(&json!({"ttl": {"IdToken": 2}}));
-        fixture.idp.user("kurt", &json!({"groups": ["shop"]}));
+        fixture.idp.set_user("kurt", &json!({"groups": ["shop"]}));
         let kurt = fixture.machine("kurt");
         let mut watch = kurt.start_kubectl(&["get", "pods", "-n", "shop", "--watch"]);
         until("the watch is open", || {
@@ -213,7 +213,7 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
     let fixture = Fixture::new("groups");
     let other_replica = fixture.issuer.replica("other");
     let groups = (1..200).map(|number| format!("11111111-2222-3333-4444-{number:012}"));
-    fixture.idp.user(
+    fixture.idp.set_user(
         "gina",
         &json!({"groups": groups.chain(["shop".into()]).collect::<Value>()}),
     );
@@ -236,7 +236,7 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
 
 #[test]
 #[ignore = "extended: needs Chromium and a node"]
-fn people_page_manages_sessions_across_replicas() {
+fn active_users_page_lists_and_revokes_across_replicas() {
     let fixture = Fixture::new("people");
     let address = |url: &str| url.replace("https://localhost", "127.0.0.1");
     let first_address = address(&fixture.issuer.upstream());
@@ -250,7 +250,7 @@ fn people_page_manages_sessions_across_replicas() {
     .map(|(name, replica)| {
         fixture
             .idp
-            .user(&name[..3], &json!({"groups": ["shop"], "username": name}));
+            .set_user(&name[..3], &json!({"groups": ["shop"], "username": name}));
         let machine = fixture.machine(&name[..3]);
         machine.tunnel_to(&replica);
         machine
@@ -287,7 +287,7 @@ fn people_page_manages_sessions_across_replicas() {
     assert!(
         carol
             .open(&page_url)
-            .inspect("people")
+            .check_accessibility("people")
             .wait_for_text("access was revoked: ended by carol")
             .contains("pia<i>")
     );
@@ -321,7 +321,7 @@ fn people_page_manages_sessions_across_replicas() {
     assert!(!filtered_page.contains("audrey"), "{filtered_page}");
     carol.run("document.getElementById('user').value = 'ida'");
     carol.press("Block user").wait_for_text("Revoked access for ida");
-    fixture.idp.user("ida", &json!({"groups": ["shop"]}));
+    fixture.idp.set_user("ida", &json!({"groups": ["shop"]}));
     let ida = fixture.machine("ida");
     until("a user who was not listed is blocked", || {
         let output = ida.kubectl(&["get", "pods", "-n", "shop"]);
@@ -335,7 +335,7 @@ fn people_page_manages_sessions_across_replicas() {
 
 #[test]
 #[ignore = "extended: needs Chromium and a node"]
-fn approval_requires_fresh_login_on_real_form() {
+fn approval_requires_genuine_form_and_fresh_login() {
     let fixture = Fixture::new("approval");
     let alice = fixture.machine("alice");
     let request_role = || {
@@ -347,7 +347,7 @@ fn approval_requires_fresh_login_on_real_form() {
     let (link, mut requester) = request_role();
     let ben = fixture.browser("ben", "oncall", &link);
     assert!(
-        ben.inspect("approval")
+        ben.check_accessibility("approval")
             .wait_for_text("alice requests the cluster-admin role")
             .contains("INC-42:<b>disk")
     );
@@ -382,14 +382,14 @@ fn approval_requires_fresh_login_on_real_form() {
     );
     ben.press("Approve")
         .log_in("ben")
-        .inspect("old-login")
+        .check_accessibility("old-login")
         .wait_for_text("requires a recent login");
     assert!(requester.exit_status().is_none());
     fixture.idp.set(&json!({"tamper": {}}));
     ben.open(&fixture.url(&link))
         .press("Approve")
         .log_in("ben")
-        .inspect("granted")
+        .check_accessibility("granted")
         .wait_for_text("Granted until");
     assert!(requester.finish().expect_ok().output.contains("approved by ben"));
 
@@ -405,12 +405,12 @@ fn approval_requires_fresh_login_on_real_form() {
 fn explains_login_failures() {
     let fixture = Fixture::new("failures");
     let tab = fixture.browser("fred", "system:masters", "/ui/");
-    tab.inspect("refused-login")
+    tab.check_accessibility("refused-login")
         .wait_for_text("group begins with the reserved prefix");
     assert!(tab.cookies().is_empty());
     tab.open(&fixture.url("/v1/welcome?next=/ui/"))
         .wait_for_text("did not store the login cookies");
-    fixture.idp.user("fred", &json!({"groups": []}));
+    fixture.idp.set_user("fred", &json!({"groups": []}));
     fixture
         .idp
         .set(&json!({"tamper": {"authorization_code": {"nonce": "of another login"}}}));

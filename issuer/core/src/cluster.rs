@@ -45,7 +45,7 @@ pub struct Cluster {
     pub roles: Roles,
     pub lifetimes: Lifetimes,
     /// The HMAC keys that authenticate session markers, gateway tokens and `sudo` requests.
-    pub marker_keys: MarkerKeys,
+    pub hmac_keys: MarkerKeys,
     /// The keys that are trusted to sign gateway tokens.
     pub trust: TrustedKeys,
 }

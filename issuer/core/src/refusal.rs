@@ -166,7 +166,7 @@ fn proof_code(error: &proof::Error) -> Code {
     match error {
         E::Missing => Code::MissingProof,
         E::TooLarge | E::IdTooLarge => Code::TooLarge,
-        E::Several | E::Malformed(_) | E::Header(_) | E::Claim(_) => Code::MalformedProof,
+        E::MultipleHeaders | E::Malformed(_) | E::Header(_) | E::Claim(_) => Code::MalformedProof,
         E::BadSignature => Code::BadProofSignature,
         E::WrongMethod | E::WrongUrl => Code::ProofWrongUrl,
         E::WrongCluster => Code::ProofWrongCluster,

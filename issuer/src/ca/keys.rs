@@ -66,7 +66,7 @@ pub(crate) fn generate(
     let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
     // This CA's private key is never stored, so the CA can sign only the two certificates below.
     let webhook_ca = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
-    let validity = pki::ten_years(now);
+    let validity = pki::ten_year_validity(now);
     let hosts = [WEBHOOK_SERVER_NAME, "localhost"];
     let server = pki::issue_certificate(&webhook_ca, WEBHOOK_SERVER_NAME, &hosts, ServerAuth, validity)?;
     let client = pki::issue_certificate(&webhook_ca, API_SERVER_NAME, &[], ClientAuth, validity)?;

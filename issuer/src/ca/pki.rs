@@ -59,7 +59,7 @@ pub(crate) struct PemPair {
 }
 
 /// The bounds of a ten-year validity period, backdated by five minutes for clock skew.
-pub(crate) fn ten_years(now: i64) -> (i64, i64) {
+pub(crate) fn ten_year_validity(now: i64) -> (i64, i64) {
     (now - 300, now + 3650 * 24 * 3600)
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn self_signed_ca<K: SigningKey>(
     now: i64,
 ) -> Result<CertifiedIssuer<'static, K>, rcgen::Error> {
     let mut params = CertificateParams::default();
-    set_name_and_validity(&mut params, name, ten_years(now))?;
+    set_name_and_validity(&mut params, name, ten_year_validity(now))?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.extended_key_usages = usages.to_vec();
@@ -141,7 +141,7 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
 }
 
 /// If the first certificate in `pem` is not valid for `host`, returns a DNS name that it is valid for.
-pub(crate) fn other_dns_name(pem: &str, host: &str) -> Option<String> {
+pub(crate) fn fallback_dns_name(pem: &str, host: &str) -> Option<String> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
     let parsed = ParsedCertificate::try_from(&der).ok()?;
     if verify_server_name(&parsed, &host.try_into().ok()?).is_ok() {

@@ -155,9 +155,9 @@ mod tests {
         fn assert_published(&self, pem: &str) {
             let encoded = BASE64.encode(pem.as_bytes());
             let secret = json!({"ca.crt": encoded, "tls.crt": encoded});
-            assert_eq!(self.secrets.state().by_name["ca"]["data"], secret);
+            assert_eq!(self.secrets.state().objects["ca"]["data"], secret);
             assert_eq!(
-                self.config_maps.state().by_name["ca"]["data"],
+                self.config_maps.state().objects["ca"]["data"],
                 json!({"ca.crt": pem})
             );
         }

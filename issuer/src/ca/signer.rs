@@ -76,12 +76,12 @@ impl Signer {
 
     pub async fn sign(&self, approved: &ApprovedCertificate) -> Result<SignedCertificate, Refusal> {
         let draft = self.ca.draft(approved)?;
-        let signature = self.signature(&draft.to_be_signed).await?;
+        let signature = self.sign_message(&draft.to_be_signed).await?;
         Ok(draft.finish(&signature)?)
     }
 
     /// Signs `message` with ECDSA and SHA-256, and returns the signature in DER.
-    pub(crate) async fn signature(&self, message: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub(crate) async fn sign_message(&self, message: &[u8]) -> Result<Vec<u8>, Refusal> {
         match &self.key {
             Key::File(key) => match key.sign(&SystemRandom::new(), message) {
                 Ok(signature) => Ok(signature.as_ref().to_vec()),

@@ -125,7 +125,7 @@ async fn check_recording(settings: Option<&Recording>, now: i64) -> Option<Check
 /// Requests a test signature from the key service, unless the CA key is in a file.
 async fn check_signer(signer: &Signer) -> Option<CheckResult> {
     let service = signer.service_name()?;
-    Some(match signer.signature(b"gatepass: a trial").await {
+    Some(match signer.sign_message(b"gatepass: a trial").await {
         Ok(_) => Passed(format!("signer: {service} returned a valid signature")),
         Err(error) => Failed(format!("signer: {error}")),
     })
@@ -199,7 +199,7 @@ async fn trusts_client_ca(server: &ApiServer, ca_pem: &str) -> Result<bool, Box<
     let config = api_server::anonymous_config(&server.url, server.certificate_authority.as_deref())?;
     let mut tls = api_server::tls_config(&config)?;
     tls.client_auth_cert_resolver = Arc::clone(&ca_probe) as _;
-    let http = https::builder().tls_backend_preconfigured(tls).build()?;
+    let http = https::client_builder().tls_backend_preconfigured(tls).build()?;
     http.get(&server.url).send().await?;
     Ok(ca_probe.is_accepted.load(Ordering::Relaxed))
 }
@@ -304,7 +304,7 @@ async fn check_store(configuration: &Configuration, cluster: &Cluster, clock: Cl
         .map(|()| "the issuer's service account can list Revocation objects");
     let mut results = vec![check_result("revocations", outcome.map_err(Into::into))];
     if !configuration.sudo.is_empty() {
-        let outcome = store.requests.list(None, cluster).await;
+        let outcome = store.sudo_requests.list(None, cluster).await;
         results.push(check_result(
             "sudo",
             outcome.map(|_| "the issuer's service account can list SudoRequest objects")

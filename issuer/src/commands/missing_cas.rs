@@ -37,7 +37,7 @@ pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: i64) ->
         }
         was_missing = true;
         match secret {
-            Some(secret) => secret.add(&missing).await?,
+            Some(secret) => secret.append_to_files(&missing).await?,
             None => missing.iter().try_for_each(|(path, text)| {
                 append(path, text).map_err(|error| format!("{}: {error}", path.display()))
             })?,

@@ -162,7 +162,7 @@ pub(super) async fn serve(
         config_status: status,
         revocations: Arc::clone(&revocations),
         metrics: Arc::clone(&metrics),
-        is_new: Arc::new(has_new_keys.into()),
+        is_new_installation: Arc::new(has_new_keys.into()),
         clock: Arc::clone(&clock),
     });
     let (notifier, outbox) = Notifier::new(Arc::clone(&active_config), Arc::clone(&metrics));

@@ -26,7 +26,7 @@ use super::file::{self, Configuration, Expected};
 use super::sections::break_glass::verify_kits;
 use super::sections::notifications::Notifications;
 use super::sections::recording::Recording;
-use super::sections::sudo::roles;
+use super::sections::sudo::build_roles;
 use super::sections::web::Web;
 use super::values::File;
 use super::{ConfigError, InvalidSetting, at_key};
@@ -214,14 +214,14 @@ impl RuntimeConfig {
                     ca: serving_ca,
                     server_name: server_name(&key_pair.certificate, &config.cluster.url),
                 },
-                roles: roles(&config.sudo, config.gateway.is_some())?,
+                roles: build_roles(&config.sudo, config.gateway.is_some())?,
                 lifetimes: Lifetimes {
                     certificate: config.certificate.ttl.0,
                     cap_at_token_expiry: config.certificate.cap_at_token_expiry,
                     session: config.session.max_age.0,
                 },
-                marker_keys: load_hmac_keys(&config.marker.keys)?,
-                trust: config.signer.trust(config.certificate.ttl.0, now)?,
+                hmac_keys: load_hmac_keys(&config.marker.keys)?,
+                trust: config.signer.trusted_keys(config.certificate.ttl.0, now)?,
             },
             signer: Arc::new(signer),
             tls: tls.map_err(at_key("listen.tls"))?,
@@ -274,7 +274,7 @@ fn serving_key_pair(tls: &file::ListenTls, url: &str) -> Result<PemPair, Invalid
 fn server_name(certificate: &str, url: &str) -> String {
     let url = Url::parse(url).expect("cluster.url was validated");
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    pki::other_dns_name(certificate, host).unwrap_or_else(|| host.to_owned())
+    pki::fallback_dns_name(certificate, host).unwrap_or_else(|| host.to_owned())
 }
 
 fn build_listener(

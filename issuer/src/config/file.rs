@@ -126,7 +126,7 @@ pub struct Cluster {
     pub api_server: Option<ApiServer>,
     /// The HTTPS URL where users download `kubectl-gatepass`. The issuer's home page links to it, and kubectl shows it if the plugin is not
     /// installed.
-    #[serde(default, deserialize_with = "values::download")]
+    #[serde(default, deserialize_with = "values::download_url")]
     pub download: Option<String>,
 }
 
@@ -136,7 +136,7 @@ pub struct Cluster {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ApiServer {
     /// The API server's HTTPS URL.
-    #[serde(deserialize_with = "values::api_server")]
+    #[serde(deserialize_with = "values::api_server_url")]
     pub url: String,
     /// Path to the PEM CA certificate that verifies the API server. Defaults to the cluster's CA if the issuer runs in a pod without
     /// `revocation.kubeconfig`, and otherwise to the system's CAs.

@@ -21,7 +21,7 @@ use crate::config::active::{ActiveConfig, SharedConfig};
 use crate::config::sections::signer::SignerConfig;
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig, ServingValidity};
 use crate::oidc::jwks::JwksSources;
-use crate::server::ListenerTls;
+use crate::server::SharedListenerConfig;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before the second read that confirms a change.
@@ -58,9 +58,9 @@ pub struct ReloadTargets {
     /// The active configuration, which every request reads.
     pub config: SharedConfig,
     /// TLS settings for new connections from users' clients.
-    pub tls: ListenerTls,
+    pub tls: SharedListenerConfig,
     /// TLS settings for new connections from API servers. `None` if `webhooks` is not configured.
-    pub webhook_tls: Option<ListenerTls>,
+    pub webhook_tls: Option<SharedListenerConfig>,
     /// The status that `/readyz` reports.
     pub status: Arc<ArcSwap<ConfigurationStatus>>,
 }

@@ -111,12 +111,12 @@ pub(super) fn origin<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Strin
     })
 }
 
-pub(super) fn api_server<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub(super) fn api_server_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let expected = "the API server's https URL, as in a kubeconfig";
     validated_string(deserializer, expected, |text| parse_https_url(text).is_some())
 }
 
-pub(super) fn download<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+pub(super) fn download_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     parse_string(deserializer, "an https URL", parse_https_url).map(|url| Some(url.into()))
 }
 

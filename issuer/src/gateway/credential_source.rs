@@ -23,7 +23,7 @@ pub(crate) enum CredentialSource {
 impl CredentialSource {
     /// Whether a request carries a credential for [`CredentialSource::Token`]. Browser requests do not.
     pub(crate) fn has_credential(headers: &HeaderMap, extensions: &Extensions) -> bool {
-        headers.contains_key(AUTHORIZATION) || extensions.get().and_then(Connection::key).is_some()
+        headers.contains_key(AUTHORIZATION) || extensions.get().and_then(Connection::key_id).is_some()
     }
 
     /// Returns the request's verified credential. Expiry is not checked for a cookie.
@@ -47,7 +47,7 @@ impl CredentialSource {
         let credential = connection.credential(cluster, header.as_deref().and_then(parse_bearer));
         let credential = credential.map_err(Rejection::unauthorized)?;
         credential
-            .check(connection.key(), now)
+            .check(connection.key_id(), now)
             .map_err(Rejection::unauthorized)?;
         Ok(credential)
     }

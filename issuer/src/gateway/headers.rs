@@ -242,19 +242,19 @@ pub(super) fn add_sudo_hint(response: &mut HeaderMap, credential: &GatewayCreden
 
 fn identity_headers(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMap, Rejection> {
     let mut headers = HeaderMap::new();
-    headers.insert(USER, name(user)?);
+    headers.insert(USER, name_header_value(user)?);
     if !uid.is_empty() {
-        headers.insert(UID, name(uid)?);
+        headers.insert(UID, name_header_value(uid)?);
     }
     for group in groups {
-        headers.append(GROUP, name(group)?);
+        headers.append(GROUP, name_header_value(group)?);
     }
     Ok(headers)
 }
 
 /// Converts a username, UID or group to a header value. Rejects leading and trailing whitespace, because HTTP would strip it and so change
 /// the name. Also rejects an empty name, because without a username the request would run with the issuer's own permissions.
-fn name(name: &str) -> Result<HeaderValue, Rejection> {
+fn name_header_value(name: &str) -> Result<HeaderValue, Rejection> {
     if let Some(prefix) = reserved_prefix(name) {
         return Err(Rejection::reserved_name(prefix));
     }

@@ -77,11 +77,11 @@ const STATUS_STAGGER: Duration = Duration::from_secs(1);
 pub struct Store {
     /// The client for `Revocation` objects.
     resource: ResourceClient,
-    pub(crate) requests: SudoRequests,
+    pub(crate) sudo_requests: SudoRequests,
     revocations: Arc<RevocationCache>,
     clock: Clock,
     /// The names in certificates that this replica has issued.
-    pub(crate) names: IssuedNames,
+    pub(crate) issued_names: IssuedNames,
     /// Revocations that this replica writes during a relist. `None` at other times.
     pending_writes: Mutex<Option<Vec<RevocationObject>>>,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one user take the same lock.
@@ -142,9 +142,9 @@ impl Store {
     fn with_client(client: Client, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
         Self {
             resource: ResourceClient::gatepass(client.clone(), KIND),
-            requests: SudoRequests::new(client),
+            sudo_requests: SudoRequests::new(client),
             revocations,
-            names: IssuedNames::new(clock()),
+            issued_names: IssuedNames::new(clock()),
             clock,
             pending_writes: Mutex::default(),
             logout_locks: Default::default(),
@@ -310,7 +310,7 @@ impl Store {
     async fn write_statuses(&self, mut receiver: mpsc::Receiver<(Instant, RevocationObject)>) {
         let mut is_error_logged = false;
         while let Some((read_at, revocation)) = receiver.recv().await {
-            let Some(patch) = revocation.status_patch(&self.names, (self.clock)()) else {
+            let Some(patch) = revocation.status_patch(&self.issued_names, (self.clock)()) else {
                 continue;
             };
             let name = &revocation.name;
@@ -318,7 +318,7 @@ impl Store {
                 tracing::error!(name, %problem, "ignoring an invalid revocation");
             }
             // Let replicas that have issued a certificate for the target write first. If one does, this patch fails with a conflict.
-            let distance = revocation.target().map_or(0, |target| self.names.distance(target));
+            let distance = revocation.target().map_or(0, |target| self.issued_names.distance(target));
             tokio::time::sleep_until(read_at + STATUS_STAGGER * distance).await;
             let result = self
                 .resource

@@ -139,7 +139,7 @@ impl Message {
         Self {
             kind,
             id: cluster
-                .marker_keys
+                .hmac_keys
                 .mac(MacDomain::Notification, &cluster.id, &mac_input),
             time: rfc3339(now),
             data: Data {

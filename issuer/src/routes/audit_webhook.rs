@@ -82,7 +82,7 @@ fn analyze_event(app: &App, event: &Event<'_>) {
     let context = DetectionContext {
         rules: &active.rules,
         cluster_id: &active.cluster.id,
-        marker_keys: &active.cluster.marker_keys,
+        hmac_keys: &active.cluster.hmac_keys,
         revocations: &app.revocations,
     };
     if let Some(analysis) = analyze(event, &context, now) {

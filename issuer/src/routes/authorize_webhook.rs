@@ -87,11 +87,11 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
     let user_info = review.user_info();
     let cluster = app.config.load_full().cluster.clone();
     let now = (app.clock)();
-    app.store.names.mark_enforced();
+    app.store.issued_names.mark_enforced();
     let decision = app
         .revocations
         .query(now, |view| {
-            decide(&user_info, &cluster.id, &cluster.marker_keys, view, now)
+            decide(&user_info, &cluster.id, &cluster.hmac_keys, view, now)
         })
         // On an error, the API server applies its `failurePolicy`.
         .map_err(|stale| Problem::new(Code::RevocationViewStale, stale))?;

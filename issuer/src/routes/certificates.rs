@@ -45,7 +45,7 @@ async fn exchange(
         .verify_with_proof(app, audit_context, Cluster::verify)
         .await?;
     let role_request = match verified.sudo_request_id() {
-        Some(id) => Some(app.store.requests.get(id, cluster).await?.request),
+        Some(id) => Some(app.store.sudo_requests.get(id, cluster).await?.request),
         None => None,
     };
     let now = (app.clock)();
@@ -76,7 +76,7 @@ async fn exchange(
     let leaf = signer.sign(&approved).await?;
     let bearer_token = match cluster.draft_bearer_token(&approved, &leaf.credential_id) {
         Some(draft) => {
-            let signature = signer.signature(draft.message()).await?;
+            let signature = signer.sign_message(draft.message()).await?;
             Some(draft.finish(&signature))
         }
         None => None,
@@ -123,7 +123,7 @@ async fn record_issuance(
         .await
         .map_err(|Unavailable| Refusal::Audit)?;
     let identity = approved.identity();
-    app.store.names
+    app.store.issued_names
         .add(identity.username(), identity.groups(), (app.clock)());
     Ok(receipt)
 }

@@ -30,7 +30,7 @@ pub struct Health {
     pub metrics: Arc<Metrics>,
     /// True while a new installation has not yet fetched the keys of all its identity providers. No user depends on the installation yet,
     /// so it can safely report that it is not ready.
-    pub is_new: Arc<AtomicBool>,
+    pub is_new_installation: Arc<AtomicBool>,
     pub clock: Clock,
 }
 
@@ -93,9 +93,9 @@ async fn serve_readiness(State(health): State<Health>) -> Response {
     let active = health.config.load();
     let providers_without_keys = active.jwks.without_keys();
     if providers_without_keys.is_empty() {
-        health.is_new.store(false, Ordering::Relaxed);
+        health.is_new_installation.store(false, Ordering::Relaxed);
     }
-    let waits_for_providers = health.is_new.load(Ordering::Relaxed) && active.cluster.break_glass.is_empty();
+    let waits_for_providers = health.is_new_installation.load(Ordering::Relaxed) && active.cluster.break_glass.is_empty();
     let ready = health.readiness.is_ready() && has_revocations && !waits_for_providers;
     let status = if ready {
         StatusCode::OK

@@ -38,7 +38,7 @@ impl RequestContext {
         let (parts, body) = request.into_parts();
         let connection = parts.extensions.get::<Connection>().cloned();
         let _body_guard = match &connection {
-            Some(connection) => match connection.lock_body().await {
+            Some(connection) => match connection.acquire_body_permit().await {
                 Some(guard) => Some(guard),
                 None => {
                     // Free the headers so that they do not use memory while the body is drained.

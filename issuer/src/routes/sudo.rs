@@ -47,9 +47,9 @@ pub(super) async fn wait(
     request: extract::Request,
 ) -> Result<Json<SudoRequest>, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
-    let (requests, cluster) = (&app.store.requests, &context.config.cluster);
+    let (requests, cluster) = (&app.store.sudo_requests, &context.config.cluster);
     let wait_and_reread = async {
-        let body = strict_json::object(&context.body).unwrap_or_default();
+        let body = strict_json::parse_object(&context.body).unwrap_or_default();
         let ticket = body
             .get("ticket")
             .and_then(|ticket| cluster.decode_with_mac(MacDomain::SudoTicket, ticket.as_str()?));
@@ -112,7 +112,7 @@ impl<'a> SudoHandler<'a> {
         parameters: &Wish,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        let (requests, cluster) = (&self.app.store.requests, &self.context.config.cluster);
+        let (requests, cluster) = (&self.app.store.sudo_requests, &self.context.config.cluster);
         let now = (self.app.clock)();
         let step = self.participant.request_role(parameters, now)?;
         let (NextStep::Store(request) | NextStep::Confirm(request, _)) = &step;
@@ -170,7 +170,7 @@ impl<'a> SudoHandler<'a> {
         event: Event,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        let (requests, cluster) = (&self.app.store.requests, &self.context.config.cluster);
+        let (requests, cluster) = (&self.app.store.sudo_requests, &self.context.config.cluster);
         for attempt in 0..MAX_WRITE_ATTEMPTS {
             let stored = requests.get(id, cluster).await?;
             audit_context.add_sudo_request(id, stored.request.terms());
@@ -210,7 +210,7 @@ impl<'a> SudoHandler<'a> {
             api_request.clone(),
         );
         let task = tokio::spawn(async move {
-            let requests = &app.store.requests;
+            let requests = &app.store.sudo_requests;
             let outcome = match old {
                 Some(old) => requests.replace(old, &new, &cluster).await?,
                 None => requests
@@ -231,7 +231,7 @@ impl<'a> SudoHandler<'a> {
         let mut role_requests = self
             .app
             .store
-            .requests
+            .sudo_requests
             .list(None, &self.context.config.cluster)
             .await?;
         role_requests.retain(|request| self.participant.can_view(request));

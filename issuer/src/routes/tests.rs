@@ -83,7 +83,7 @@ impl MemorySink {
 /// An issuer as `init` configures it, with the changes a test makes to `issuer.yaml`.
 pub(crate) struct TestIssuer {
     pub(crate) app: App,
-    pub(super) memory: MemorySink,
+    pub(super) audit_sink: MemorySink,
     pub(super) clock: Arc<AtomicI64>,
     pub(super) ca_pem: String,
     pub(crate) outbox: Outbox,
@@ -101,7 +101,7 @@ impl TestIssuer {
         Self::with_sink(change, MemorySink::default())
     }
 
-    pub(super) fn with_sink(change: impl Fn(String) -> String, memory: MemorySink) -> Self {
+    pub(super) fn with_sink(change: impl Fn(String) -> String, audit_sink: MemorySink) -> Self {
         // Ignore the error if another test has already installed the rustls crypto provider.
         drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
         let dir = tempfile::tempdir().unwrap();
@@ -164,14 +164,14 @@ impl TestIssuer {
             metrics,
             revocations,
             store,
-            audit: AuditLog::start(memory.clone()).unwrap().0,
+            audit: AuditLog::start(audit_sink.clone()).unwrap().0,
             clock: clock_fn,
             body_timeout: Duration::from_secs(1),
         };
         let ca_pem = std::fs::read_to_string(dir.path().join("ca.crt")).unwrap();
         Self {
             app,
-            memory,
+            audit_sink,
             clock,
             ca_pem,
             outbox,
@@ -194,7 +194,7 @@ impl TestIssuer {
     }
 
     /// Returns the revocations stored in the fake API server.
-    pub(super) fn revoked(&self) -> Vec<Revocation> {
+    pub(super) fn stored_revocations(&self) -> Vec<Revocation> {
         self.api_server.revocations()
     }
 
@@ -414,7 +414,7 @@ pub(super) async fn assert_refusal(exchange_request: ExchangeRequest, status: u1
 }
 
 /// An issuer with a second provider, whose usernames have the prefix `other:`.
-pub(super) fn two_providers() -> TestIssuer {
+pub(super) fn issuer_with_two_providers() -> TestIssuer {
     TestIssuer::configured(|yaml| with_second_provider(&yaml))
 }
 

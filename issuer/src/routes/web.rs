@@ -25,7 +25,7 @@ use super::replicas;
 use crate::app::App;
 
 /// Returns the browser routes. They require the gateway as a request extension.
-pub(super) fn paths() -> Router<App> {
+pub(super) fn routes() -> Router<App> {
     Router::new()
         .route("/ui", get(async || Redirect::to("/ui/")))
         .route("/ui/", get(dashboard::file_or_page))

@@ -129,7 +129,7 @@ impl Connection {
 
     /// Returns the connection state for one request from a TLS-terminating proxy. Must be called in the request's own task.
     pub(super) fn for_proxied_request(mut self, client: IpAddr, body_slots: BodySlots) -> Self {
-        if let Some(reset) = stream_reset::handle() {
+        if let Some(reset) = stream_reset::reset_handle() {
             self.cancel_handle.cancel = reset;
         }
         self.proxied = Some((client, body_slots));
@@ -143,7 +143,7 @@ impl Connection {
     }
 
     /// Returns the ID (`gatepass_core::token::ids::key_id`) of the key that the client proved possession of in the handshake.
-    pub fn key(&self) -> Option<&str> {
+    pub fn key_id(&self) -> Option<&str> {
         Some(&self.state.certificate.as_ref()?.key)
     }
 
@@ -191,7 +191,7 @@ impl Connection {
 
     /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse a connection until its
     /// client has read the response, so one user could otherwise occupy all of the proxy's connections.
-    pub fn reassign<E>(&self, user_slot: impl FnOnce() -> Result<Arc<()>, E>) -> Result<(), E> {
+    pub fn reassign_user_slot<E>(&self, user_slot: impl FnOnce() -> Result<Arc<()>, E>) -> Result<(), E> {
         let mut slots = self.state.slots.lock().unwrap_or_else(PoisonError::into_inner);
         // Release the previous slot first. It may belong to the same user, who could otherwise be rejected at the limit.
         slots.1 = Arc::default();
@@ -201,7 +201,7 @@ impl Connection {
 
     /// Waits for this request's turn to read a body into memory. Returns `None` if too many are already waiting: HTTP/2 lets a client start
     /// a hundred requests, and their headers use memory too. On a shared connection, the limit applies to the client's address instead.
-    pub async fn lock_body(&self) -> Option<BodyPermit<'_>> {
+    pub async fn acquire_body_permit(&self) -> Option<BodyPermit<'_>> {
         if let Some((client, slots)) = &self.proxied {
             return slots
                 .try_acquire(*client)

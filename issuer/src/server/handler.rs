@@ -28,7 +28,7 @@ use super::connection::{CancelHandle, Connection};
 use super::proxies::BodySlots;
 use super::stream_reset::StreamExecutor;
 use super::tls::{ClientCertificate, common_name};
-use super::{ClientName, Limits, ListenerConfig, ListenerTls, RemoteAddr, proxy_protocol, wait_for_stop};
+use super::{ClientName, Limits, ListenerConfig, SharedListenerConfig, RemoteAddr, proxy_protocol, wait_for_stop};
 
 /// Maximum total size of a request's headers. The largest header is a gateway token, which contains up to [`gatepass_api::limit::NAMES`]
 /// bytes of group names, encoded in base64.
@@ -54,7 +54,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// State shared by all connections of a listener.
 #[derive(Clone)]
 pub(super) struct ConnectionHandler {
-    pub(super) tls: Option<ListenerTls>,
+    pub(super) tls: Option<SharedListenerConfig>,
     pub(super) body_slots: BodySlots,
     pub(super) router: Router,
     pub(super) limits: Limits,
@@ -198,7 +198,7 @@ impl ActiveConnection {
         let header_timeout = self.handler.limits.header_timeout;
         http.http1()
             .timer(TokioTimer::new())
-            .header_read_timeout(match self.connection.key() {
+            .header_read_timeout(match self.connection.key_id() {
                 _ if is_shared => PROXY_IDLE_TIMEOUT,
                 Some(_) => header_timeout.max(IDLE_TIMEOUT),
                 None => header_timeout,

@@ -15,7 +15,7 @@ tokio::task_local! {
 /// Spawns the tasks of a connection's streams.
 #[derive(Clone, Copy)]
 pub(super) struct StreamExecutor {
-    /// Whether each stream can be reset through [`handle`].
+    /// Whether each stream can be reset through [`reset_handle`].
     pub(super) is_resettable: bool,
 }
 
@@ -39,6 +39,6 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
 
 /// Returns a sender that resets the current task's stream when set to true. `None` over HTTP/1.1, where the connection carries only one
 /// request at a time.
-pub(super) fn handle() -> Option<watch::Sender<bool>> {
+pub(super) fn reset_handle() -> Option<watch::Sender<bool>> {
     RESET.try_with(Clone::clone).ok()
 }

@@ -147,7 +147,7 @@ async fn cancel_closes_upgraded_connection() {
 /// HTTP/2 lets a client start a hundred requests on one connection.
 #[tokio::test]
 async fn limits_http2_request_memory() {
-    let read_body = async |Extension(connection): Extension<Connection>| match connection.lock_body().await {
+    let read_body = async |Extension(connection): Extension<Connection>| match connection.acquire_body_permit().await {
         Some(_guard) => std::future::pending().await,
         None => StatusCode::TOO_MANY_REQUESTS,
     };
@@ -431,7 +431,7 @@ async fn gateway_handshake_checks_only_key_possession() {
     certificate.not_after = rcgen::date_time_ymd(2001, 1, 1);
     let certificate = certificate.self_signed(&matching_key).unwrap();
     let echo_key_id =
-        async |Extension(connection): Extension<Connection>| connection.key().unwrap_or("nothing").to_owned();
+        async |Extension(connection): Extension<Connection>| connection.key_id().unwrap_or("nothing").to_owned();
     let router = Router::new().route("/", get(echo_key_id));
     for version in [&version::TLS13, &version::TLS12] {
         let verifier = AnyClientVerifier::new([vec![0x30, 0]]);

@@ -93,7 +93,7 @@ pub enum ParsedLine {
 
 impl Reader {
     /// Processes one line.
-    pub fn line(&mut self, line: &str) -> ParsedLine {
+    pub fn feed_line(&mut self, line: &str) -> ParsedLine {
         let mut parsed = ParsedLine::Other;
         let line: String = line.chars().filter_map(normalize).collect();
         for part in line.split('-') {
@@ -193,7 +193,7 @@ impl Block {
 /// Returns all messages in a file, in order.
 pub fn blocks(text: &str) -> Result<Vec<Block>, ArmorError> {
     let mut reader = Reader::default();
-    let results = text.lines().filter_map(|line| match reader.line(line) {
+    let results = text.lines().filter_map(|line| match reader.feed_line(line) {
         ParsedLine::Block(result) => Some(result),
         ParsedLine::Partial | ParsedLine::Other => None,
     });
@@ -278,7 +278,7 @@ mod tests {
         let text = note().armor();
         let mut reader = Reader::default();
         let input = format!("yes\n{text}yes\n-----END GATEPASS NOTE-----\neyJ\nYWdl");
-        let parsed: Vec<_> = input.lines().map(|line| reader.line(line)).collect();
+        let parsed: Vec<_> = input.lines().map(|line| reader.feed_line(line)).collect();
         let kinds = parsed.iter().map(|parsed| match parsed {
             ParsedLine::Block(_) => 'T',
             ParsedLine::Partial => 'p',

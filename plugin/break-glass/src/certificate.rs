@@ -112,7 +112,7 @@ pub enum LeafError {
         "a break-glass certificate must have a username that starts with `{USER_PREFIX}`, only the group {GROUP}, and a lifetime of 10 to \
          60 minutes"
     )]
-    Form,
+    UnexpectedContent,
 }
 
 impl Ca<'_> {
@@ -194,7 +194,7 @@ impl Ca<'_> {
     /// alternative encodings of a valid certificate, which would have a different credential ID and so evade revocation.
     pub(crate) fn verify_leaf(&self, der: &[u8]) -> Result<VerifiedLeaf, LeafError> {
         let (tbs, signature) = self.verify_signature(der).ok_or(LeafError::Signature)?;
-        let (leaf, serial) = read_leaf(&tbs).ok_or(LeafError::Form)?;
+        let (leaf, serial) = read_leaf(&tbs).ok_or(LeafError::UnexpectedContent)?;
         let rebuilt = self.tbs_leaf(&Leaf {
             user: &leaf.user,
             key: &leaf.key,
@@ -204,11 +204,11 @@ impl Ca<'_> {
         });
         let rebuilt = rebuilt.and_then(|tbs| assemble(&tbs, &signature));
         if !rebuilt.is_ok_and(|rebuilt| *rebuilt == *der) {
-            return Err(LeafError::Form);
+            return Err(LeafError::UnexpectedContent);
         }
         let lifetime = leaf.not_after - leaf.not_before;
         if !(MIN_LIFETIME_SECONDS.into()..=MAX_LIFETIME_SECONDS.into()).contains(&lifetime) {
-            return Err(LeafError::Form);
+            return Err(LeafError::UnexpectedContent);
         }
         Ok(leaf)
     }

@@ -22,9 +22,9 @@ pub trait Prompter: Send + Sync {
     /// Asks a question with one or two choices. Returns `None` if prompting is not possible.
     fn confirm(&self, question: &str, yes: &str, no: Option<&str>) -> Option<bool>;
     /// Prompts for a non-secret value. Returns `None` if prompting is not possible.
-    fn ask(&self, question: &str) -> Option<String>;
+    fn prompt_text(&self, question: &str) -> Option<String>;
     /// Prompts for a passphrase or PIN. Returns `None` if prompting is not possible or the user cancels.
-    fn secret(&self, question: &str) -> Option<Zeroizing<String>>;
+    fn prompt_secret(&self, question: &str) -> Option<Zeroizing<String>>;
 }
 
 /// The recipients of a share file: either a passphrase, or a list of public keys. Any one of the matching private keys decrypts the file.
@@ -241,11 +241,11 @@ impl Callbacks for PrompterCallbacks {
     }
 
     fn request_public_string(&self, description: &str) -> Option<String> {
-        self.0.ask(&escaped(description))
+        self.0.prompt_text(&escaped(description))
     }
 
     fn request_passphrase(&self, description: &str) -> Option<SecretString> {
-        let mut secret = self.0.secret(&escaped(description))?;
+        let mut secret = self.0.prompt_secret(&escaped(description))?;
         Some(SecretString::from(std::mem::take(&mut *secret)))
     }
 }

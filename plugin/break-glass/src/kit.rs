@@ -159,7 +159,7 @@ impl Kit {
     }
 
     /// Returns the contents of the kit file.
-    pub fn write(&self) -> String {
+    pub fn file_contents(&self) -> String {
         format!(
             "The break-glass kit of a Kubernetes cluster. It is not secret. To verify it and show its contents, run:\n\
              kubectl gatepass break-glass verify THIS-FILE\n\n{}",

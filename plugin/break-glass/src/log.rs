@@ -90,7 +90,7 @@ enum Proof {
 
 impl Entry {
     /// Serializes the entry as one line.
-    pub fn line(&self) -> String {
+    pub fn to_json_line(&self) -> String {
         let json = serde_json::to_string(self).expect("a log entry serializes to JSON");
         format!("{json}\n")
     }
@@ -192,7 +192,7 @@ impl Report {
             let description = describe_event(&entry.event);
             let proof = match entry.proof(kits) {
                 Proof::None => String::new(),
-                Proof::SignedBy(holders) => format!("; verified: signed by {}", Name::list(&holders)),
+                Proof::SignedBy(holders) => format!("; verified: signed by {}", Name::join(&holders)),
                 Proof::NoKit => {
                     "; not verified, because its kit is not on this machine (use --kit FILE)".into()
                 }

@@ -14,7 +14,7 @@ pub(crate) type Escaped = gatepass_escape::Escaped<String>;
 #[serde(try_from = "String", into = "String")]
 pub struct Name(String);
 
-/// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see [`gatepass_escape::plainly`]), so that
+/// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see [`gatepass_escape::classify_chars`]), so that
 /// it cannot move the cursor or reorder text on an approver's terminal. Repeated spaces are rejected, because they can make one wrapped
 /// line look like several lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ impl Name {
     }
 
     /// Joins names with commas.
-    pub fn list<'a>(names: impl IntoIterator<Item = &'a Self>) -> String {
+    pub fn join<'a>(names: impl IntoIterator<Item = &'a Self>) -> String {
         let names: Vec<_> = names.into_iter().map(Self::as_str).collect();
         names.join(", ")
     }
@@ -104,7 +104,7 @@ impl fmt::Display for Reason {
 
 #[cfg(test)]
 mod tests {
-    use gatepass_escape::{is_plain, plainly};
+    use gatepass_escape::{is_plain, classify_chars};
 
     use super::*;
 
@@ -167,7 +167,7 @@ mod tests {
             &too_long,
         ] {
             let message = Reason::try_from(bad.to_owned()).unwrap_err().to_string();
-            assert!(plainly(&message).all(|(_, plain)| plain), "{message:?}");
+            assert!(classify_chars(&message).all(|(_, plain)| plain), "{message:?}");
         }
         let json = serde_json::to_string("a\u{202e}").unwrap();
         assert!(serde_json::from_str::<Reason>(&json).is_err());

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The number of seconds by which a certificate is backdated, so that a server with a slow clock accepts it.
-pub const BACKDATE: i64 = 300;
+pub const BACKDATE_SECONDS: i64 = 300;
 
 /// The signers and their commitments (RFC 9591, section 5.1).
 pub type Signers = BTreeMap<Identifier, SigningCommitments>;
@@ -128,7 +128,7 @@ impl Request {
         let RequestKind::Certificate { seconds, .. } = self.terms.ask else {
             return None;
         };
-        let not_before = self.terms.time.saturating_sub(BACKDATE);
+        let not_before = self.terms.time.saturating_sub(BACKDATE_SECONDS);
         Some((not_before, not_before.saturating_add(seconds.into())))
     }
 

@@ -38,9 +38,9 @@ pub enum NextStep {
     /// Wait for more responses.
     Wait {
         /// The number of responses still needed.
-        more: usize,
+        needed: usize,
         /// The holders who can still respond.
-        of: Vec<Name>,
+        candidates: Vec<Name>,
     },
     /// Send this message to every holder who responded. Each of them then responds again.
     Send(RoundTwo),
@@ -150,8 +150,8 @@ impl<'k> Ceremony<'k> {
         let wait_for = |count: usize, is_missing: &dyn Fn(&Identifier) -> bool| {
             let holders = self.kit.holders().filter(|(id, _)| is_missing(id));
             NextStep::Wait {
-                more: threshold - count,
-                of: holders.map(|(_, name)| name.clone()).collect(),
+                needed: threshold - count,
+                candidates: holders.map(|(_, name)| name.clone()).collect(),
             }
         };
         if self.signers.len() < threshold {

@@ -148,7 +148,7 @@ impl Share {
             Decryptor::new_buffered(ArmoredReader::new(ciphertext.as_bytes())).map_err(decrypt_error)?;
         let reader = if decryptor.is_scrypt() {
             let mut passphrase = prompter
-                .secret("passphrase for the share file")
+                .prompt_secret("passphrase for the share file")
                 .ok_or(ShareError::NoPassphrase)?;
             let mut key = scrypt::Identity::new(SecretString::from(mem::take(&mut *passphrase)));
             key.set_max_work_factor(MAX_WORK_FACTOR);
@@ -213,9 +213,9 @@ fn prompt_new_passphrase(prompter: &dyn Prompter, holder: &Name) -> Result<Secre
     let question = format!(
         "new passphrase for the share file of {holder} (at least {MIN_PASSPHRASE_LENGTH} characters)"
     );
-    let mut passphrase = prompter.secret(&question).ok_or(ShareError::NoPassphrase)?;
+    let mut passphrase = prompter.prompt_secret(&question).ok_or(ShareError::NoPassphrase)?;
     let confirmation = prompter
-        .secret("confirm the passphrase")
+        .prompt_secret("confirm the passphrase")
         .ok_or(ShareError::NoPassphrase)?;
     match passphrase.chars().count() >= MIN_PASSPHRASE_LENGTH && *passphrase == *confirmation {
         true => Ok(SecretString::from(mem::take(&mut *passphrase))),

@@ -41,11 +41,11 @@ impl Prompter for ScriptedPrompter {
         None
     }
 
-    fn ask(&self, _: &str) -> Option<String> {
+    fn prompt_text(&self, _: &str) -> Option<String> {
         None
     }
 
-    fn secret(&self, _: &str) -> Option<Zeroizing<String>> {
+    fn prompt_secret(&self, _: &str) -> Option<Zeroizing<String>> {
         self.0
             .lock()
             .unwrap()
@@ -150,8 +150,8 @@ fn single_remote_holder_signs_in_one_round() {
     let (kit, shares) = generate_kit(3);
     let mut ceremony = begin_ceremony(&kit, &shares[..2]);
     let expected = NextStep::Wait {
-        more: 1,
-        of: vec![name("carol"), name("dave")],
+        needed: 1,
+        candidates: vec![name("carol"), name("dave")],
     };
     assert_eq!(ceremony.step(), expected);
     ceremony
@@ -283,7 +283,7 @@ fn kit_tolerates_unknown_recipient_type() {
     let mut spec = spec(2, &["alice", "bob", "carol"].map(|name| (name, passphrase)));
     spec.holders[2].lock = Recipients::try_from(vec!["age0old1qqqq".to_owned()]).unwrap();
     let (kit, _) = generate(spec, &mut OsRng).unwrap();
-    assert_eq!(Kit::parse(&kit.write()).unwrap().hash(), kit.hash());
+    assert_eq!(Kit::parse(&kit.file_contents()).unwrap().hash(), kit.hash());
     for unsafe_key in ["", "age0 \u{202e}", "two\nlines", "age0  old"] {
         assert!(
             Recipients::try_from(vec![unsafe_key.to_owned()]).is_err(),
@@ -329,7 +329,7 @@ fn detects_forged_log_entries() {
     let (kit, shares) = generate_kit(3);
     let log_line = |event| {
         let time = time::OffsetDateTime::from_unix_timestamp(NOW).unwrap();
-        Entry { time, event }.line()
+        Entry { time, event }.to_json_line()
     };
     let grant = complete_ceremony(&kit, &shares);
     let report = |log: &str, kits: &[Kit]| {
@@ -412,7 +412,7 @@ fn last_drills_include_only_this_kits_drills() {
             time,
             event: Event::from(&grant),
         }
-        .line()
+        .to_json_line()
     };
     let drilled_holders = |log: &str| last_drills(log, &kit).into_keys().collect::<Vec<_>>();
     let log_of_drills =

@@ -23,7 +23,7 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MAX_CHARS: usize = 500;
         let mut after_space = false;
-        for (index, (c, plain)) in plainly(self.0.as_ref()).enumerate() {
+        for (index, (c, plain)) in classify_chars(self.0.as_ref()).enumerate() {
             if index == MAX_CHARS {
                 return f.write_str("…");
             }
@@ -49,7 +49,7 @@ pub fn argument(value: &str, placeholder: &str) -> String {
         false => ("/._-+:", "\"$`%!\\“”„"),
     };
     let is_bare = |c: char| c.is_alphanumeric() || bare.contains(c);
-    let is_displayable = plainly(value).all(|(_, plain)| plain);
+    let is_displayable = classify_chars(value).all(|(_, plain)| plain);
     if is_displayable && !value.is_empty() && value.chars().all(is_bare) {
         value.to_owned()
     } else if is_displayable && !value.contains(|c| special.contains(c)) && !value.ends_with('\\') {
@@ -64,7 +64,7 @@ pub fn argument(value: &str, placeholder: &str) -> String {
 /// Whether a string is a single line that cannot be mistaken for several lines when it wraps. It must be non-empty, with no invisible
 /// characters and no leading, trailing or repeated whitespace.
 pub fn is_one_line(text: &str) -> bool {
-    plainly(text).all(|(_, plain)| plain) && !text.split(char::is_whitespace).any(str::is_empty)
+    classify_chars(text).all(|(_, plain)| plain) && !text.split(char::is_whitespace).any(str::is_empty)
 }
 
 /// Maximum number of combining marks on one letter. No living language needs more, and a tall stack of marks covers adjacent lines.
@@ -72,7 +72,7 @@ const MAX_MARKS: usize = 4;
 
 /// Yields each character with a flag that is true if the character is safe to display unescaped. A safe character satisfies [`is_plain`].
 /// A combining mark must also follow a non-space character, with at most four marks in a row.
-pub fn plainly(text: &str) -> impl Iterator<Item = (char, bool)> {
+pub fn classify_chars(text: &str) -> impl Iterator<Item = (char, bool)> {
     let (mut previous, mut mark_count) = (None, 0);
     text.char_indices().map(move |(offset, c)| {
         let plain = match general_category(c) {

@@ -253,7 +253,7 @@ impl Attempts {
         let key = entry.key(&self.state_dir);
         let result = self
             .file
-            .change(|attempts| update(attempts.entry(key).or_default()))
+            .update(|attempts| update(attempts.entry(key).or_default()))
             .inspect_err(|error| tracing::warn!(%error, "failed to record the result of the last attempt"));
         result.is_ok()
     }

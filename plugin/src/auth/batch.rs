@@ -74,10 +74,10 @@ impl Batch {
         let cache_key = [&context.settings.profile, &idp.issuer, &idp.client_id].map(String::clone);
         let session_cell = Rc::clone(self.sessions.borrow_mut().entry(cache_key).or_default());
         let session = match session_cell.get_or_init(|| self.load_session(context, trusted)).await {
-            Ok(Renewal::Credential(session)) if session.missing_scopes(&idp.scopes).is_some() => {
+            Ok(Renewal::Success(session)) if session.missing_scopes(&idp.scopes).is_some() => {
                 return Ok(None);
             }
-            Ok(Renewal::Credential(session)) => session,
+            Ok(Renewal::Success(session)) => session,
             Ok(Renewal::LoginNeeded(reason)) => return Err(context.login_required(reason.clone())),
             Err(failure) => return Err(failure.clone().into()),
         };
@@ -103,7 +103,7 @@ impl Batch {
         without_scopes.identity_provider.scopes.clear();
         let clone_session = async |session: &Session| Ok(session.clone());
         let loaded = exchange(context, &without_scopes, context.clock.now(), clone_session, |_| {}).await;
-        if let Ok(Renewal::Credential(session)) = &loaded {
+        if let Ok(Renewal::Success(session)) = &loaded {
             let login = session.fingerprint();
             let is_unrecorded = |issuer: &TrustedIssuer| {
                 self.issuers.contains_key(&issuer.url)

@@ -119,7 +119,7 @@ impl AuthContext<'_> {
         let stored = Credential::read(&self.store.load(&self.credential_entry()).ok()??);
         #[cfg(unix)]
         let stored = stored
-            .filter(|stored| forwarded_sockets::may_serve(forwarded_sockets::SOCKET_DIR.as_ref(), stored));
+            .filter(|stored| forwarded_sockets::may_use_cached(forwarded_sockets::SOCKET_DIR.as_ref(), stored));
         stored
     }
 
@@ -129,7 +129,7 @@ impl AuthContext<'_> {
             let now = self.clock.now();
             stored.freshness(now) == Freshness::Fresh
                 && stored.matches_cluster(self.cluster_ca)
-                && (!self.settings.is_for_library || stored.suits_library(now))
+                && (!self.settings.is_for_library || stored.is_usable_by_library(now))
         };
         self.credential().filter(is_fresh)
     }

@@ -140,7 +140,7 @@ impl Credential {
 
     /// Marks the credential as obtained for the API server with this CA. It also inherits the clusters of `previous`, which it
     /// replaces.
-    pub fn obtained_for(mut self, cluster_ca: Option<&str>, previous: Option<&Self>) -> Self {
+    pub fn with_cluster_ca(mut self, cluster_ca: Option<&str>, previous: Option<&Self>) -> Self {
         self.clusters.extend(
             previous
                 .into_iter()
@@ -184,14 +184,14 @@ impl Credential {
 
     /// Whether the credential may be valid for the API server with this CA. A recreated API server has a new CA and trusts
     /// different client certificates. If API servers with different CAs share an issuer, the first use of each causes a
-    /// renewal, and [`Self::obtained_for`] then records its CA.
+    /// renewal, and [`Self::with_cluster_ca`] then records its CA.
     pub fn matches_cluster(&self, cluster_ca: Option<&str>) -> bool {
         cluster_ca.is_none_or(|ca| self.clusters.is_empty() || self.clusters.contains(ca))
     }
 
     /// Whether this cached credential may be returned to a client library. The library may never run the plugin again, so at least half of
     /// the lifetime must remain. `gateway` must also be set, because the library may be unable to use a credential from an older issuer.
-    pub fn suits_library(&self, now: OffsetDateTime) -> bool {
+    pub fn is_usable_by_library(&self, now: OffsetDateTime) -> bool {
         let age = now.unix_timestamp().saturating_sub(self.obtained);
         self.gateway.is_some() && age <= self.remaining(now).whole_seconds()
     }
@@ -223,7 +223,7 @@ impl Credential {
     }
 
     /// Delays the next renewal briefly after a failed one.
-    pub fn postponed(mut self, now: OffsetDateTime) -> Self {
+    pub fn postpone_renewal(mut self, now: OffsetDateTime) -> Self {
         self.renew_at = now
             .unix_timestamp()
             .saturating_add(self.offset)
@@ -271,7 +271,7 @@ pub(crate) mod tests {
     const NOW: OffsetDateTime = datetime!(2026-11-22 00:00:00 UTC);
 
     /// A minimal issuer response.
-    pub(crate) fn issued(username: &str) -> CertificateResponse {
+    pub(crate) fn issuer_response(username: &str) -> CertificateResponse {
         CertificateResponse {
             missing_groups_claim: None,
             warnings: vec![],
@@ -293,7 +293,7 @@ pub(crate) mod tests {
     fn credential(offset: i64, jitter: u16) -> Credential {
         let not_after = NOW.unix_timestamp() + offset + 600;
         let (key, offset) = (Zeroizing::new("K".into()), Duration::seconds(offset));
-        Credential::new(issued("alice"), not_after, key, NOW, offset, jitter)
+        Credential::new(issuer_response("alice"), not_after, key, NOW, offset, jitter)
     }
 
     fn freshness_after(credential: &Credential, seconds: i64) -> Freshness {
@@ -319,13 +319,13 @@ pub(crate) mod tests {
             without_cluster.matches_cluster(Some("a")) && without_cluster.matches_cluster(None),
             "no cluster was recorded"
         );
-        let first = without_cluster.obtained_for(Some("a"), None);
+        let first = without_cluster.with_cluster_ca(Some("a"), None);
         assert!(
             first.matches_cluster(Some("a"))
                 && first.matches_cluster(None)
                 && !first.matches_cluster(Some("b"))
         );
-        let second = credential(0, 0).obtained_for(Some("b"), Some(&first));
+        let second = credential(0, 0).with_cluster_ca(Some("b"), Some(&first));
         assert!(
             second.matches_cluster(Some("a"))
                 && second.matches_cluster(Some("b"))
@@ -345,7 +345,7 @@ pub(crate) mod tests {
                 certificate: certificate.into(),
                 pass: Some(gateway_token.into()),
                 session_end: "2026-11-22T12:00:00Z".into(),
-                ..issued("alice")
+                ..issuer_response("alice")
             };
             Credential::new(
                 response,
@@ -379,18 +379,18 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn suits_library_for_half_its_lifetime() {
+    fn usable_by_library_for_half_its_lifetime() {
         let mut credential = credential(600, 0);
-        assert!(!credential.suits_library(NOW));
+        assert!(!credential.is_usable_by_library(NOW));
         credential.gateway = Some(Authentication::default());
-        assert!(credential.suits_library(NOW + Duration::seconds(300)));
-        assert!(!credential.suits_library(NOW + Duration::seconds(301)));
+        assert!(credential.is_usable_by_library(NOW + Duration::seconds(300)));
+        assert!(!credential.is_usable_by_library(NOW + Duration::seconds(301)));
     }
 
     #[test]
     fn names_are_escaped() {
         let key = Zeroizing::new("K".into());
-        let credential = Credential::new(issued("a\u{1b}[2J"), 0, key, NOW, Duration::ZERO, 0);
+        let credential = Credential::new(issuer_response("a\u{1b}[2J"), 0, key, NOW, Duration::ZERO, 0);
         assert_eq!(credential.username, "a\\u{1b}[2J");
     }
 
@@ -402,11 +402,11 @@ pub(crate) mod tests {
 
     #[test]
     fn postponing_renewal_does_not_extend_lifetime() {
-        let credential = credential(600, 0).postponed(NOW + Duration::seconds(500));
+        let credential = credential(600, 0).postpone_renewal(NOW + Duration::seconds(500));
         assert_eq!(freshness_after(&credential, 529), Freshness::Fresh);
         assert_eq!(freshness_after(&credential, 530), Freshness::RenewalDue);
         assert_eq!(
-            freshness_after(&credential.postponed(NOW + Duration::seconds(585)), 591),
+            freshness_after(&credential.postpone_renewal(NOW + Duration::seconds(585)), 591),
             Freshness::Expired
         );
     }

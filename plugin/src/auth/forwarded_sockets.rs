@@ -37,6 +37,6 @@ pub fn client_id(socket: &Path) -> String {
 
 /// Whether a cached credential may be used for this command. A forwarded credential is not used while a different client is
 /// connected, because it may belong to another user who shares this account.
-pub fn may_serve(dir: &Path, stored: &Credential) -> bool {
+pub fn may_use_cached(dir: &Path, stored: &Credential) -> bool {
     !stored.is_forwarded() || sockets(dir).all(|(path, _)| client_id(&path) == stored.ssh_client)
 }

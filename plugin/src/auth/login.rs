@@ -41,9 +41,9 @@ use pending::PendingLogin;
 pub use pending::lock_login;
 pub use pinned::PinnedSession;
 use replace::{profile_of_same_account, replace_session, would_replace_other_account};
-pub use shared::{log_in_once, session_id};
+pub use shared::{log_in_once, stored_fingerprint};
 pub use trust::{check_settings, ensure_trusted, propose_pins, show_pins, trust_for_login};
-pub use workload::{WorkloadError, credential as for_workload};
+pub use workload::{WorkloadError, credential as workload_credential};
 
 /// Time allowed for a login's network requests, in addition to the time allowed for the user.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(180);
@@ -129,7 +129,7 @@ pub async fn log_in(
     reason: Option<&str>,
 ) -> Result<Credential, Error> {
     if let Some(source) = &context.settings.workload {
-        return for_workload(context, source).await;
+        return workload_credential(context, source).await;
     }
     // Record a failure for the processes that are waiting on the same issuer. `was_login` is false, because there has been no prompt yet.
     let (trusted, idp_settings, get_tokens) =
@@ -256,7 +256,7 @@ async fn complete_login(
     );
     if !is_explicit && would_replace_other_account(context, trusted, &session)? {
         return Err(Error::AccountMismatch {
-            who: account,
+            account_name: account,
             issuer: context.issuer.clone(),
             profile: context.settings.profile.clone(),
         });

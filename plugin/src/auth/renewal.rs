@@ -38,7 +38,7 @@ const NO_SESSION: &str = "you are not logged in";
 /// The result of a renewal that did not fail.
 pub enum Renewal<T = Credential> {
     /// A new credential, or one that another process obtained meanwhile.
-    Credential(Box<T>),
+    Success(Box<T>),
     /// The user must log in, for the given reason.
     LoginNeeded(String),
 }
@@ -102,7 +102,7 @@ pub async fn renew(
         None => lock_credential(context).await?,
     };
     if let Some(outcome) = concurrent_result(context, started) {
-        return Ok(Renewal::Credential(Box::new(outcome?)));
+        return Ok(Renewal::Success(Box::new(outcome?)));
     }
     let request = async |session: &Session| obtain_credential(context, trusted, session).await;
     let renewed = exchange(context, trusted, started, request, |credential| {
@@ -143,17 +143,17 @@ pub async fn exchange<T>(
     let mut refresh_result = None;
     if session.needs_refresh(now, max_age) {
         match refresh(context, trusted, &mut session, started).await {
-            Ok(Some(reason)) if session.has_expired(now) => {
+            Ok(Some(reason)) if session.is_id_token_expired(now) => {
                 return login_needed(context, &session, reason, None);
             }
-            Err(error) if session.has_expired(now) => return Err(error),
+            Err(error) if session.is_id_token_expired(now) => return Err(error),
             outcome => refresh_result = Some(outcome),
         }
     }
     loop {
         let error = match request(&session).await {
             Ok(issued) => match save_unless_replaced(context, trusted, &session, || save(&issued)).await? {
-                None => return Ok(Renewal::Credential(Box::new(issued))),
+                None => return Ok(Renewal::Success(Box::new(issued))),
                 // Retry with the new session, so that another account's credential is not served in its place.
                 Some(new_session) => {
                     session = new_session;
@@ -217,13 +217,13 @@ pub async fn obtain_credential(
     session: &Session,
 ) -> Result<Credential, Error> {
     let login = session.fingerprint();
-    let (key, previous) = key_for(context, &login)?;
+    let (key, previous) = reuse_or_generate_key(context, &login)?;
     let response = issue(context, trusted, session, key.csr()?, Scope::Standard).await?;
     build_credential(context, response, &key, login, previous)
 }
 
 /// Returns the key for a login's next credential. If the key is reused from the stored credential, also returns that credential.
-pub fn key_for(
+pub fn reuse_or_generate_key(
     context: &AuthContext<'_>,
     login: &str,
 ) -> Result<(CredentialKey, Option<Credential>), KeyError> {
@@ -291,7 +291,7 @@ pub async fn request_certificate(
     if request.purpose.is_some() {
         require_scope(context, trusted, "read").await?;
     }
-    let (response, offset) = client.certificate(&call).await?;
+    let (response, offset) = client.request_certificate(&call).await?;
     context.save_clock_offset(trusted, offset);
     context.attempts().record_success(&context.credential_entry());
     Ok(response)
@@ -337,7 +337,7 @@ pub fn build_credential(
     let mut credential = Credential::new(response, not_after, key.pem(), context.clock.now(), offset, jitter);
     credential.gateway = issued.gateway;
     credential.bearer_token = issued.bearer_token;
-    let credential = credential.obtained_for(context.cluster_ca, context.credential().as_ref());
+    let credential = credential.with_cluster_ca(context.cluster_ca, context.credential().as_ref());
     Ok(credential.with_login(login, previous))
 }
 

@@ -136,7 +136,7 @@ impl KitHealth {
             let message = format!(
                 "according to this machine's log, these holders have not taken part in a drill for {} days: {}",
                 MAX_DRILL_AGE.whole_days(),
-                Name::list(overdue_holders)
+                Name::join(overdue_holders)
             );
             let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}");
             findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));

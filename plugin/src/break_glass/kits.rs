@@ -64,11 +64,11 @@ impl KitStore {
                     format_time(*created),
                     kit.ca_id()
                 );
-                terminal.table(&[(&format!("{number}"), description)]);
+                terminal.print_table(&[(&format!("{number}"), description)]);
             }
         }
         while kits.len() > 1 {
-            let input = terminal.ask("Enter the number of the kit to use:")?;
+            let input = terminal.prompt_line("Enter the number of the kit to use:")?;
             if let Ok(number) = input.parse::<usize>()
                 && (1..=kits.len()).contains(&number)
             {
@@ -115,7 +115,7 @@ impl KitStore {
                 escape::path(&path)
             )));
         }
-        replace(&path, &kit.write())?;
+        replace(&path, &kit.file_contents())?;
         Ok(path)
     }
 
@@ -177,10 +177,10 @@ mod tests {
         let (kit_to_save, existing) = (kit(), kit());
         let path = kits.save(&kit_to_save).unwrap();
         assert_eq!(kits.save(&kit_to_save).unwrap(), path, "saving is idempotent");
-        fs::write(&path, existing.write()).unwrap();
+        fs::write(&path, existing.file_contents()).unwrap();
         let error = kits.save(&kit_to_save).unwrap_err().to_string();
         assert!(error.contains("contains a different kit"), "{error}");
-        assert_eq!(fs::read_to_string(&path).unwrap(), existing.write());
+        assert_eq!(fs::read_to_string(&path).unwrap(), existing.file_contents());
     }
 
     #[test]

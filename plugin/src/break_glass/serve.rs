@@ -155,7 +155,7 @@ impl CredentialRequest<'_> {
     fn first_usable_credential(&self, sessions: Vec<&EmergencySession>) -> Option<ExecCredential> {
         let now = self.clock.now();
         for session in sessions {
-            match EmergencySessionStore::new(self.paths).key(session, self.store) {
+            match EmergencySessionStore::new(self.paths).load_key(session, self.store) {
                 Ok(key) => {
                     self.ui.say(&session.announcement());
                     return Some(ExecCredential {

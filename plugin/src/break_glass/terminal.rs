@@ -85,7 +85,7 @@ impl CeremonyTerminal {
     }
 
     /// Prints rows of names and values.
-    pub fn table(&self, rows: &[(&str, String)]) {
+    pub fn print_table(&self, rows: &[(&str, String)]) {
         for (name, value) in rows {
             self.say(&table::row(name, value));
         }
@@ -186,7 +186,7 @@ impl Input {
             return Err(BreakGlassError::Input(io::Error::other(problem)));
         }
         let line = String::from_utf8_lossy(&line).into_owned();
-        Ok(match self.reader.line(&line) {
+        Ok(match self.reader.feed_line(&line) {
             ParsedLine::Block(Ok(block)) => Some(InputItem::Message(block)),
             ParsedLine::Block(Err(error)) => {
                 terminal.say(&format!("Ignoring invalid input: {error}"));
@@ -234,11 +234,11 @@ impl Prompter for CeremonyTerminal {
             .ok()
     }
 
-    fn ask(&self, question: &str) -> Option<String> {
+    fn prompt_text(&self, question: &str) -> Option<String> {
         self.prompt_line(question).ok()
     }
 
-    fn secret(&self, question: &str) -> Option<Zeroizing<String>> {
+    fn prompt_secret(&self, question: &str) -> Option<Zeroizing<String>> {
         // Lines pasted after a message must not be read as passphrases, because each would use up one of the holder's attempts.
         self.input().consume_pending(self).ok()?;
         // Read from the terminal without echo. Secrets are never read from a pipe.

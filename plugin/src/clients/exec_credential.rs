@@ -15,7 +15,7 @@ use crate::{
     clients::kubeconfig::{same_url, server_url},
     config::settings::{Settings, certificates_without},
     http::Route,
-    keys::{sec1, sha256_base64url},
+    keys::{pkcs8_to_sec1, sha256_base64url},
 };
 
 /// The `client.authentication.k8s.io` versions that kubectl 1.22 and later support.
@@ -35,7 +35,7 @@ pub struct ExecInfo {
     pub interactive: bool,
     /// A digest of the API server's CA. This field and the next five need `provideClusterInfo: true` in the kubeconfig, and a
     /// client that supports it.
-    pub cluster_ca: Option<String>,
+    pub cluster_ca_digest: Option<String>,
     /// URL of the API server.
     pub server: Option<String>,
     /// The name in the server's certificate, if it differs from the URL's host.
@@ -147,7 +147,7 @@ impl ExecInfo {
             is_client_go: text.starts_with(r#"{"kind":"ExecCredential","apiVersion""#)
                 && text.ends_with('\n'),
             interactive: input.spec.interactive,
-            cluster_ca: ca.as_ref().map(|ca| sha256_base64url(ca.as_bytes())),
+            cluster_ca_digest: ca.as_ref().map(|ca| sha256_base64url(ca.as_bytes())),
             server: cluster.server,
             tls_server_name: cluster.tls_server_name,
             proxy_url: cluster.proxy_url,
@@ -216,7 +216,7 @@ impl ExecInfo {
             expiration_timestamp: String,
         }
         let expiration_timestamp = credential.expires.format(&Rfc3339).map_err(io::Error::other)?;
-        let sec1 = sec1(&credential.key);
+        let sec1 = pkcs8_to_sec1(&credential.key);
         let status = Status {
             client_certificate_data: &credential.certificate,
             client_key_data: sec1.as_ref().unwrap_or(&credential.key),

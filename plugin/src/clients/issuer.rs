@@ -274,7 +274,7 @@ impl<'a> IssuerClient<'a> {
     }
 
     /// Requests a certificate. Also returns the issuer's clock minus the local clock.
-    pub async fn certificate(&self, call: &IssuerRequest<'_>) -> Result<(Issued, Duration), IssuerError> {
+    pub async fn request_certificate(&self, call: &IssuerRequest<'_>) -> Result<(Issued, Duration), IssuerError> {
         let issued: Issued = self.parse_body(&self.post_with_proof(path::CERTIFICATES, call, 201).await?)?;
         let offset = clock_offset(self.clock, &issued.response.server_time)
             .map_err(|problem| self.invalid_response(problem))?;
@@ -290,7 +290,7 @@ impl<'a> IssuerClient<'a> {
     }
 
     /// Waits a few seconds for a decision on the user's `sudo` request.
-    pub async fn wait(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
+    pub async fn wait_for_sudo_decision(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
         self.parse_body(&self.send(self.json_post_request(path::SUDO_WAIT, body.into()), 200).await?)
     }

@@ -163,7 +163,7 @@ pub struct Redirect {
 impl Redirect {
     /// Parses a redirect's query string. Returns `None` if `state` does not match or a parameter is repeated (RFC 6749 section
     /// 3.1).
-    pub fn read(query: &str, state: &str) -> Option<Self> {
+    pub fn parse(query: &str, state: &str) -> Option<Self> {
         let parameter = |parameter_name: &str| {
             let mut values = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == parameter_name);
             match (values.next(), values.next()) {

@@ -62,7 +62,7 @@ impl BreakGlassContext<'_> {
             event,
         };
         let path = log_file::path(self.paths);
-        if let Err(error) = log_file::append(&path, &entry.line()) {
+        if let Err(error) = log_file::append(&path, &entry.to_json_line()) {
             self.terminal.say(&format!(
                 "Failed to write to the break-glass log ({}): {error}",
                 crate::text::escape::path(&path)

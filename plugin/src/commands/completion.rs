@@ -20,7 +20,7 @@ pub fn is_completer(program: &OsStr) -> bool {
 }
 
 /// Prints the candidates for the last of `args`.
-pub fn print_choices(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()> {
+pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()> {
     let last_index = args.len() - 1;
     let is_option = args[last_index].to_string_lossy().starts_with('-');
     for candidate in complete(&mut with_candidates(Cli::command()), args, last_index, None)? {

@@ -121,14 +121,14 @@ pub async fn doctor(
     }
     let trusted = trusted.as_deref().unwrap_or_default();
     // The kubeconfig check skips issuers without a session, because running kubectl for them would open a browser.
-    let logged_in = trusted
+    let logged_in_issuers = trusted
         .iter()
-        .filter(|trusted| !sessions(trusted, store.as_ref(), now).is_empty());
-    let logged_in: Vec<_> = logged_in.map(|trusted| trusted.url.as_str()).collect();
+        .filter(|trusted| !sessions_by_profile(trusted, store.as_ref(), now).is_empty());
+    let logged_in_issuers: Vec<_> = logged_in_issuers.map(|trusted| trusted.url.as_str()).collect();
     let config = Config::read().await;
     let kit_statuses = check_online(settings, paths).await;
     let kits = (kit_statuses.iter().flatten()).filter_map(|health| health.kit.as_ref().ok());
-    let without_issuer: Vec<_> = kits
+    let break_glass_servers: Vec<_> = kits
         .filter(|kit| kit.payload().issuer.is_none())
         .map(|kit| kit.payload().server.as_str())
         .collect();
@@ -138,8 +138,8 @@ pub async fn doctor(
         .collect();
     let local_state = kubeconfig::LocalState {
         default_issuer: settings.file.issuer.as_deref(),
-        without_issuer: &without_issuer,
-        logged_in: &logged_in,
+        break_glass_servers: &break_glass_servers,
+        logged_in_issuers: &logged_in_issuers,
         gateways: &certificate_gateways,
         search_path: env.var("PATH").unwrap_or_default(),
     };
@@ -150,7 +150,7 @@ pub async fn doctor(
     });
     results.extend(join_all(gateway_checks).await.into_iter().flatten());
     results.extend(kubeconfig_results);
-    let emergency_sessions = EmergencySessionStore::new(paths).find(now);
+    let emergency_sessions = EmergencySessionStore::new(paths).list(now);
     results.extend(match &kit_statuses {
         Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, config.as_ref().ok(), now),
         Err(error) => vec![CheckResult::failed(
@@ -196,7 +196,7 @@ fn check_keyring(store: Result<Store, StoreError>) -> CheckResult {
 }
 
 /// This machine's sessions for an issuer, by profile.
-fn sessions<'a>(
+fn sessions_by_profile<'a>(
     trusted: &'a TrustedIssuer,
     store: Option<&Store>,
     now: OffsetDateTime,

@@ -119,7 +119,7 @@ fn exec_credential(
             store: store.as_ref().map_err(Clone::clone)?,
             clock,
             ui,
-            cluster_ca: info.cluster_ca.as_deref(),
+            cluster_ca: info.cluster_ca_digest.as_deref(),
         };
         let credential = match ctx.fresh_credential() {
             Some(cached) => cached,
@@ -152,7 +152,7 @@ fn emergency_credential_or(
     recipient: Recipient,
     normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
 ) -> Result<ExecCredential, Error> {
-    let sessions = EmergencySessionStore::new(request.paths).find(request.clock.now());
+    let sessions = EmergencySessionStore::new(request.paths).list(request.clock.now());
     match recipient.server {
         _ if sessions.is_empty() => normal_credential(),
         ServerKind::Gateway => request.respond_at_gateway(&sessions, normal_credential),
@@ -215,7 +215,7 @@ mod tests {
     use crate::{
         break_glass::session::tests::{certificate_and_key, session_at},
         config::trusted_issuers::TrustError,
-        keys::sec1,
+        keys::pkcs8_to_sec1,
         os::clock::SystemClock,
         store::Store,
     };
@@ -249,7 +249,7 @@ mod tests {
         ] {
             let status = &request_credential(cluster).unwrap()["status"];
             assert_eq!(status["clientCertificateData"], certificate.as_str());
-            assert_eq!(status["clientKeyData"], sec1(&key).unwrap().as_str());
+            assert_eq!(status["clientKeyData"], pkcs8_to_sec1(&key).unwrap().as_str());
         }
         let other = json!({"server": "s", "config": {"issuer": "https://other.example.com"}});
         let gateway = json!({"server": other["config"]["issuer"], "config": other["config"]});

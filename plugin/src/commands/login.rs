@@ -3,7 +3,7 @@
 use crate::{
     auth::{
         context::{AuthContext, stored_session},
-        login::{self, lock_login, log_in, session_id},
+        login::{self, lock_login, log_in, stored_fingerprint},
         renewal::{self, NO_ID_TOKEN, Renewal},
     },
     cli::LoginArgs,
@@ -47,10 +47,10 @@ pub fn login(
         // If another command logged in while this one waited for the lock, reuse that session instead of prompting again.
         let has_concurrent_login = old_session
             .as_ref()
-            .is_ok_and(|old_session| old_session.as_ref().map(Session::fingerprint) != session_id(&ctx, &trusted));
+            .is_ok_and(|old_session| old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx, &trusted));
         let credential = if has_concurrent_login
             && args.idp_ca.is_none()
-            && let Ok(Renewal::Credential(credential)) = renewal::renew(&ctx, &trusted, None).await
+            && let Ok(Renewal::Success(credential)) = renewal::renew(&ctx, &trusted, None).await
         {
             *credential
         } else {

@@ -162,12 +162,12 @@ impl LogoutContext<'_> {
         let errors: Vec<_> = deletions.filter_map(Result::err).collect();
         // Keep a session that the keyring cannot read right now, so that the next logout can still revoke its token.
         let deleted = stored_items.and_then(|_| self.store.delete(&entry));
-        let is_login_noted = matching_issuers.iter().any(|trusted| {
+        let has_recorded_login = matching_issuers.iter().any(|trusted| {
             let fingerprint = trusted.shown.get(&name.profile);
             fingerprint.is_some_and(|fingerprint| !fingerprint.is_empty())
         });
         let deleted = match errors.into_iter().next().map_or(deleted, Err) {
-            Err(error) if error.is_unavailable() && !is_login_noted => Ok(false),
+            Err(error) if error.is_unavailable() && !has_recorded_login => Ok(false),
             deleted => deleted,
         };
         match deleted {

@@ -27,7 +27,7 @@ use crate::{
     text::escape::{self, Escaped},
 };
 use entries::{Names, context_entry, entries, server_settings};
-use kubeconfig::{Kubeconfig, kuberc, merge};
+use kubeconfig::{Kubeconfig, kuberc_with_plugin, merge};
 
 pub use error::SetupError;
 
@@ -90,7 +90,7 @@ pub async fn setup(
         entries["contexts"][0]["context"]["namespace"] = kubeconfig.context(kubelogin_context)?["namespace"].clone();
     }
     kubeconfig.merge(&entries);
-    let kuberc = kuberc(env, &program)?;
+    let kuberc = kuberc_with_plugin(env, &program)?;
     let files = kubeconfig.files.iter().chain([&kuberc]);
     let changed_files: Vec<_> = files.filter(|file| file.is_changed()).collect();
 
@@ -125,10 +125,10 @@ pub async fn setup(
             false => paths.join(", "),
         }
     ));
-    if let Some(notice) = proxy::notice(ctx.settings) {
+    if let Some(notice) = proxy::proxy_ca_notice(ctx.settings) {
         ctx.say(&notice);
     }
-    proxy::warn(ctx, &trusted, discovery.gateway.as_ref()).await;
+    proxy::warn_if_incompatible(ctx, &trusted, discovery.gateway.as_ref()).await;
     if command.dry_run {
         let mut file = Value::Null;
         merge(&mut file, entries);

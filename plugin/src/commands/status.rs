@@ -96,7 +96,7 @@ pub fn status(
         block_on(Config::read())?.inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
     let contexts = |issuer: &str, profile: &str| {
         let config = kubeconfig.as_ref().ok();
-        config.map(|config| config.contexts_of(issuer, profile, settings))
+        config.map(|config| config.contexts_for_issuer(issuer, profile, settings))
     };
     let rows = trusted.iter().flat_map(|trusted| {
         let profiles = trusted.profiles();
@@ -237,7 +237,7 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
 
 /// Prints open emergency sessions and any break-glass maintenance that is due, without contacting a server.
 fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
-    let sessions = EmergencySessionStore::new(paths).find(now);
+    let sessions = EmergencySessionStore::new(paths).list(now);
     for warning in &sessions.warnings {
         tracing::warn!("{warning}");
     }
@@ -268,7 +268,7 @@ mod tests {
         break_glass::{
             health,
             kits::KitStore,
-            session::tests::{NOW, certificate_and_key, home, open_session, session_for},
+            session::tests::{NOW, certificate_and_key, paths_and_stores, open_session, session_for},
         },
         cli::TargetArgs,
         config::settings::{ConfigFile, Environment},
@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn shows_overdue_drills() {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, _, _) = home(dir.path());
+        let (paths, _, _) = paths_and_stores(dir.path());
         let output = || {
             let mut out = Vec::new();
             print_break_glass(&paths, NOW, &mut out).unwrap();
@@ -342,7 +342,7 @@ mod tests {
     #[test]
     fn shows_emergency_session_of_untrusted_issuer() {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, sessions, store) = home(dir.path());
+        let (paths, sessions, store) = paths_and_stores(dir.path());
         let (certificate, key) = certificate_and_key(NOW);
         let session = open_session(&sessions, &store, &session_for(&certificate), &key);
         let file = ConfigFile {

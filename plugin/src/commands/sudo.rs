@@ -149,7 +149,7 @@ async fn wait_for_token(
     while request.state == State::Waiting {
         sleep_until(next_poll).await;
         next_poll = Instant::now() + POLL_INTERVAL;
-        match issuer.wait(&ticket).await {
+        match issuer.wait_for_sudo_decision(&ticket).await {
             Ok(updated_request) => (*request, last_response) = (updated_request, Instant::now()),
             Err(error) if !error.is_permanent() && last_response.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) => return Err(without_generic_hint(error.into())),

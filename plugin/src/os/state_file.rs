@@ -64,7 +64,7 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
     }
 
     /// Reads, modifies and writes the file under a lock. Content that a crash truncated is treated as empty.
-    pub fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> io::Result<R> {
+    pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> io::Result<R> {
         let path = self.tmpfs_path(true).unwrap_or_else(|| self.path.clone());
         let dir = parent_dir(&path);
         create_private_dir(dir).map_err(io::Error::other)?;
@@ -111,7 +111,7 @@ mod tests {
                 file.read().is_err(),
                 "a read must leave the file for the user to fix"
             );
-            file.change(|numbers| numbers.insert(2)).unwrap();
+            file.update(|numbers| numbers.insert(2)).unwrap();
             assert_eq!(file.read().unwrap(), [2].into(), "{corrupt:?}");
         }
     }
@@ -122,7 +122,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt as _;
         let home = tempfile::tempdir().unwrap();
         let file = TestFile::new(home.path().join("notes.json"));
-        file.change(|numbers| numbers.insert(1)).unwrap();
+        file.update(|numbers| numbers.insert(1)).unwrap();
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();
         assert!(
             file
@@ -131,6 +131,6 @@ mod tests {
                 .to_string()
                 .contains("writable by other users")
         );
-        assert!(file.change(|numbers| numbers.insert(2)).is_err());
+        assert!(file.update(|numbers| numbers.insert(2)).is_err());
     }
 }

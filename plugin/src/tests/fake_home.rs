@@ -9,7 +9,7 @@ use time::Duration;
 use crate::{
     auth::{
         context::AuthContext,
-        credential::{Credential, tests::issued},
+        credential::{Credential, tests::issuer_response},
     },
     cli::TargetArgs,
     config::{
@@ -32,7 +32,7 @@ pub(crate) const UNREACHABLE_URL: &str = "https://127.0.0.1:1";
 #[derive(Default)]
 pub(crate) struct FakeUi {
     /// Makes the UI non-interactive.
-    pub(crate) absent: bool,
+    pub(crate) non_interactive: bool,
     pub(crate) confirms: bool,
     pub(crate) output: Mutex<Vec<String>>,
 }
@@ -49,7 +49,7 @@ impl Ui for FakeUi {
     }
 
     fn interactive(&self) -> bool {
-        !self.absent
+        !self.non_interactive
     }
 
     fn confirm(&self, question: &str) -> bool {
@@ -73,12 +73,12 @@ impl FakeHome {
             issuer: Some(url.into()),
             ..TargetArgs::default()
         };
-        let mut home = Self::with(&target);
-        home.ui.absent = !interactive;
+        let mut home = Self::for_target(&target);
+        home.ui.non_interactive = !interactive;
         home
     }
 
-    pub(crate) fn with(target: &TargetArgs) -> Self {
+    pub(crate) fn for_target(target: &TargetArgs) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
         let config_file = ConfigFile {
@@ -134,10 +134,10 @@ impl FakeHome {
 pub(crate) fn fresh_credential(username: &str) -> Credential {
     let now = SystemClock.now();
     let (not_after, key) = (now.unix_timestamp() + 600, Zeroizing::new("K".into()));
-    Credential::new(issued(username), not_after, key, now, Duration::ZERO, 0)
+    Credential::new(issuer_response(username), not_after, key, now, Duration::ZERO, 0)
 }
 
 /// A credential that is due for renewal.
 pub(crate) fn due_credential(username: &str) -> Credential {
-    fresh_credential(username).postponed(SystemClock.now() - Duration::minutes(1))
+    fresh_credential(username).postpone_renewal(SystemClock.now() - Duration::minutes(1))
 }

@@ -59,7 +59,7 @@ fn login_errors() {
             why: "the session has expired".into(),
         },
         AccountMismatch {
-            who: "bob".into(),
+            account_name: "bob".into(),
             issuer: url(),
             profile: "default".into(),
         },

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use gatepass_escape::plainly;
+use gatepass_escape::classify_chars;
 pub use gatepass_escape::{Escaped, argument};
 use serde::Serialize;
 
@@ -10,7 +10,7 @@ use serde::Serialize;
 /// escaped.
 pub fn message(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for (c, is_safe) in plainly(text) {
+    for (c, is_safe) in classify_chars(text) {
         if c != '\n' && !is_safe {
             escaped.extend(c.escape_unicode())
         } else {
@@ -29,7 +29,7 @@ pub fn path(path: &Path) -> String {
 /// Makes JSON safe for a terminal. Unsafe characters become JSON escapes, so the value stays the same.
 pub fn json(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for (c, is_safe) in plainly(text) {
+    for (c, is_safe) in classify_chars(text) {
         if c != '\n' && !is_safe {
             for unit in c.encode_utf16(&mut [0; 2]) {
                 escaped.push_str(&format!("\\u{unit:04x}"));
@@ -52,7 +52,7 @@ pub fn yaml(value: &impl Serialize) -> io::Result<String> {
 
 /// Whether a terminal shows the whole text unchanged.
 pub fn is_plain(text: &str) -> bool {
-    plainly(text).all(|(_, is_safe)| is_safe)
+    classify_chars(text).all(|(_, is_safe)| is_safe)
 }
 
 #[cfg(test)]

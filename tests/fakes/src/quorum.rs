@@ -5,7 +5,7 @@ use gatepass_break_glass::encryption::Recipients;
 use gatepass_break_glass::keygen::{KitSpec, generate};
 use gatepass_break_glass::kit::{Holder, Kit, SYSTEM_CAS};
 use gatepass_break_glass::name::Name;
-use gatepass_break_glass::request::{BACKDATE, RequestKind};
+use gatepass_break_glass::request::{BACKDATE_SECONDS, RequestKind};
 use gatepass_break_glass::requester::{Ceremony, Certificate};
 use gatepass_break_glass::share::Share;
 use rand_core::OsRng;
@@ -44,7 +44,7 @@ impl Quorum {
             seconds: 3600,
             key: BASE64.encode(key),
         };
-        let request_time = not_after - 3600 + BACKDATE;
+        let request_time = not_after - 3600 + BACKDATE_SECONDS;
         let ceremony = Ceremony::begin(&self.kit, parse_name("alice"), request_time, request, &self.shares, &mut OsRng);
         let outcome = ceremony.and_then(Ceremony::finish).expect("both holders sign");
         outcome.certificate.expect("a certificate was requested")

@@ -45,7 +45,7 @@ pub(crate) const REVIEWS: Target = Target {
         };
         let (subject, cluster) = (review.user_info(), &FIXTURE.cluster);
         let check_access =
-            |view: &_| authorize::decide(&subject, &cluster.id, &cluster.marker_keys, view, NOW);
+            |view: &_| authorize::decide(&subject, &cluster.id, &cluster.hmac_keys, view, NOW);
         match FIXTURE
             .revocations
             .query(NOW, check_access)
@@ -80,7 +80,7 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
             let context = DetectionContext {
                 rules,
                 cluster_id: &FIXTURE.cluster.id,
-                marker_keys: &FIXTURE.cluster.marker_keys,
+                hmac_keys: &FIXTURE.cluster.hmac_keys,
                 revocations: &FIXTURE.revocations,
             };
             let (mut list, mut findings) = (EventList::default(), Vec::new());

@@ -86,7 +86,7 @@ pub(crate) const METADATA: Target = Target {
         });
         let _ = KeySet::parse(input);
         if let Some(Err(reason)) =
-            Redirect::read(&String::from_utf8_lossy(input), "s").map(|redirect| redirect.outcome)
+            Redirect::parse(&String::from_utf8_lossy(input), "s").map(|redirect| redirect.outcome)
         {
             assert_terminal_safe(&reason);
         }

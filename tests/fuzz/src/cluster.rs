@@ -158,7 +158,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
             cap_at_token_expiry: true,
             session: Duration::from_hours(12),
         },
-        marker_keys: MarkerKeys::new(hmac_key.into_iter().collect()).expect("one key"),
+        hmac_keys: MarkerKeys::new(hmac_key.into_iter().collect()).expect("one key"),
         trust: TrustedKeys {
             ca_keys: vec![(ca_key.subject_public_key_info(), TrustedKeys::ALWAYS)],
             mac_tokens_until: TrustedKeys::ALWAYS,

@@ -55,7 +55,7 @@ fn demo() -> Result<(), Box<dyn Error>> {
     print_line(format!(
         "   $ kubectl gatepass revoke --user alice --block --reason '{REASON}'"
     ))?;
-    let administrator = Operator::with(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
+    let administrator = Operator::with_kubeconfig(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
     let start = Instant::now();
     let revoke_output = administrator.run(&["revoke", "--user", "alice", "--block", "--reason", REASON]);
     until("the watch has ended", || watch.exit_status());

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN, Quorum, SHARE, YES, enter_verification_words, log_file, path_arg};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, SHARE_FILE, YES, enter_verification_words, log_file, path_arg};
 use e2e::client::machine::{Context, Machine};
 use e2e::demo::{DemoEnv, print_indented, print_line, print_step, require_success, run};
 use e2e::issuer::findings::findings;
@@ -53,7 +53,7 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
     let trust_prompt = [("Trust this issuer", Input::Line("yes"))];
     Terminal::start(&setup).answer_prompts(&trust_prompt).expect_ok();
     require_success(machine.kubectl(&["auth", "whoami"]))?;
-    let alice = Participant::on(machine, "alice", KeyKind::X25519);
+    let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
     let other_holders = ["bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
     print_line(
         "   $ kubectl gatepass break-glass init --threshold 2 --holder alice=age1… --holder bob=age1… --holder carol=age1…",
@@ -90,7 +90,7 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
         "Alice opens an emergency session, and Bob approves it on his own machine",
     )?;
     print_line("   $ kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'")?;
-    print_indented(&require_success(quorum.run_ceremony(&OPEN))?.stderr)?;
+    print_indented(&require_success(quorum.run_ceremony(&OPEN_ARGS))?.stderr)?;
 
     print_step(
         7,
@@ -130,12 +130,12 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     let machine = Machine::new(&dir.join("alice"), "alice", &idp);
     machine.configure(|config| config["log"] = "warn".into());
     machine.trust_issuer(&issuer);
-    machine.kubeconfig(&[Context {
+    machine.write_contexts(&[Context {
         name: "drill",
         cluster: &cluster,
         issuer: &issuer,
     }]);
-    let alice = Participant::on(machine, "alice", KeyKind::X25519);
+    let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
     print_line("   $ kubectl auth whoami")?;
     print_indented(&require_success(alice.machine.kubectl(&["auth", "whoami"]))?.stdout)?;
 
@@ -170,7 +170,7 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
             .output,
     )?;
     print_line("   $ kubectl apply -k deploy/break-glass")?;
-    quorum.trusted_by(&cluster);
+    quorum.grant_access_to(&cluster);
 
     print_step(
         4,
@@ -246,7 +246,7 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     )?;
     print_line("   $ kubectl gatepass break-glass open --reason 'IdP down again'")?;
     let carol = quorum.participant("carol");
-    let (share, key) = (path_arg(&carol.file(SHARE)), path_arg(&carol.identity()));
+    let (share, key) = (path_arg(&carol.file(SHARE_FILE)), path_arg(&carol.identity()));
     let prompts = [
         (
             "Share file of a holder who is at this machine",

@@ -50,7 +50,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
     let sizes = [issuer_count.div_ceil(10), issuer_count];
     let (dir, cluster) = (DIRS.dir("world"), DIRS.shared_cluster());
     let idp = Idp::start(&dir.join("idp"));
-    idp.user("bob", &json!({"groups": ["security"]}));
+    idp.set_user("bob", &json!({"groups": ["security"]}));
     cluster.issuer_kubeconfig();
     cluster.admin_ok(&[
         "create",

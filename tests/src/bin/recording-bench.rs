@@ -47,7 +47,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
     let setup = IssuerSetup::init(&dir.join("issuer"), "bench", &idp);
     setup.enable_gateway();
     setup.edit(|config| {
-        config["recording"] = auditor.section();
+        config["recording"] = auditor.config_section();
         config["recording"]["only"] = json!({"namespaces": ["recorded"]});
     });
     let issuer = setup.for_cluster(node).serve();

@@ -77,14 +77,14 @@ fn bin_path(machine: &Machine, program: &str) -> PathBuf {
 const SCRIPT: &str = r#"#!/bin/sh
 next() { IFS= read -r line || exit 1; }
 # Sends a command and its body. Stores the reply in $reply, and the reply's one-line body in $body.
-ask() {
+send_command() {
   printf -- '-> %s\n%s\n' "$1" "$2"
   next; reply=$line
   next; body=$line
 }
 # Reports an error for the first (and only) recipient or identity, and exits.
 refuse() {
-  ask "error ${phase%-v1} 0" "$1"
+  send_command "error ${phase%-v1} 0" "$1"
   printf -- '-> done\n\n'
   exit
 }
@@ -98,8 +98,8 @@ while next; do
 done
 HOOK
 case $phase in
-  recipient-v1) ask 'recipient-stanza 0 fake' "$key" ;;
-  identity-v1) [ -z "$key" ] || ask 'file-key 0' "$key" ;;
+  recipient-v1) send_command 'recipient-stanza 0 fake' "$key" ;;
+  identity-v1) [ -z "$key" ] || send_command 'file-key 0' "$key" ;;
 esac
 printf -- '-> done\n\n'
 "#;

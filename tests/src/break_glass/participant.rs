@@ -49,11 +49,11 @@ pub struct Participant {
 impl Participant {
     /// Creates a participant in a subdirectory of `dir`. The participant's plugin stores secrets in files.
     pub fn new(dir: &Path, name: &str, key_kind: KeyKind) -> Self {
-        Self::on(Machine::without_idp(&dir.join(name), None, None), name, key_kind)
+        Self::on_machine(Machine::without_idp(&dir.join(name), None, None), name, key_kind)
     }
 
     /// Creates a participant on an existing machine, such as one with an identity provider or a fake clock.
-    pub fn on(machine: Machine, name: &str, key_kind: KeyKind) -> Self {
+    pub fn on_machine(machine: Machine, name: &str, key_kind: KeyKind) -> Self {
         let key_file = machine.dir.join("home").join(IDENTITY_FILE);
         let recipient = match key_kind {
             KeyKind::X25519 => {
@@ -106,7 +106,7 @@ impl Participant {
     }
 
     /// Returns the contents of the key file, which must never leak.
-    pub fn secret(&self) -> String {
+    pub fn key_file_contents(&self) -> String {
         fs::read_to_string(self.identity()).expect("the participant has a key file")
     }
 

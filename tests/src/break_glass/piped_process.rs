@@ -66,7 +66,7 @@ impl PipedProcess {
         let start = Instant::now();
         loop {
             let is_closed = self.stderr.is_closed();
-            if let Some((_, skipped_output)) = self.stderr.read_to(&[text]) {
+            if let Some((_, skipped_output)) = self.stderr.read_until_any(&[text]) {
                 return skipped_output;
             }
             assert!(

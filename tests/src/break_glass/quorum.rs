@@ -32,7 +32,7 @@ pub const PASSPHRASE_PROMPTS: [(&str, Input<'_>); 3] = [
 ];
 
 /// The name of the share file in a holder's home directory.
-pub const SHARE: &str = "own.share";
+pub const SHARE_FILE: &str = "own.share";
 
 /// A kit for which any two holders can sign. Each holder has their share file and a copy of the kit.
 pub struct Quorum {
@@ -102,7 +102,7 @@ impl Quorum {
         let file = find_file(creator, ".kit");
         for participant in participants {
             let share = find_file(creator, &format!(".{}.share", participant.name));
-            fs::rename(share, participant.file(SHARE)).expect("both paths are on one file system");
+            fs::rename(share, participant.file(SHARE_FILE)).expect("both paths are on one file system");
             // `init` has already installed the kit for the creator.
             if participant.home() != creator.home() {
                 install_kit(participant, &file);
@@ -112,7 +112,7 @@ impl Quorum {
     }
 
     /// Makes the API server trust the kit's CA, and applies the ClusterRoleBinding for the break-glass group.
-    pub fn trusted_by(&self, cluster: &Cluster) {
+    pub fn grant_access_to(&self, cluster: &Cluster) {
         cluster.trust_client_ca(&self.kit().certificate_pem());
         cluster.bind_break_glass();
     }
@@ -128,11 +128,11 @@ impl Quorum {
     }
 
     /// Returns the `--share` and `--identity` arguments for these holders.
-    pub fn shares(&self, names: &[&str]) -> Vec<String> {
+    pub fn share_args(&self, names: &[&str]) -> Vec<String> {
         let mut args = Vec::new();
         for name in names {
             let participant = self.participant(name);
-            args.extend(["--share".into(), path_arg(&participant.file(SHARE))]);
+            args.extend(["--share".into(), path_arg(&participant.file(SHARE_FILE))]);
             if participant.identity().exists() {
                 args.extend(["--identity".into(), path_arg(&participant.identity())]);
             }
@@ -142,14 +142,14 @@ impl Quorum {
 
     /// Starts `open` or `drill` on the machine of a holder, who signs with their own share.
     pub fn start_with_share(&self, name: &str, args: &[&str]) -> PipedProcess {
-        let share_args = self.shares(&[name]);
+        let share_args = self.share_args(&[name]);
         let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();
         self.participant(name).start_piped(&[args, &share_args].concat())
     }
 
     /// Starts `approve` at a holder's terminal.
     pub fn approve_in_terminal(&self, name: &str) -> Terminal {
-        let share_args = self.shares(&[name]);
+        let share_args = self.share_args(&[name]);
         let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();
         self.participant(name)
             .start_in_terminal(&[&["approve"], &share_args[..]].concat())
@@ -201,7 +201,7 @@ pub fn verification_words(request: &str) -> String {
     request.words().to_string()
 }
 
-pub const OPEN: [&str; 3] = ["open", "--reason", "IdP down, ticket 4711"];
+pub const OPEN_ARGS: [&str; 3] = ["open", "--reason", "IdP down, ticket 4711"];
 
 /// Installs a kit for a user who may need emergency access.
 pub fn install_kit(participant: &Participant, kit: &Path) {

@@ -62,7 +62,7 @@ impl CertClient {
     }
 
     /// Uses the same certificate with another API server.
-    pub fn at(&self, cluster: &Cluster) -> Self {
+    pub fn for_cluster(&self, cluster: &Cluster) -> Self {
         Self::new(self.identity.clone(), cluster)
     }
 

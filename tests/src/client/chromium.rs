@@ -139,7 +139,7 @@ impl Tab {
     }
 
     /// Returns the number of page loads in this tab.
-    pub fn loads(&self) -> u64 {
+    pub fn load_count(&self) -> u64 {
         self.call("loads", ()).as_u64().expect("a number")
     }
 
@@ -156,7 +156,7 @@ impl Tab {
 
     /// Takes screenshots in light and dark mode at phone and desktop size, and asserts that axe-core reports no violations.
     #[track_caller]
-    pub fn inspect(&self, name: &str) -> &Self {
+    pub fn check_accessibility(&self, name: &str) -> &Self {
         let prefix = self.0.borrow().dir.join(name);
         assert_eq!(self.call("inspect", prefix.to_string_lossy()), json!([]));
         self

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 use crate::client::machine::Machine;
-use crate::system::paths::node;
+use crate::system::paths::node_program;
 
 /// A running `client` program from `tests/node`.
 pub struct GoClient {
@@ -22,7 +22,7 @@ impl GoClient {
             .get_envs()
             .filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())))
             .collect();
-        command = Command::new(node("client"));
+        command = Command::new(node_program("client"));
         command
             .env_clear()
             .envs(environment)

@@ -59,11 +59,11 @@ pub struct Context<'a> {
 impl Machine {
     /// Creates a machine in `dir` that logs in to `idp` as `user`.
     pub fn new(dir: &Path, user: &str, idp: &Provider) -> Self {
-        Self::with(dir, user, idp, Browser::Fast, None)
+        Self::with_browser(dir, user, idp, Browser::Fast, None)
     }
 
     /// Like `new`, with a choice of browser and an optional fake clock.
-    pub fn with(dir: &Path, user: &str, idp: &Provider, browser: Browser, clock: Option<&Clock>) -> Self {
+    pub fn with_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser, clock: Option<&Clock>) -> Self {
         Self::with_keyring(dir, user, idp, browser, clock, Keyring::Unlocked)
     }
 
@@ -212,7 +212,7 @@ impl Machine {
     }
 
     /// Writes the kubeconfig; the first context is the current one.
-    pub fn kubeconfig(&self, contexts: &[Context<'_>]) {
+    pub fn write_contexts(&self, contexts: &[Context<'_>]) {
         let clusters = contexts
             .iter()
             .map(|context| context.cluster.entry(context.name, &context.issuer.url, &context.issuer.serving_ca));
@@ -312,7 +312,7 @@ impl Machine {
 
     /// Deletes the cached credential but keeps the session.
     pub fn forget_credential(&self) {
-        for file in self.files_in_memory("credential:") {
+        for file in self.tmpfs_files("credential:") {
             fs::remove_file(file).expect("the test owns the file");
         }
         for (id, line) in self.kernel_keys() {
@@ -427,7 +427,7 @@ impl Machine {
     }
 
     /// Counts this machine's credentials in the kernel's user keyring.
-    pub fn kernel_credentials(&self) -> usize {
+    pub fn kernel_credential_count(&self) -> usize {
         let output = command_output(self.command("keyctl").args(["rlist", "@u"]));
         let listing = String::from_utf8_lossy(&output.stdout).into_owned();
         let linked_ids: Vec<u32> = listing
@@ -442,7 +442,7 @@ impl Machine {
     }
 
     /// Returns this machine's tmpfs files whose entry name starts with `kind`. The plugin uses them as a fallback for the kernel keyring.
-    pub fn files_in_memory(&self, kind: &str) -> Vec<PathBuf> {
+    pub fn tmpfs_files(&self, kind: &str) -> Vec<PathBuf> {
         let files = fs::read_dir(tmpfs_dir()).into_iter().flatten().flatten();
         let state_dir = self.dir.join("state").display().to_string();
         let belongs_to_machine = |path: &PathBuf| {
@@ -471,7 +471,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         // These files and keys belong to the OS user who runs the tests, and would outlive the test.
-        for file in self.files_in_memory("") {
+        for file in self.tmpfs_files("") {
             let _ = fs::remove_file(file);
         }
         let state_dir = self.dir.join("state/gatepass");

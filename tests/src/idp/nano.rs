@@ -27,11 +27,11 @@ impl Deref for NanoIdp {
 impl NanoIdp {
     /// Starts a provider in `dir`.
     pub fn start(dir: &Path) -> Self {
-        Self::start_at(dir, None)
+        Self::start_with_clock(dir, None)
     }
 
     /// Starts a provider with an optional fake clock.
-    pub fn start_at(dir: &Path, clock: Option<&Clock>) -> Self {
+    pub fn start_with_clock(dir: &Path, clock: Option<&Clock>) -> Self {
         let mut python = Command::new(nanoidp_python());
         python.arg(asset("idp/second-idp.py")).arg(dir);
         if let Some(clock) = clock {

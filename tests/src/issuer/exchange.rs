@@ -36,11 +36,11 @@ pub struct Request {
 impl ManualLogin {
     /// Logs `user` in at `idp` with Gatepass's OAuth client ID.
     pub fn new(idp: &Idp, user: &str) -> Self {
-        Self::at(idp, user, unix_time())
+        Self::at_time(idp, user, unix_time())
     }
 
     /// Like `new`, with a chosen login time.
-    pub fn at(idp: &Idp, user: &str, login_time: i64) -> Self {
+    pub fn at_time(idp: &Idp, user: &str, login_time: i64) -> Self {
         let keys = fakes::ClientSession::new(login_time.unsigned_abs());
         let verifier = b64(fakes::salt(0));
         let redirect_uri = "http://127.0.0.1/callback";
@@ -117,7 +117,7 @@ impl ManualLogin {
         let key = KeyPair::generate().expect("key generation succeeds");
         let csr = CertificateParams::default().serialize_request(&key);
         let csr = csr.and_then(|csr| csr.pem()).expect("the CSR can be encoded");
-        let (proof, body) = self.request(issuer).member("csr", csr).signed(&self.keys.key);
+        let (proof, body) = self.request(issuer).with_member("csr", csr).signed(&self.keys.key);
         let response = post(&issuer.http, upstream, Some(&proof), body);
         match response.body["certificate"].as_str() {
             Some(certificate) => Ok(Identity {
@@ -137,14 +137,14 @@ fn certificates_url(url: &str) -> String {
 impl Request {
     /// Changes one claim of the proof.
     #[must_use]
-    pub fn claim(mut self, name: &str, value: impl Into<Value>) -> Self {
+    pub fn with_claim(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.claims[name] = value.into();
         self
     }
 
     /// Changes one member of the body.
     #[must_use]
-    pub fn member(mut self, name: &str, value: impl Into<Value>) -> Self {
+    pub fn with_member(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.body[name] = value.into();
         self
     }

@@ -297,8 +297,8 @@ impl Cluster {
     }
 
     /// Signs a certificate with the cluster's own CA, bypassing Gatepass.
-    pub fn sign_for(&self, name: &str, groups: &[&str]) -> Identity {
-        self.admin_ca.client_in(name, groups)
+    pub fn issue_certificate(&self, name: &str, groups: &[&str]) -> Identity {
+        self.admin_ca.client_in_groups(name, groups)
     }
 
     /// Writes a kubeconfig for `identity` and returns its path.

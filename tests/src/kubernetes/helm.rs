@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::idp::Idp;
 use crate::kubernetes::node::{ISSUER_IMAGE, Node};
 use crate::net::addresses::node_address;
-use crate::system::paths::{node, root};
+use crate::system::paths::{node_program, root};
 use crate::system::process::{combined_output, until};
 
 /// A Helm release named `gatepass` in its own namespace. Dropping the value removes it.
@@ -68,7 +68,7 @@ impl<'a> Release<'a> {
 
     /// Returns the environment variables that let a shell run Helm and kubectl as the administrator.
     pub fn environment(&self) -> [(&'static str, String); 2] {
-        let bin_dir = node("helm").parent().expect("a directory").display().to_string();
+        let bin_dir = node_program("helm").parent().expect("a directory").display().to_string();
         [
             ("PATH", format!("{bin_dir}:/usr/bin:/bin")),
             ("KUBECONFIG", self.node.admin_kubeconfig().display().to_string()),

@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Builds a command that runs `program` in the node's network, where it can reach pods.
-    pub fn in_network(&self, program: &Path) -> Command {
+    pub fn command_in_network(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.pid(), "--net"]).arg(program);
         command

@@ -46,7 +46,7 @@ impl TestCa {
     }
 
     /// Like [`TestCa::server`], with the validity period of the certificate `template`.
-    pub fn server_like(&self, template: &str) -> Identity {
+    pub fn server_with_validity_of(&self, template: &str) -> Identity {
         let (_, template) = x509_parser::pem::parse_x509_pem(template.as_bytes()).expect("PEM");
         let validity = template.parse_x509().expect("a certificate").validity().clone();
         let mut params = server_params();
@@ -69,7 +69,7 @@ impl TestCa {
     }
 
     /// Issues a client certificate for `name`, with one organization attribute per group.
-    pub fn client_in(&self, name: &str, groups: &[&str]) -> Identity {
+    pub fn client_in_groups(&self, name: &str, groups: &[&str]) -> Identity {
         // Use rcgen for exactly two groups, because openssl limits an attribute to 64 characters and a session marker group is longer.
         // rcgen can write two organization attributes if the second is specified by its OID.
         if let [first, second] = groups {

@@ -25,7 +25,7 @@ pub const URL_SECRET: &str = "s3cret-T0KEN";
 #[derive(Clone, Copy)]
 pub enum Reply {
     /// A response with this status and these headers.
-    With(u16, &'static [(&'static str, &'static str)]),
+    Status(u16, &'static [(&'static str, &'static str)]),
     /// No response at all.
     Never,
 }
@@ -86,7 +86,7 @@ impl Receiver {
     }
 
     /// Queues the next responses. After those, the receiver responds with 200.
-    pub fn reply(&self, replies: &[Reply]) {
+    pub fn queue_replies(&self, replies: &[Reply]) {
         lock(&self.script).replies.extend(replies);
     }
 
@@ -95,7 +95,7 @@ impl Receiver {
     }
 
     /// Waits for the request with this index.
-    pub fn request(&self, index: usize) -> Received {
+    pub fn wait_for_request(&self, index: usize) -> Received {
         until("the webhook is called", || self.received().into_iter().nth(index))
     }
 }
@@ -114,9 +114,9 @@ async fn receive(
     let reply = {
         let (mut script, at) = (lock(&script), Instant::now());
         script.received.push(Received { at, headers, body });
-        script.replies.pop_front().unwrap_or(Reply::With(200, &[]))
+        script.replies.pop_front().unwrap_or(Reply::Status(200, &[]))
     };
-    let Reply::With(status, headers) = reply else {
+    let Reply::Status(status, headers) = reply else {
         return std::future::pending().await;
     };
     let status = StatusCode::from_u16(status).expect("a valid status");

@@ -29,7 +29,7 @@ pub struct Pkcs11Token {
 
 impl Pkcs11Token {
     /// Creates a SoftHSM token, which stands in for a smart card or an HSM.
-    pub fn card(dir: &Path) -> Self {
+    pub fn softhsm(dir: &Path) -> Self {
         Self::empty(dir, SOFTHSM.into()).with_key()
     }
 
@@ -151,7 +151,7 @@ impl Pkcs11Token {
     }
 
     /// Counts the signature requests that the agent has received.
-    pub fn sign_requests(&self) -> usize {
+    pub fn sign_request_count(&self) -> usize {
         fs::read_to_string(self.dir.join("agent.log"))
             .expect("the log file exists")
             .matches(" type 13")

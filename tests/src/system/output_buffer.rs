@@ -49,7 +49,7 @@ impl OutputBuffer {
     }
 
     /// Advances past the earliest occurrence of any of `patterns`. Returns that pattern's index and the output before it.
-    pub(crate) fn read_to(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
+    pub(crate) fn read_until_any(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
         let unread = self.unread();
         let matches = patterns.iter().enumerate();
         let matches = matches.filter_map(|(index, pattern)| Some((unread.find(pattern)?, index)));

@@ -47,7 +47,7 @@ pub fn control_plane(program: &str) -> PathBuf {
 }
 
 /// A program of the Kubernetes node, or a client that is installed with it, such as Helm.
-pub fn node(program: &str) -> PathBuf {
+pub fn node_program(program: &str) -> PathBuf {
     extended_dependency("kubernetes/1.36").join(program)
 }
 

@@ -123,7 +123,7 @@ impl Terminal {
         loop {
             // Check for EOF before reading, so that the program's final output is not missed.
             let is_closed = self.buffer.is_closed();
-            if let Some((index, preceding_output)) = self.buffer.read_to(patterns) {
+            if let Some((index, preceding_output)) = self.buffer.read_until_any(patterns) {
                 return Some((index, preceding_output.replace("\r\n", "\n")));
             }
             if is_closed {

@@ -9,7 +9,7 @@ pub const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Prints the duration of an operation with a two-second target, and fails if it was slow enough to have waited for a timer.
 #[track_caller]
-pub fn assert_prompt(operation: &str, elapsed: Duration) {
+pub fn assert_no_long_delay(operation: &str, elapsed: Duration) {
     #[expect(clippy::print_stdout, reason = "`make bench` reports this duration")]
     {
         println!("{operation}: {elapsed:.2?} (target: 2 s)");

@@ -2,7 +2,7 @@
 
 use e2e::break_glass::age_plugin::{install_fake, install_pq, stanza_body};
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN, PASSPHRASE_PROMPTS, Quorum, YES, emergency_sessions};
+use e2e::break_glass::quorum::{OPEN_ARGS, PASSPHRASE_PROMPTS, Quorum, YES, emergency_sessions};
 use e2e::system::terminal::{Input, Terminal};
 use e2e::system::test_dirs::TestDirs;
 
@@ -16,8 +16,8 @@ const ESCAPED_TEXT: &str = "touch \\u{1b}[2J\\u{202e}\\u{9b}8m me";
 
 /// Starts `open` in Alice's terminal, with her share and the share of `other_holder`.
 fn start_open(quorum: &Quorum, other_holder: &str) -> Terminal {
-    let shares = quorum.shares(&["alice", other_holder]);
-    let args: Vec<_> = OPEN
+    let shares = quorum.share_args(&["alice", other_holder]);
+    let args: Vec<_> = OPEN_ARGS
         .into_iter()
         .chain(shares.iter().map(String::as_str))
         .collect();
@@ -94,9 +94,9 @@ fn tolerates_failing_or_hostile_plugin() {
     ceremony.wait_for(ESCAPED_TEXT);
     ceremony.wait_for("private key that decrypts ");
     let prompting_script = format!(
-        "ask msg '{hostile}'\n\
-         ask 'confirm {yes}' '{hostile}'\n\
-         ask request-secret '{hostile}'; [ \"$body\" = '{pin}' ] || exit 1\n",
+        "send_command msg '{hostile}'\n\
+         send_command 'confirm {yes}' '{hostile}'\n\
+         send_command request-secret '{hostile}'; [ \"$body\" = '{pin}' ] || exit 1\n",
         hostile = stanza_body(HOSTILE_TEXT),
         yes = stanza_body("indeed \u{202e}"),
         pin = stanza_body(PIN),

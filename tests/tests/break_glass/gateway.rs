@@ -11,7 +11,7 @@ use e2e::issuer::findings::findings_for;
 use e2e::issuer::{Issuer, IssuerSetup};
 use e2e::kubernetes::cluster::Cluster;
 use e2e::net::http::{Http, HttpResponse, runtime};
-use e2e::system::paths::{node, root, unix_time};
+use e2e::system::paths::{node_program, root, unix_time};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 fn trust_new_kit(issuer: &Issuer) -> Quorum {
     let quorum = Quorum::new(&issuer.url, None);
     let file_name = format!("{}.kit", quorum.kit.ca_id());
-    fs::write(issuer.dir().join(&file_name), quorum.kit.write()).expect("the directory is writable");
+    fs::write(issuer.dir().join(&file_name), quorum.kit.file_contents()).expect("the directory is writable");
     issuer.trust_kits(&json!([{"kit": file_name}]));
     quorum
 }
@@ -263,7 +263,7 @@ fn init_does_not_widen_an_existing_binding() {
 #[ignore = "extended: needs Helm"]
 fn chart_configures_kit_with_its_binding() {
     let dir = DIRS.dir("chart");
-    let kit = Quorum::new("https://gatepass.example.com", None).kit.write();
+    let kit = Quorum::new("https://gatepass.example.com", None).kit.file_contents();
     fs::write(dir.join("prod.kit"), &kit).expect("the directory is writable");
     fs::write(
         dir.join("alice.share"),
@@ -271,7 +271,7 @@ fn chart_configures_kit_with_its_binding() {
     )
     .expect("the directory is writable");
     let render = |values: &[&str]| {
-        let mut helm = Command::new(node("helm"));
+        let mut helm = Command::new(node_program("helm"));
         helm.current_dir(&dir)
             .args(["template", "gatepass"])
             .arg(root().join("deploy/chart"));

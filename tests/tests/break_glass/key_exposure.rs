@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN, Quorum, log_file};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, log_file};
 use e2e::system::memory::count_occurrences;
 use e2e::system::test_dirs::TestDirs;
 use frost_ed25519::keys::{KeyPackage, reconstruct};
@@ -114,10 +114,10 @@ fn ca_key_never_appears_in_files_or_memory() {
     let [alice_share, bob_share, carol_share] = &shares;
 
     // Remote ceremony: each machine has one share. Each process is scanned while it waits for input.
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     assert_key_absent("open", requester.pid(), &key, &[alice_share]);
-    let mut requester_without_share = quorum.participant("carol").start_piped(&OPEN);
+    let mut requester_without_share = quorum.participant("carol").start_piped(&OPEN_ARGS);
     requester_without_share.wait_for("Share file of a holder");
     requester_without_share.send("");
     let (bob, _) = quorum.approve_request("bob", &requester_without_share.next_message());
@@ -133,8 +133,8 @@ fn ca_key_never_appears_in_files_or_memory() {
     quorum.participant("alice").run(&["close"]).expect_ok();
 
     // Local ceremony: one process has a quorum of shares, but still not the key.
-    let share_args = quorum.shares(&["alice", "bob"]);
-    let open_args: Vec<_> = OPEN.into_iter().chain(share_args.iter().map(String::as_str)).collect();
+    let share_args = quorum.share_args(&["alice", "bob"]);
+    let open_args: Vec<_> = OPEN_ARGS.into_iter().chain(share_args.iter().map(String::as_str)).collect();
     let mut requester = quorum.participant("alice").start_piped(&open_args);
     requester.wait_for("bob: do you agree");
     assert_key_absent("local open", requester.pid(), &key, &[alice_share, bob_share]);
@@ -190,7 +190,7 @@ fn ceremony_disables_core_dumps() {
     };
     setrlimit(Resource::Core, raised_limit).expect("any user may raise the soft limit");
     let quorum = Quorum::new(&DIRS.dir("dumps"));
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     requester.next_message();
     let mut approver = quorum.approve("bob");
     approver.wait_for("Paste the request");

@@ -4,14 +4,14 @@ use std::fs;
 use std::time::Instant;
 
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN, Quorum, emergency_sessions};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions};
 use e2e::client::cert_client::CertClient;
 use e2e::issuer::findings::findings_for;
 use e2e::kubernetes::cluster::Cluster;
 use e2e::operator::Operator;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use e2e::world::World;
 use serde_json::{Value, json};
 
@@ -86,7 +86,7 @@ fn drill_verifies_shares_without_granting_access() {
     );
     verify.type_line("no");
     assert!(!verify.finish().output.contains("BEGIN CERTIFICATE"));
-    let mut open = alice.start_in_terminal(&OPEN);
+    let mut open = alice.start_in_terminal(&OPEN_ARGS);
     open.wait_for("The certificate would not grant access: the API server does not accept the kit's certificates. Ask the quorum anyway? [yes/no]");
     open.type_line("no");
     assert!(!open.finish().status.success());
@@ -118,16 +118,16 @@ fn drill_verifies_shares_without_granting_access() {
 fn emergency_session_is_audited_after_issuer_outage() {
     let mut world = World::with_webhooks(&DIRS, "alert", |_| {});
     let cluster = &world.cluster;
-    let alice = Participant::on(world.machine("alice"), "alice", KeyKind::X25519);
+    let alice = Participant::on_machine(world.machine("alice"), "alice", KeyKind::X25519);
     alice.machine.whoami();
     let bob = Participant::new(&world.dir, "bob", KeyKind::X25519);
     let creator = Participant::new(&world.dir, "creator", KeyKind::X25519);
     creator.configure_cluster(cluster, &world.issuer.url);
     let quorum = Quorum::create(&creator, vec![alice, bob], &[]);
-    quorum.trusted_by(cluster);
+    quorum.grant_access_to(cluster);
     let alice = quorum.participant("alice");
     let open_session = || {
-        let mut requester = quorum.start_with_share("alice", &OPEN);
+        let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
         let request = requester.next_message();
         requester.send(&quorum.approve_request("bob", &request).1);
         requester.finish().expect_ok();
@@ -142,7 +142,7 @@ fn emergency_session_is_audited_after_issuer_outage() {
         });
     };
 
-    world.issuer.halt();
+    world.issuer.shut_down();
     let credential_id = open_session();
     let username = || {
         alice
@@ -151,7 +151,7 @@ fn emergency_session_is_audited_after_issuer_outage() {
             .clone()
     };
     assert_eq!(username(), "break-glass:alice");
-    world.issuer.resume();
+    world.issuer.start_again();
     // The emergency session keeps its permissions when the issuer recovers.
     assert_eq!(username(), "break-glass:alice");
     wait_for_finding(&world, &credential_id);
@@ -160,9 +160,9 @@ fn emergency_session_is_audited_after_issuer_outage() {
 
     // After a long outage the API server has stopped retrying its audit events, so `close` uses the certificate once more to cause
     // a finding.
-    world.issuer.halt();
+    world.issuer.shut_down();
     let credential_id = open_session();
-    world.issuer.resume();
+    world.issuer.start_again();
     assert_eq!(findings_for(&world.issuer, &credential_id), [""; 0]);
     alice.run(&["close"]).expect_ok();
     wait_for_finding(&world, &credential_id);
@@ -176,7 +176,7 @@ fn emergency_session_is_audited_after_issuer_outage() {
         .run(&["revoke", "--credential-id", &credential_id, "--reason", "key copied"])
         .expect_ok();
     let (elapsed, response) = attacker.wait_for_status(403, Instant::now());
-    assert_prompt("the first denial", elapsed);
+    assert_no_long_delay("the first denial", elapsed);
     assert!(
         response
             .message

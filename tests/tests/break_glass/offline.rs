@@ -8,7 +8,7 @@ use std::sync::Arc;
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
 use e2e::break_glass::quorum::{
-    OPEN, Quorum, SHARE, YES, emergency_sessions, install_kit, log_file, path_arg,
+    OPEN_ARGS, Quorum, SHARE_FILE, YES, emergency_sessions, install_kit, log_file, path_arg,
 };
 use e2e::client::machine::Machine;
 use e2e::kubernetes::cluster::Cluster;
@@ -74,7 +74,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     let cluster = Cluster::start(&dir.join("cluster"));
     let clock = Clock::new(&dir, 0);
     let machine = Machine::without_idp(&dir.join("alice"), Some(&clock), None);
-    let alice = Participant::on(machine, "alice", KeyKind::X25519);
+    let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
     alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
     let holders = vec![
         Participant::new(&dir, "bob", KeyKind::SshEd25519Locked("correct horse battery")),
@@ -83,11 +83,11 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     ];
     // The cluster name, API server and issuer come from Alice's kubeconfig.
     let quorum = Quorum::create(&alice, holders, &[]);
-    quorum.trusted_by(&cluster);
+    quorum.grant_access_to(&cluster);
     assert_no_access(&alice);
 
-    let share_args = quorum.shares(&["carol", "bob"]);
-    let open_args: Vec<_> = OPEN
+    let share_args = quorum.share_args(&["carol", "bob"]);
+    let open_args: Vec<_> = OPEN_ARGS
         .into_iter()
         .chain(share_args.iter().map(String::as_str))
         .collect();
@@ -182,11 +182,11 @@ impl Prompter for NoPrompts {
         None
     }
 
-    fn ask(&self, _: &str) -> Option<String> {
+    fn prompt_text(&self, _: &str) -> Option<String> {
         None
     }
 
-    fn secret(&self, _: &str) -> Option<Zeroizing<String>> {
+    fn prompt_secret(&self, _: &str) -> Option<Zeroizing<String>> {
         None
     }
 }
@@ -195,8 +195,8 @@ impl Prompter for NoPrompts {
 pub(crate) fn decrypt_share(participant: &Participant) -> Share {
     let prompter = Arc::new(NoPrompts) as Arc<dyn Prompter>;
     let keys =
-        read_identities("key", participant.secret().as_bytes(), &prompter).expect("the harness made the key");
-    let file = fs::read_to_string(participant.file(SHARE)).expect("the share file exists");
+        read_identities("key", participant.key_file_contents().as_bytes(), &prompter).expect("the harness made the key");
+    let file = fs::read_to_string(participant.file(SHARE_FILE)).expect("the share file exists");
     Share::decrypt(&file, &keys, prompter.as_ref()).expect("the share is encrypted to that key")
 }
 
@@ -216,13 +216,13 @@ fn last_remote_holder_needs_one_round_trip() {
         Participant::new(&dir, "carol", KeyKind::SshRsa),
     ];
     let quorum = Quorum::create(&creator, holders, &[]);
-    quorum.trusted_by(&cluster);
+    quorum.grant_access_to(&cluster);
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
     alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
     // Bob has no stored kit, so he passes the path of his share file in the first ceremony, as the runbook says.
     fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass")).expect("Bob has a stored kit");
 
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     let (approver, response) = quorum.approve_request("bob", &request);
     // Bob's process exits before Alice's process receives his response.
@@ -244,7 +244,7 @@ fn last_remote_holder_needs_one_round_trip() {
     alice.run(&["close"]).expect_ok();
 
     // In the second ceremony, the plugin reuses the saved share file paths. Alice's OS username also differs from her holder name.
-    let mut command = alice.command(&[&OPEN[..], &["--as", "alice"]].concat());
+    let mut command = alice.command(&[&OPEN_ARGS[..], &["--as", "alice"]].concat());
     command.env("USER", "asmith");
     let mut requester = PipedProcess::start("alice", command);
     requester.wait_for("Share file of a holder who is at this machine (press Enter if there are no more):");
@@ -269,7 +269,7 @@ fn last_remote_holder_needs_one_round_trip() {
             data_encoding::HEXLOWER.encode(&scalar),
             data_encoding::BASE64.encode(&scalar),
         ];
-        [&encoded[..], &[participant.secret().trim().to_owned()]].concat()
+        [&encoded[..], &[participant.key_file_contents().trim().to_owned()]].concat()
     });
     let secrets = leaks::fragments(secrets.concat());
     assert_eq!(

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
 use e2e::break_glass::quorum::{
-    OPEN, PASSPHRASE, Quorum, SHARE, YES, emergency_sessions, enter_verification_words, find_file, log_file,
+    OPEN_ARGS, PASSPHRASE, Quorum, SHARE_FILE, YES, emergency_sessions, enter_verification_words, find_file, log_file,
     path_arg, tamper_with, verification_words,
 };
 use e2e::client::machine::Machine;
@@ -28,11 +28,11 @@ fn ceremony_recovers_from_invalid_input() {
     let quorum = Quorum::new(&dir.join("quorum"));
     let other_quorum = Quorum::new(&dir.join("other-quorum"));
     let alice = quorum.participant("alice");
-    let mut requester = quorum.start_with_share("alice", &OPEN[..]);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS[..]);
     let old_request = requester.next_message();
     abort(requester);
 
-    let mut requester = alice.start_piped(&OPEN);
+    let mut requester = alice.start_piped(&OPEN_ARGS);
     let share_prompt = "Share file of a holder who is at this machine (press Enter if there are no more):";
     let enter_key = |process: &mut PipedProcess, participant: &Participant| {
         process.wait_for("private key that decrypts ");
@@ -42,7 +42,7 @@ fn ceremony_recovers_from_invalid_input() {
         (alice.file("nosuch"), None, "No such file"),
         (alice.identity(), None, "no GATEPASS KIT message found"),
         (
-            other_quorum.participant("bob").file(SHARE),
+            other_quorum.participant("bob").file(SHARE_FILE),
             Some(other_quorum.participant("bob")),
             "it belongs to another kit",
         ),
@@ -57,17 +57,17 @@ fn ceremony_recovers_from_invalid_input() {
     }
     // A wrong key, then the correct one.
     requester.wait_for(share_prompt);
-    requester.send(&path_arg(&alice.file(SHARE)));
+    requester.send(&path_arg(&alice.file(SHARE_FILE)));
     enter_key(&mut requester, quorum.participant("bob"));
     requester.wait_for("none of the given keys can decrypt this share file");
     enter_key(&mut requester, alice);
     requester.wait_for(share_prompt);
-    requester.send(&path_arg(&alice.file(SHARE)));
+    requester.send(&path_arg(&alice.file(SHARE_FILE)));
     enter_key(&mut requester, alice);
     requester.wait_for("alice has already approved, and a quorum needs different holders");
     requester.wait_for(share_prompt);
     // Pressing Enter skips a share file for which the user has no key.
-    requester.send(&path_arg(&quorum.participant("bob").file(SHARE)));
+    requester.send(&path_arg(&quorum.participant("bob").file(SHARE_FILE)));
     requester.wait_for("private key that decrypts ");
     requester.send("");
     requester.wait_for("  skipping ");
@@ -94,7 +94,7 @@ fn ceremony_recovers_from_invalid_input() {
 #[test]
 fn signs_nothing_after_wrong_words_or_refusal() {
     let quorum = Quorum::new(&DIRS.dir("words"));
-    let requester = &mut quorum.start_with_share("alice", &OPEN);
+    let requester = &mut quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     let tampered_request = tamper_with(&request, "IdP down, ticket 4711", "a drill, no harm done");
     let mut bob = quorum.approve("bob");
@@ -111,11 +111,11 @@ fn signs_nothing_after_wrong_words_or_refusal() {
     assert!(!read_log(quorum.participant("bob")).contains(r#""signed""#));
 
     // In a local ceremony, Bob declines at Alice's terminal.
-    let share_args = quorum.shares(&["alice", "bob"]);
+    let share_args = quorum.share_args(&["alice", "bob"]);
     let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();
     let mut requester = quorum
         .participant("alice")
-        .start_piped(&[&OPEN[..], &share_args].concat());
+        .start_piped(&[&OPEN_ARGS[..], &share_args].concat());
     requester.wait_for("bob: do you agree to sign this with your share? [yes/no]");
     requester.send("no");
     requester.finish().expect_refused(&["a holder declined"]);
@@ -125,12 +125,12 @@ fn signs_nothing_after_wrong_words_or_refusal() {
 #[test]
 fn rejects_lifetime_over_one_hour() {
     let quorum = Quorum::new(&DIRS.dir("long"));
-    let args = [&OPEN[..], &["--for", "2h"]].concat();
+    let args = [&OPEN_ARGS[..], &["--for", "2h"]].concat();
     quorum
         .participant("alice")
         .run(&args)
         .expect_refused(&["--for must be between 10m and 1h"]);
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let mut bob = quorum.approve("bob");
     bob.send(&tamper_with(
         &requester.next_message(),
@@ -156,7 +156,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
         Participant::new(&dir, "bob", KeyKind::Passphrase),
     ];
     let quorum = Quorum::with_participants(&dir, participants);
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     let words = verification_words(&request);
     // Bob pastes a whole chat message, including what an attacker appended to the request.
@@ -208,10 +208,10 @@ fn approver_with_clock_skew_must_confirm_time() {
         let machine = Machine::without_idp(&dir.join("bob"), Some(&clock), None);
         let participants = vec![
             Participant::new(&dir, "alice", KeyKind::X25519),
-            Participant::on(machine, "bob", KeyKind::X25519),
+            Participant::on_machine(machine, "bob", KeyKind::X25519),
         ];
         let quorum = Quorum::with_participants(&dir, participants);
-        let mut requester = quorum.start_with_share("alice", &OPEN);
+        let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
         let request = requester.next_message();
         for wrong_time in [Some("2026-01-01 00:00"), None] {
             let mut bob = quorum.approve("bob");
@@ -244,7 +244,7 @@ fn unusable_log_does_not_block_ceremony() {
     fs::create_dir_all(log_file(alice)).expect("Alice's directory is writable");
     fs::create_dir_all(log_file(bob).parent().expect("a directory")).expect("Bob's files are accessible");
     fs::write(log_file(bob), "half a li").expect("Bob's files are accessible");
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let (approver, response) = quorum.approve_request("bob", &requester.next_message());
     requester.send(&response);
     approver.finish().expect_ok();
@@ -267,7 +267,7 @@ fn broken_config_or_store_does_not_lose_signature() {
     let secrets_dir = alice.machine.dir.join("state/gatepass/secrets");
     fs::create_dir_all(secrets_dir.parent().expect("a directory")).expect("Alice's directory is writable");
     fs::write(&secrets_dir, "not a directory").expect("Alice's directory is writable");
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let (approver, response) = quorum.approve_request("bob", &requester.next_message());
     let stderr = approver.finish().expect_ok().stderr;
     assert!(stderr.contains("ignoring invalid settings"), "{stderr}");
@@ -369,7 +369,7 @@ const SPOOFING_REASONS: [&str; 5] = [
 #[test]
 fn rejects_reason_that_could_spoof_the_terminal() {
     let quorum = Quorum::new(&DIRS.dir("reasons"));
-    let mut requester = quorum.start_with_share("alice", &OPEN);
+    let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     let mut bob = quorum.approve("bob");
     for reason in SPOOFING_REASONS {

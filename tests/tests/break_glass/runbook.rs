@@ -4,7 +4,7 @@ use std::fs;
 
 use data_encoding::BASE64;
 use e2e::break_glass::participant::{KeyKind, PROMPT, Participant, runbook_commands};
-use e2e::break_glass::quorum::{PASSPHRASE, Quorum, SHARE, install_kit, path_arg, verification_words};
+use e2e::break_glass::quorum::{PASSPHRASE, Quorum, SHARE_FILE, install_kit, path_arg, verification_words};
 use e2e::kubernetes::cluster::Cluster;
 use e2e::system::terminal::Terminal;
 use e2e::system::test_dirs::TestDirs;
@@ -34,7 +34,7 @@ impl Fixture {
             Participant::new(&dir, "erin", KeyKind::X25519),
         ];
         let quorum = Quorum::create(&creator, holders, &[]);
-        quorum.trusted_by(cluster);
+        quorum.grant_access_to(cluster);
         let runbook = creator.run(&["verify", "--print"]).expect_ok().stdout;
         let dave = Participant::new(&dir, "dave", KeyKind::X25519);
         dave.configure_cluster(cluster, UNREACHABLE_ISSUER);
@@ -121,7 +121,7 @@ fn runbook_for_fifteen_holders_fits_one_page() {
 fn runbook_works_with_local_holders() {
     let fixture = Fixture::new("local", DIRS.shared_cluster());
     // A stolen share file allows offline passphrase guessing, so the scrypt work factor must be 2^18.
-    let share = fs::read_to_string(fixture.quorum.participant("bob").file(SHARE))
+    let share = fs::read_to_string(fixture.quorum.participant("bob").file(SHARE_FILE))
         .expect("Bob's files are accessible");
     let (_, armored_body) = share
         .split_once("-----BEGIN AGE ENCRYPTED FILE-----\n")
@@ -139,7 +139,7 @@ fn runbook_works_with_local_holders() {
     shell.type_line(&fixture.command("open"));
     for holder in ["bob", "carol"] {
         shell.wait_for("Share file of a holder who is at this machine");
-        shell.type_line(&path_arg(&fixture.quorum.participant(holder).file(SHARE)));
+        shell.type_line(&path_arg(&fixture.quorum.participant(holder).file(SHARE_FILE)));
         if holder == "bob" {
             shell.wait_for("passphrase for the share file");
             shell.type_secret(PASSPHRASE);
@@ -177,7 +177,7 @@ fn runbook_works_with_remote_holders() {
     let words = verification_words(&request);
     shell.wait_for(&words);
 
-    let approve = format!("{} --share {SHARE}", fixture.command("approve"));
+    let approve = format!("{} --share {SHARE_FILE}", fixture.command("approve"));
     let mut terminals = ["bob", "carol"].map(|holder| {
         let mut terminal = fixture.quorum.participant(holder).shell();
         terminal.type_line(&approve);

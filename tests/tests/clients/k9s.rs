@@ -24,7 +24,7 @@ fn user_machine(world: &World, name: &'static str, browser: Browser) -> Machine 
         // Another test may have created the object already.
         world.cluster.admin(&arguments.collect::<Vec<_>>());
     }
-    world.idp.user(name, &json!({"groups": ["k9s"]}));
+    world.idp.set_user(name, &json!({"groups": ["k9s"]}));
     let machine = world.machine_with(name, browser);
     machine.configure(|config| config["browserWithoutTerminal"] = Value::Null);
     machine
@@ -44,13 +44,13 @@ impl<'a> K9s<'a> {
             admin_kubeconfig.display(),
             machine.dir.join("kubeconfig").display()
         );
-        let k9s = Self::with(machine, kubeconfigs);
+        let k9s = Self::with_kubeconfig(machine, kubeconfigs);
         k9s.wait_for_text(&["pods(default)", "K8s Rev: v1"]);
         k9s
     }
 
     /// Starts k9s with this value of `KUBECONFIG`.
-    pub(crate) fn with(machine: &'a Machine, kubeconfigs: impl AsRef<OsStr>) -> Self {
+    pub(crate) fn with_kubeconfig(machine: &'a Machine, kubeconfigs: impl AsRef<OsStr>) -> Self {
         symlink(paths::k9s(), machine.dir.join("bin/k9s")).expect("k9s is started only once");
         let config = machine.dir.join("config/k9s");
         std::fs::create_dir_all(&config).expect("the test directory is writable");
@@ -103,7 +103,7 @@ fn k9s_shows_setup_hint_for_untrusted_issuer() {
 #[test]
 #[ignore = "extended: needs k9s"]
 fn k9s_logs_in_again_without_garbling_the_screen() {
-    let world = World::at(&DIRS, "expired", -20 * 3600);
+    let world = World::with_clock(&DIRS, "expired", -20 * 3600);
     let alice = user_machine(&world, "alice", Browser::Fast);
     alice.get_credential(&world.issuer).expect_ok();
     world.clock.as_ref().expect("the test has a fake clock").set(0);
@@ -142,12 +142,12 @@ fn k9s_switches_clusters_without_another_login() {
         cluster: &world.cluster,
         issuer,
     };
-    alice.kubeconfig(&[context("here", &world.issuer), context("there", &other_issuer)]);
+    alice.write_contexts(&[context("here", &world.issuer), context("there", &other_issuer)]);
     let mut k9s = K9s::start(&world, &alice);
     for (name, expected_issued) in [("here", (1, 0)), ("there", (1, 1))] {
         k9s.type_command(&format!("ctx {name}"));
         k9s.wait_for_text(&[&format!("Context: {name}"), "K8s Rev: v1"]);
-        assert_eq!((world.issuer.issued(), other_issuer.issued()), expected_issued);
+        assert_eq!((world.issuer.issued_count(), other_issuer.issued_count()), expected_issued);
     }
     k9s.type_command("ns");
     let screen = k9s.wait_for_text(&["namespaces(all)", "kube-system"]);
@@ -184,7 +184,7 @@ fn opens_browser_without_terminal_only_on_desktop() {
 
 #[test]
 fn abandoned_login_does_not_open_another_tab() {
-    let world = World::at(&DIRS, "unfinished", 0);
+    let world = World::with_clock(&DIRS, "unfinished", 0);
     let alice = user_machine(&world, "alice", Browser::Idle);
     alice.configure(|config| config["loginTimeout"] = json!("10s"));
     whoami_on_desktop(&alice).expect_refused(&["login timed out after 10 s"]);

@@ -9,7 +9,7 @@ use e2e::client::machine::{CommandOutput, Machine};
 use e2e::net::http::Http;
 use e2e::system::paths::binary;
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use e2e::world::World;
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ const TERRAFORM_EXEC_INFO: &str = "{\"kind\":\"ExecCredential\",\"apiVersion\":\
 
 /// Starts a gateway with a fake clock and this `bearerTokens` setting.
 fn start_gateway(name: &'static str, bearer_tokens: &str) -> World {
-    let mut world = World::at(&DIRS, name, 0);
+    let mut world = World::with_clock(&DIRS, name, 0);
     let section = json!({"bearerTokens": bearer_tokens});
     world.issuer.edit(|config| config["gateway"] = section);
     world.issuer.restart();
@@ -41,10 +41,10 @@ fn set_clock(world: &mut World, seconds: i64) {
 }
 
 /// The machine of a cluster administrator, without a kubeconfig. All tests share the API server, so `name` must be unique.
-pub(crate) fn administrator(world: &World, name: &str) -> Machine {
+pub(crate) fn admin_machine(world: &World, name: &str) -> Machine {
     let binding = format!("create clusterrolebinding {name} --clusterrole=cluster-admin --user={name}");
     world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
-    world.idp.user(name, &json!({}));
+    world.idp.set_user(name, &json!({}));
     let user = world.machine_without_desktop(name);
     fs::remove_file(user.dir.join("kubeconfig")).expect("the harness wrote a kubeconfig");
     user
@@ -57,7 +57,7 @@ pub(crate) fn set_up(user: &Machine, issuer: &str) {
 }
 
 fn logged_in_admin(world: &World, name: &str) -> Machine {
-    let user = administrator(world, name);
+    let user = admin_machine(world, name);
     set_up(&user, &world.issuer.url);
     user
 }
@@ -80,7 +80,7 @@ fn library_certificate_works_without_token() {
     // The first credential has less than half of its lifetime left. kubectl would still use it, but a library gets a new one.
     set_clock(&mut world, 330);
     let credential = credential_status(user.run(&mut get_credential_command(&world, &user)));
-    assert_eq!(world.issuer.issued(), 2);
+    assert_eq!(world.issuer.issued_count(), 2);
     assert_eq!(credential["token"], Value::Null);
 
     let [certificate, key] =
@@ -132,7 +132,7 @@ fn a_login_writes_nothing_to_a_merged_stderr() {
 
     set_clock(&mut world, PAST_EXPIRY_SECONDS);
     let renewal = user.run(&mut get_credential_command(&world, &user)).expect_ok();
-    assert_eq!((renewal.stderr.as_str(), world.issuer.issued()), ("", 2));
+    assert_eq!((renewal.stderr.as_str(), world.issuer.issued_count()), ("", 2));
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn python_renews_bearer_token() {
         set_clock(&mut world, renewals * PAST_EXPIRY_SECONDS);
         python.expect_list();
     }
-    assert_eq!((world.issuer.issued(), user.opened_urls().len()), (3, 1));
+    assert_eq!((world.issuer.issued_count(), user.opened_urls().len()), (3, 1));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn revocation_closes_python_watch() {
         world.cluster.revoke(name, &json!({"target": {"user": name}}));
         let revoked_at = Instant::now();
         python.finish();
-        assert_prompt("the watch is closed", revoked_at.elapsed());
+        assert_no_long_delay("the watch is closed", revoked_at.elapsed());
         let output = python.run("list");
         assert!(output.contains("access was revoked"), "{output}");
     }

@@ -161,7 +161,7 @@ fn doctor_diagnoses_kubectl_failures() {
     assert_check(&kubeconfig_check(), "failed", "refused");
 
     let other_cluster = Cluster::start(&world.dir.join("other-cluster"));
-    alice.kubeconfig(&[Context {
+    alice.write_contexts(&[Context {
         name: "there",
         cluster: &other_cluster,
         issuer: &world.issuer,

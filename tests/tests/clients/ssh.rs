@@ -191,7 +191,7 @@ fn kubectl_on_a_host_works_without_a_login() {
         "the only login is on the client"
     );
     assert_eq!(
-        world.issuer.issued(),
+        world.issuer.issued_count(),
         2,
         "one certificate for the client and one for the host"
     );
@@ -227,7 +227,7 @@ fn denied_cluster_stays_denied_until_asked_again() {
     alice
         .run(&mut bastion.ssh(&[], &[WHOAMI]))
         .expect_refused(&[denial]);
-    assert_eq!(world.issuer.issued(), 1, "only the client has a certificate");
+    assert_eq!(world.issuer.issued_count(), 1, "only the client has a certificate");
     connect(&["--ask"], "yes").expect_ok();
 }
 
@@ -343,11 +343,11 @@ fn remote_root_gains_no_lasting_access() {
     bastion.run_as(bastion.alice_uid, &get_credential).expect_ok();
     disconnect(shell);
 
-    let issued_before = world.issuer.issued();
+    let issued_before = world.issuer.issued_count();
     bastion
         .run_as(bastion.alice_uid, &format!("HOME=/tmp/later; {get_credential}"))
         .expect_refused(&["is not trusted on this machine"]);
-    assert_eq!(world.issuer.issued(), issued_before);
+    assert_eq!(world.issuer.issued_count(), issued_before);
     bastion.run_as(bastion.alice_uid, "! ls /tmp/gatepass-*").expect_ok();
 
     let session = &alice.stored_sessions()[0];
@@ -402,7 +402,7 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("mallory-bastion", &alice, "");
     let shell = bastion.shell();
-    let issued_before = world.issuer.issued();
+    let issued_before = world.issuer.issued_count();
     let connect_script =
         "import glob, socket; socket.socket(socket.AF_UNIX).connect(glob.glob('/tmp/gatepass-*')[0])";
     let mallory_uid = bastion.alice_uid + 1;
@@ -413,7 +413,7 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     bastion
         .run_as(mallory_uid, &get_credential)
         .expect_refused(&["is not trusted on this machine"]);
-    assert_eq!(world.issuer.issued(), issued_before);
+    assert_eq!(world.issuer.issued_count(), issued_before);
     // Another user on the client cannot reach the socket either.
     let mut other_user_ls = alice.command("setpriv");
     other_user_ls.args([
@@ -500,7 +500,7 @@ fn rejects_socket_accessible_to_others() {
         "{}",
         result.output
     );
-    assert_eq!(world.issuer.issued(), 1, "only the client has a certificate");
+    assert_eq!(world.issuer.issued_count(), 1, "only the client has a certificate");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use e2e::client::machine::{Machine, kubeconfig};
 use e2e::net::addresses::PROXY_ONLY_HOST;
 use e2e::net::load_balancer::LoadBalancer;
 use e2e::net::proxy::Proxy;
-use e2e::system::paths::node;
+use e2e::system::paths::node_program;
 use e2e::system::process::write_atomically;
 use e2e::system::terminal::Terminal;
 use e2e::system::test_dirs::TestDirs;
@@ -33,7 +33,7 @@ fn assert_works(machine: &Machine, program: &mut Command, expected: &str) {
 #[ignore = "extended: needs Terraform and Helm"]
 fn non_kubectl_tools_authenticate() {
     let world = World::behind_gateway(&DIRS, "programs");
-    world.idp.user("alice", &json!({"groups": ["clients"]}));
+    world.idp.set_user("alice", &json!({"groups": ["clients"]}));
     let binding = "create clusterrolebinding clients --clusterrole=cluster-admin --group=clients";
     world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
     let alice = world.machine_via_gateway("alice");
@@ -41,7 +41,7 @@ fn non_kubectl_tools_authenticate() {
 
     assert_works(
         &alice,
-        alice.command("env").arg(node("helm")).arg("list"),
+        alice.command("env").arg(node_program("helm")).arg("list"),
         "NAMESPACE",
     );
     // Terraform does not tell the plugin whether it connects to the gateway or to the API server.
@@ -57,7 +57,7 @@ fn non_kubectl_tools_authenticate() {
         write_atomically(&provider_file, &provider.to_string());
         assert_works(
             &alice,
-            alice.command("env").arg(node("terraform")).arg(&provider_file),
+            alice.command("env").arg(node_program("terraform")).arg(&provider_file),
             "alice",
         );
     }

@@ -12,7 +12,7 @@ use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::json;
 
-use crate::clients::libraries::{administrator, set_up, install_issuer_kubeconfig};
+use crate::clients::libraries::{admin_machine, set_up, install_issuer_kubeconfig};
 
 static DIRS: TestDirs = TestDirs::new("version_skew");
 
@@ -30,7 +30,7 @@ fn start_old_replica(world: &World, release: &str) -> Replica {
     let program = released(release, "gatepass-issuer");
     world
         .issuer
-        .replica_of(program, "old", |config| config["gateway"] = json!({}))
+        .replica_from_binary(program, "old", |config| config["gateway"] = json!({}))
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn old_plugin_works_with_new_issuer() {
     let world = World::with_setup(&DIRS, "old-plugin", |issuer| {
         issuer.edit(|config| config["gateway"] = json!({"bearerTokens": "always"}));
     });
-    let user = administrator(&world, "skew-old-plugin");
+    let user = admin_machine(&world, "skew-old-plugin");
     install_plugin(&user, &released(PREVIOUS_RELEASE, PLUGIN));
     set_up(&user, &world.issuer.url);
 
@@ -63,25 +63,25 @@ fn old_plugin_works_with_new_issuer() {
 fn old_kubeconfig_survives_rolling_upgrade() {
     for (release, name) in [(FIRST_RELEASE, "skew-first"), (PREVIOUS_RELEASE, "skew-previous")] {
         let mut world = World::behind_gateway(&DIRS, name);
-        let user = administrator(&world, name);
+        let user = admin_machine(&world, name);
         let assert_clients_work = || {
             user.whoami();
             Node.start(&user).expect_list();
         };
         let old_replica = start_old_replica(&world, release);
-        world.issuer.halt();
+        world.issuer.shut_down();
         set_up(&user, &world.issuer.url);
         assert_clients_work();
 
         // The new replica accepts the credential that the old replica issued, and then issues a new credential.
         drop(old_replica);
-        world.issuer.resume();
+        world.issuer.start_again();
         assert_clients_work();
         user.gatepass(&["login"]).expect_ok();
-        assert_eq!(world.issuer.issued(), 1);
+        assert_eq!(world.issuer.issued_count(), 1);
 
         let _old_replica = start_old_replica(&world, release);
-        world.issuer.halt();
+        world.issuer.shut_down();
         assert_clients_work();
     }
 }
@@ -91,13 +91,13 @@ fn old_kubeconfig_survives_rolling_upgrade() {
 fn new_kubeconfig_works_with_old_replicas() {
     for (release, name) in [(FIRST_RELEASE, "rollback-first"), (PREVIOUS_RELEASE, "rollback-previous")] {
         let mut world = World::behind_gateway(&DIRS, name);
-        let user = administrator(&world, name);
+        let user = admin_machine(&world, name);
         set_up(&user, &world.issuer.url);
 
         let old_replica = start_old_replica(&world, release);
-        world.issuer.halt();
+        world.issuer.shut_down();
         user.whoami();
-        assert_eq!(old_replica.issued(), 0);
+        assert_eq!(old_replica.issued_count(), 0);
         // An old replica does not advertise `certificateAlone`, so the library gets both the certificate and the gateway token.
         user.gatepass(&["login"]).expect_ok();
         Node.start(&user).expect_list();

@@ -3,7 +3,7 @@
 use std::fs;
 
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN, Quorum, verification_words};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, verification_words};
 use e2e::kubernetes::cluster::base64;
 use e2e::net::pki::TestCa;
 use e2e::system::paths::unix_time;
@@ -84,7 +84,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     let participants = ["alice", "bob"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
     participants[1].machine.switch_to_windows();
     let quorum = Quorum::with_participants(&dir, participants.into());
-    let request = quorum.start_with_share("alice", &OPEN).next_message();
+    let request = quorum.start_with_share("alice", &OPEN_ARGS).next_message();
     let mut bob = quorum.approve_in_terminal("bob");
     bob.wait_for("Paste the request, from its BEGIN line to its END line.");
     // Bob pastes a whole chat message, including what an attacker appended to the request.

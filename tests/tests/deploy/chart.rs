@@ -8,7 +8,7 @@ use e2e::client::machine::{Machine, kubeconfig};
 use e2e::idp::Idp;
 use e2e::issuer::IssuerSetup;
 use e2e::kubernetes::cluster::Cluster;
-use e2e::system::paths::{binary, code_blocks, node, root};
+use e2e::system::paths::{binary, code_blocks, node_program, root};
 use e2e::system::process::{combined_output, until, write_secret};
 use e2e::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ static DIRS: TestDirs = TestDirs::new("chart");
 
 /// Runs a Helm command for the release `gatepass` in the namespace `chart`, and returns its standard output.
 fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
-    let output = Command::new(node("helm"))
+    let output = Command::new(node_program("helm"))
         .args([command, "gatepass", "deploy/chart", "--namespace=chart"])
         .arg(
             "--set=url=https://gatepass.example.com,idp.issuer=https://idp.example.com,idp.clientId=gatepass",

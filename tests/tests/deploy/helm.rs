@@ -295,7 +295,7 @@ fn direct_mode_notes_configure_revocation_webhook() {
         TcpStream::connect(("localhost", port)).ok()
     });
     let webhook = Webhook::from_files(&dir);
-    assert_eq!(webhook.denied("mallory", "", "", ""), None);
+    assert_eq!(webhook.denial_reason("mallory", "", "", ""), None);
     release
         .node
         .revoke("deploy-mallory", &json!({"target": {"user": "mallory"}}));

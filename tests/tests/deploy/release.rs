@@ -71,7 +71,7 @@ fn upgrade_from_previous_chart_has_no_downtime() {
         "helm install gatepass {old_chart} --namespace upgrade --wait --skip-crds {old_values} --set image={old_image}"
     ));
     release.kubectl("create clusterrolebinding upgrade-users --clusterrole=view --user=uma");
-    release.idp.user("uma", &json!({"groups": []}));
+    release.idp.set_user("uma", &json!({"groups": []}));
     // The previous release introduces the setup command with different wording.
     let check_output = release.kubectl(CHECK_COMMAND);
     let setup_command = &check_output[check_output
@@ -121,7 +121,7 @@ fn published_chart_installs_its_image() {
         "version": "0.1", "http": {"addr": "127.0.0.1:5000"}, "storage": {"filesystem": {"rootdirectory": dir.join("registry")}},
     });
     fs::write(dir.join("registry.yaml"), config.to_string()).expect("the test directory is writable");
-    let mut server = release.node.in_network(&registry());
+    let mut server = release.node.command_in_network(&registry());
     server.arg("serve").arg(dir.join("registry.yaml"));
     let log = dir.join("registry.log");
     let _registry = ManagedProcess::spawn("the registry", &server, &log, None, StopSignal::Kill);
@@ -134,7 +134,7 @@ fn published_chart_installs_its_image() {
 
     let version = env!("CARGO_PKG_VERSION");
     let run = |script: &str| {
-        let mut bash = release.node.in_network(Path::new("bash"));
+        let mut bash = release.node.command_in_network(Path::new("bash"));
         bash.args(["-euo", "pipefail", "-c", script]).current_dir(&dir);
         bash.envs(release.environment()).env("ROOT", root());
         bash.env("ISSUER", binary("gatepass-issuer"))
@@ -190,7 +190,7 @@ fn published_chart_installs_its_image() {
         image_id,
         format!("{}@{}", output_value("image="), output_value("image-digest="))
     );
-    release.idp.user("paula", &json!({"groups": []}));
+    release.idp.set_user("paula", &json!({"groups": []}));
     let paula = set_up_user(&release, "paula", &release.kubectl(CHECK_COMMAND));
     assert_eq!(paula.whoami()["username"], "paula");
 

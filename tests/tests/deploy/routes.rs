@@ -282,7 +282,7 @@ const TRAEFIK_PORT: u16 = 9443;
 
 /// Starts Traefik in the node's network, where it can reach pods, with these Traefik providers enabled.
 fn start_traefik(release: &Release<'_>, dir: &Path, providers: &[&str]) -> ManagedProcess {
-    let mut command = release.node.in_network(&traefik());
+    let mut command = release.node.command_in_network(&traefik());
     command.env("KUBECONFIG", release.node.admin_kubeconfig());
     command.arg(format!(
         "--entryPoints.websecure.address={}:{TRAEFIK_PORT}",
@@ -332,7 +332,7 @@ fn expect_access(release: &Release<'_>, name: &'static str, address: &str) {
         .skip(1)
         .chain(["--yes"])
         .collect();
-    release.idp.user(name, &json!({"groups": []}));
+    release.idp.set_user(name, &json!({"groups": []}));
     let user = Machine::new(&DIRS.dir(name), name, release.idp);
     until("Traefik routes to the issuer (see traefik.log)", || {
         user.kubectl(&setup).ok.then_some(())

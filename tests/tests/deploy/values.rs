@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use e2e::system::paths::{code_blocks, node, root};
+use e2e::system::paths::{code_blocks, node_program, root};
 use e2e::system::process::combined_output;
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ impl Rendered {
             "url": "https://gatepass.example.com", "idp": {"issuer": "https://idp.example.com", "clientId": "gatepass"},
         });
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut helm = Command::new(node("helm"));
+        let mut helm = Command::new(node_program("helm"));
         helm.args(["template", "gatepass", "--namespace=chart"])
             .arg(chart);
         for (name, values) in [("required", &required), ("more", values)] {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN, Quorum, path_arg};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, path_arg};
 use e2e::client::machine::{CommandOutput, Machine};
 use e2e::net::addresses::PROXY_ONLY_HOST;
 use e2e::net::http::free_port;
@@ -18,7 +18,7 @@ use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::json;
 
-use crate::clients::libraries::administrator;
+use crate::clients::libraries::admin_machine;
 use crate::gateway::proxies::run_setup;
 
 static DIRS: TestDirs = TestDirs::new("diagnosis");
@@ -43,9 +43,9 @@ fn check_online(world: &World) -> String {
 
 /// Gives a user this many groups with names as long as Entra ID's group IDs, and returns their machine.
 fn user_with_groups(world: &World, name: &str, count: usize) -> Machine {
-    let machine = administrator(world, name);
+    let machine = admin_machine(world, name);
     let groups: Vec<_> = (0..count).map(|number| format!("{number:036}")).collect();
-    world.idp.user(name, &json!({"groups": groups}));
+    world.idp.set_user(name, &json!({"groups": groups}));
     machine
 }
 
@@ -85,7 +85,7 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     let tunnel = Proxy::start();
     let (_mitmproxy, mitmproxy_url) = start_mitmproxy(&world.dir, &tunnel, &world.issuer.serving_ca_file());
     let proxy_ca = world.dir.join("mitmproxy-ca-cert.pem");
-    let alice = administrator(&world, "inspected");
+    let alice = admin_machine(&world, "inspected");
     let kubectl_via = |proxy: &str, line: &str| -> CommandOutput {
         let mut kubectl = alice.command("kubectl");
         alice.run(kubectl.args(line.split(' ')).env("HTTPS_PROXY", proxy))
@@ -203,7 +203,7 @@ fn diagnoses_misconfigured_nginx() {
     bob.kubectl(&["auth", "whoami"]).expect_refused(&limit_advice);
     assert_line(&bob.gatepass(&["doctor"]).stdout, "FAILED   gateway", &limit_advice);
 
-    let carol = administrator(&world, "operator");
+    let carol = admin_machine(&world, "operator");
     run_setup(&carol, &world.issuer.setup_command());
     let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "no-upgrade"}});
     world.cluster.apply(&account);
@@ -217,7 +217,7 @@ fn diagnoses_misconfigured_nginx() {
     exec.expect_refused(&["removed the Upgrade header", "kubectl gatepass doctor"]);
 
     let quorum = Quorum::create_by_holder(
-        Participant::on(carol, "alice", KeyKind::X25519),
+        Participant::on_machine(carol, "alice", KeyKind::X25519),
         vec![Participant::new(&world.dir, "bob", KeyKind::X25519)],
         &[],
     );
@@ -248,7 +248,7 @@ fn diagnoses_misconfigured_nginx() {
     ];
     let quorum = Quorum::create_by_holder(holder("alice"), vec![holder("bob")], &args);
     world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
-    quorum.run_ceremony(&OPEN).expect_ok();
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
     let responder = quorum.participant("alice");
     let kubeconfig = responder.file("break-glass.kubeconfig");
     write_atomically(

@@ -11,14 +11,14 @@ use e2e::net::load_balancer::CLIENT_ADDRESS;
 use e2e::net::pki::TestCa;
 use e2e::system::process::{HANG_TIMEOUT, until, write_atomically, write_secret};
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use e2e::world::World;
 use reqwest::Response;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::clients::libraries::administrator;
+use crate::clients::libraries::admin_machine;
 use crate::gateway::open_requests;
 
 static DIRS: TestDirs = TestDirs::new("proxies");
@@ -36,7 +36,7 @@ pub(crate) fn run_setup(user: &Machine, command: &str) {
 
 /// Logs in a new administrator, and returns their `Authorization` header.
 fn bearer_token(world: &World, name: &str) -> String {
-    let user = administrator(world, name);
+    let user = admin_machine(world, name);
     run_setup(&user, &world.issuer.setup_command());
     let credential = user.gatepass(&["get-credential", "--issuer", &world.issuer.url, "--gateway"]);
     format!(
@@ -57,7 +57,7 @@ pub(crate) fn audited_address(issuer: &e2e::issuer::Issuer, path: &str) -> Strin
 }
 
 #[test]
-fn only_listed_peers_report_addresses_and_only_others_use_certificates() {
+fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
     let mut world = World::behind_gateway(&DIRS, "listed");
     let (identity, _) = world
         .machine_via_gateway("alice")
@@ -188,7 +188,7 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
     until("one watch is closed", || {
         (open_requests(&world.issuer.metrics()) == 1).then_some(())
     });
-    assert_prompt(
+    assert_no_long_delay(
         &format!("an unread watch behind {name} is closed"),
         revoked_at.elapsed(),
     );
@@ -273,7 +273,7 @@ fn plugin_commands_work_behind_terminating_proxy() {
     run("gatepass sudo --reason INC-42 -- kubectl create configmap behind-proxy").expect_ok();
     run("gatepass lend --read --namespace default -- kubectl get pods").expect_ok();
     run("gatepass lend --read --namespace default -- kubectl get secrets").expect_refused(&["Forbidden"]);
-    let operator = administrator(&world, "proxy-operator");
+    let operator = admin_machine(&world, "proxy-operator");
     run_setup(&operator, &world.issuer.setup_command());
     let who = operator.gatepass(&["who"]);
     assert!(

@@ -7,7 +7,7 @@ use e2e::issuer::IssuerSetup;
 use e2e::net::http::{Http, runtime};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use e2e::world::World;
 use serde_json::json;
 
@@ -41,7 +41,7 @@ fn assert_closed(watches: Vec<RunningCommand>, since: Instant) {
     for mut watch in watches {
         until("a watch is closed", || watch.exit_status());
     }
-    assert_prompt("the watches are closed", since.elapsed());
+    assert_no_long_delay("the watches are closed", since.elapsed());
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn large_lists_or_slow_clients_block_no_one() {
     until("Alice's requests are closed", || {
         (open_requests(&world.issuer.metrics()) == 0).then_some(())
     });
-    assert_prompt("all requests are closed", revoked_at.elapsed());
+    assert_no_long_delay("all requests are closed", revoked_at.elapsed());
 }
 
 #[test]
@@ -350,7 +350,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
     until("revocations take effect again", || {
         (open_requests(&replica.metrics()) == 0).then_some(())
     });
-    assert_prompt("all requests are closed", revoked_at.elapsed());
+    assert_no_long_delay("all requests are closed", revoked_at.elapsed());
     drop(watch);
 }
 

@@ -16,20 +16,20 @@ static DIRS: TestDirs = TestDirs::new("backchannel_logout");
 const START_OFFSET: i64 = -100;
 
 fn login(idp: &Idp, user: &str, offset: i64) -> ManualLogin {
-    ManualLogin::at(idp, user, unix_time() + offset)
+    ManualLogin::at_time(idp, user, unix_time() + offset)
 }
 
 fn renew(login: &ManualLogin, issuer: &Issuer, offset: i64) -> IssuerResponse {
     login
         .request(issuer)
-        .claim("iat", unix_time() + offset)
-        .member("csr", fakes::csr(CsrKey::P256))
+        .with_claim("iat", unix_time() + offset)
+        .with_member("csr", fakes::csr(CsrKey::P256))
         .send(&login.keys.key, issuer)
 }
 
 #[test]
 fn provider_logout_revokes_session() {
-    let world = World::at(&DIRS, "logout", START_OFFSET);
+    let world = World::with_clock(&DIRS, "logout", START_OFFSET);
     let (idp, issuer) = (&world.idp, &world.issuer);
     idp.set(&json!({
         "backchannelUri": format!("{}{}", issuer.url, path::BACKCHANNEL_LOGOUT),

@@ -20,17 +20,17 @@ fn rejects_system_group_but_drops_invalid_group() {
     let world = World::new(&DIRS, "groups");
     world
         .idp
-        .user("alice", &json!({"groups": ["dev", "system:masters"]}));
+        .set_user("alice", &json!({"groups": ["dev", "system:masters"]}));
     let refused = world
         .machine("alice")
         .get_credential(&world.issuer)
         .expect_refused(&["forbidden_name", "next:"]);
     assert!(refused.stdout.is_empty(), "{refused:?}");
-    assert_eq!(world.issuer.issued(), 0);
+    assert_eq!(world.issuer.issued_count(), 0);
 
     world
         .idp
-        .user("bob", &json!({"groups": ["dev", "Platform Team "]}));
+        .set_user("bob", &json!({"groups": ["dev", "Platform Team "]}));
     let run = world.machine("bob").get_credential(&world.issuer).expect_ok();
     let warning = "your group \"Platform Team \" is ignored";
     assert!(run.stderr.contains(warning), "{run:?}");

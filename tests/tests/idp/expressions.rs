@@ -287,7 +287,7 @@ fn slow_expression_times_out_without_blocking() {
         });
     });
     let groups: Vec<_> = (0..2000).map(|number| format!("group-{number}")).collect();
-    world.idp.user("bob", &json!({"groups": groups}));
+    world.idp.set_user("bob", &json!({"groups": groups}));
     let (alice, bob) = (
         ManualLogin::new(&world.idp, "alice"),
         ManualLogin::new(&world.idp, "bob"),
@@ -363,7 +363,7 @@ fn interactive_whois_shows_each_rule_result() {
     );
     assert!(output.contains("NO   'night' in user.groups\n"), "{output}");
 
-    world.idp.user("alice", &json!({"groups": ["night"]}));
+    world.idp.set_user("alice", &json!({"groups": ["night"]}));
     let (is_accepted, output, errors) = run_whois();
     assert!(is_accepted && errors.trim().is_empty(), "{errors}");
     assert!(

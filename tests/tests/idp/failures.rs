@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(45);
 
 /// Returns a test environment in which Alice logged in `seconds` ago, and her machine.
 fn logged_in_seconds_ago(name: &'static str, seconds: i64) -> (World, Machine) {
-    let world = World::at(&DIRS, name, -seconds);
+    let world = World::with_clock(&DIRS, name, -seconds);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
     (world, alice)
@@ -383,7 +383,7 @@ fn denied_login_opens_browser_only_once() {
 
 #[test]
 fn warns_once_if_refresh_returns_no_id_token() {
-    let world = World::at(&DIRS, "no-id-token", -HOUR);
+    let world = World::with_clock(&DIRS, "no-id-token", -HOUR);
     world
         .idp
         .set(&json!({"ttl": {"IdToken": 720}, "patch": {"token refresh_token": {"id_token": null}}}));
@@ -393,7 +393,7 @@ fn warns_once_if_refresh_returns_no_id_token() {
     // Past 80% of the maximum token age and 85% of the certificate's lifetime, a refresh is due. It returns no ID token.
     set_clock(&world, -HOUR + 515);
     let first = alice.get_credential(&world.issuer).expect_ok();
-    assert_eq!((warning_count(&first), world.issuer.issued()), (1, 2), "{}", first.stderr);
+    assert_eq!((warning_count(&first), world.issuer.issued_count()), (1, 2), "{}", first.stderr);
     // The ID token is now too old for the issuer, but the certificate is valid until the token expires in half a minute. No login starts
     // while a valid credential exists.
     set_clock(&world, -HOUR + 692);

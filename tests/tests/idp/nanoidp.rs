@@ -15,8 +15,8 @@ static DIRS: TestDirs = TestDirs::new("nanoidp");
 fn works_with_provider_that_drops_nonce() {
     let dir = DIRS.dir("session");
     let clock = Clock::new(&dir, -3600);
-    let idp = NanoIdp::start_at(&dir.join("idp"), Some(&clock));
-    let setup = IssuerSetup::init_at(&dir.join("issuer"), "second", &idp, Some(&clock))
+    let idp = NanoIdp::start_with_clock(&dir.join("idp"), Some(&clock));
+    let setup = IssuerSetup::init_with_clock(&dir.join("issuer"), "second", &idp, Some(&clock))
         .for_cluster(DIRS.shared_cluster());
     // This provider's ID tokens identify the user only by `sub`.
     setup.edit(|config| {
@@ -24,17 +24,17 @@ fn works_with_provider_that_drops_nonce() {
             json!({"username": {"claim": "sub", "prefix": "nano:"}});
     });
     DIRS.shared_cluster().trust_client_ca(&setup.client_ca());
-    let issuer = setup.serve_at(Some(&clock));
-    let alice = Machine::with(&dir.join("alice"), "alice", &idp, Browser::Fast, Some(&clock));
+    let issuer = setup.serve_with_clock(Some(&clock));
+    let alice = Machine::with_browser(&dir.join("alice"), "alice", &idp, Browser::Fast, Some(&clock));
     alice.trust_issuer(&issuer);
-    alice.kubeconfig(&[Context {
+    alice.write_contexts(&[Context {
         name: "here",
         cluster: DIRS.shared_cluster(),
         issuer: &issuer,
     }]);
 
     alice.get_credential(&issuer).expect_ok();
-    assert_eq!((alice.opened_urls().len(), issuer.issued()), (1, 1));
+    assert_eq!((alice.opened_urls().len(), issuer.issued_count()), (1, 1));
     let before = alice.stored_sessions();
     assert_eq!(before.len(), 1, "{before:?}");
 
@@ -50,7 +50,7 @@ fn works_with_provider_that_drops_nonce() {
         "this provider's ID tokens contain no groups"
     );
     assert_eq!(
-        (alice.opened_urls().len(), issuer.issued()),
+        (alice.opened_urls().len(), issuer.issued_count()),
         (1, 3),
         "renewed without a login"
     );
@@ -69,7 +69,7 @@ fn works_with_provider_that_drops_nonce() {
         "{}",
         logout.stderr
     );
-    assert!(alice.keyring_secrets().is_empty() && alice.kernel_credentials() == 0);
+    assert!(alice.keyring_secrets().is_empty() && alice.kernel_credential_count() == 0);
     assert_eq!(refresh(&idp, token)["error"], "invalid_grant");
 
     // A new login works after the logout.

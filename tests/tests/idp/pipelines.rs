@@ -337,7 +337,7 @@ fn reads_id_token_from_file_or_command() {
 }
 
 #[test]
-fn a_runner_keeps_no_credential_for_the_next_job() {
+fn runner_caches_no_credential_between_jobs() {
     let fixture = fixture();
     let runner = fixture.runner("shared-runner");
     // `keepJobCredential` applies only in pods, so it must have no effect on this runner.
@@ -453,6 +453,6 @@ fn rejected_job_does_not_leak_tokens() {
     kubeconfig["users"][0]["user"]["exec"]["env"] =
         json!([{"name": "ACTIONS_ID_TOKEN_REQUEST_URL", "value": url}]);
     runner.write_kubeconfig(&kubeconfig);
-    run(&runner, WHOAMI, &fixture.github.variables()).expect_refused(&["issues this job's ID tokens"]);
+    run(&runner, WHOAMI, &fixture.github.variables()).expect_refused(&["ID token does not match any provider"]);
     assert_eq!(attacker.connections(), 0);
 }

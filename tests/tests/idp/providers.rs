@@ -32,7 +32,7 @@ fn login(machine: &Machine, issuer: &Issuer) -> String {
 
 /// Starts an issuer that is configured as the documentation recommends for this provider.
 fn start_issuer(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> Issuer {
-    let setup = IssuerSetup::init_at(dir, "day", idp, Some(clock)).for_cluster(cluster);
+    let setup = IssuerSetup::init_with_clock(dir, "day", idp, Some(clock)).for_cluster(cluster);
     setup.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         for (name, default_claim) in [("username", "preferred_username"), ("groups", "groups")] {
@@ -70,7 +70,7 @@ fn start_issuer(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
             };
         }
     });
-    setup.serve_at(Some(clock))
+    setup.serve_with_clock(Some(clock))
 }
 
 /// Simulates a working day. Returns the user's groups at five points in time, and the number of certificates and logins.
@@ -88,7 +88,7 @@ fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
         (150, json!(["dev"])),
         (540, json!(["dev"])),
     ] {
-        idp.user("alice", &json!({"groups": groups}));
+        idp.set_user("alice", &json!({"groups": groups}));
         set_clock_minutes(minutes);
         let run = alice.get_credential(&issuer);
         let issued = issuer.audit().pop().filter(|_| run.ok);
@@ -97,7 +97,7 @@ fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
             None => format!("nothing: {}", run.stderr),
         });
     }
-    let (certificates, logins) = (issuer.issued(), alice.opened_urls().len());
+    let (certificates, logins) = (issuer.issued_count(), alice.opened_urls().len());
 
     idp.set(&json!({"disabled": ["alice"]}));
     set_clock_minutes(570);
@@ -119,7 +119,7 @@ fn session_lasts_a_day_at_every_provider() {
     }
     let cluster = Cluster::start(&dir.join("cluster"));
     let clock = Clock::new(&dir, 0);
-    let mut idp = Idp::start_at(&dir.join("idp"), Some(&clock));
+    let mut idp = Idp::start_with_clock(&dir.join("idp"), Some(&clock));
     let mut mismatches = Vec::new();
     for (name, profile) in profiles() {
         idp.imitate(&profile);
@@ -218,7 +218,7 @@ fn login_with_fewer_scopes_keeps_groups_at_other_cluster() {
 
 #[test]
 fn refreshes_short_lived_id_token_before_use() {
-    let world = World::at(&DIRS, "five-minutes", -HOUR);
+    let world = World::with_clock(&DIRS, "five-minutes", -HOUR);
     world.idp.set(&json!({"ttl": {"IdToken": 300}}));
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
@@ -227,7 +227,7 @@ fn refreshes_short_lived_id_token_before_use() {
     alice.get_credential(&world.issuer).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
     assert_eq!(
-        (world.issuer.issued(), world.issuer.audit().len()),
+        (world.issuer.issued_count(), world.issuer.audit().len()),
         (2, 2),
         "the issuer refused no request"
     );
@@ -236,7 +236,7 @@ fn refreshes_short_lived_id_token_before_use() {
 #[test]
 fn login_reports_missing_groups_claim() {
     let world = World::new(&DIRS, "groups");
-    world.idp.user("bob", &json!({"groups": []}));
+    world.idp.set_user("bob", &json!({"groups": []}));
     let stderr = login(&world.machine("bob"), &world.issuer);
     assert!(
         stderr.contains("logged in as bob (no groups)") && !stderr.contains("no claim"),
@@ -257,7 +257,7 @@ fn login_reports_missing_groups_claim() {
 
 #[test]
 fn refresh_error_500_suggests_new_login() {
-    let world = World::at(&DIRS, "disabled", -HOUR);
+    let world = World::with_clock(&DIRS, "disabled", -HOUR);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
     world.clock.as_ref().expect("a clock").set(0);
@@ -273,7 +273,7 @@ fn refresh_error_500_suggests_new_login() {
 #[test]
 fn attributes_clock_skew_to_provider() {
     let dir = DIRS.dir("clock");
-    let idp = Idp::start_at(&dir.join("idp"), Some(&Clock::new(&dir, HOUR)));
+    let idp = Idp::start_with_clock(&dir.join("idp"), Some(&Clock::new(&dir, HOUR)));
     let issuer = IssuerSetup::init(&dir.join("issuer"), "clock", &idp)
         .for_cluster(DIRS.shared_cluster())
         .serve();

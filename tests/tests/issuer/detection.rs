@@ -21,7 +21,7 @@ static DIRS: TestDirs = TestDirs::new("detection");
 fn detects_suspicious_certificates_at_first_use() {
     let world = World::with_webhooks(&DIRS, "suspicious", |setup| setup.edit(set_expected_users));
     let (cluster, issuer) = (&world.cluster, &world.issuer);
-    world.idp.user("alice", &json!({"groups": ["dev"]}));
+    world.idp.set_user("alice", &json!({"groups": ["dev"]}));
     let alice = world.machine("alice");
     let user = alice.whoami();
     let session_marker = user["groups"]
@@ -57,7 +57,7 @@ fn detects_suspicious_certificates_at_first_use() {
             &["break-glass-used"],
         ),
     ] {
-        let identity = cluster.sign_for(username, groups);
+        let identity = cluster.issue_certificate(username, groups);
         let id = credential_id(&identity);
         let client = CertClient::new(identity, cluster);
         client.list_pods();
@@ -137,7 +137,7 @@ fn webhooks_accept_only_apiserver_clients() {
         issuer.webhooks_ca(),
     );
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, &world.cluster);
-    let signed_by_cluster_ca = world.cluster.sign_for("kube-apiserver", &[]);
+    let signed_by_cluster_ca = world.cluster.issue_certificate("kube-apiserver", &[]);
     let api_server = client_ca.client("kube-apiserver", "x");
     let mallory = client_ca.client("mallory", "x");
     let events = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": []});

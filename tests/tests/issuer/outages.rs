@@ -27,12 +27,12 @@ const PIPE_CAPACITY: usize = 65_536;
 
 #[test]
 fn session_survives_issuer_outage() {
-    let mut world = World::at(&DIRS, "down", -HOUR);
+    let mut world = World::with_clock(&DIRS, "down", -HOUR);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = world.machine_without_desktop("alice");
     alice.get_credential(&world.issuer).expect_ok();
 
-    world.issuer.halt();
+    world.issuer.shut_down();
     clock.set(0);
     let start = Instant::now();
     alice
@@ -42,10 +42,10 @@ fn session_survives_issuer_outage() {
         start.elapsed() < Duration::from_secs(60),
         "the command fails promptly"
     );
-    world.issuer.resume();
+    world.issuer.start_again();
     assert_eq!(alice.whoami()["username"], "alice");
 
-    world.issuer.halt();
+    world.issuer.shut_down();
     assert_eq!(
         alice.whoami()["username"],
         "alice",
@@ -63,10 +63,10 @@ struct UserPool {
 impl UserPool {
     /// Ten users who logged in eight hours ago.
     fn new(name: &'static str) -> Self {
-        let world = World::at(&DIRS, name, -8 * HOUR);
+        let world = World::with_clock(&DIRS, name, -8 * HOUR);
         let machine = |number: usize| {
             let name = format!("user-{number}");
-            world.idp.user(&name, &json!({"groups": ["dev"]}));
+            world.idp.set_user(&name, &json!({"groups": ["dev"]}));
             let machine = world.machine_without_desktop(&name);
             machine.get_credential(&world.issuer).expect_ok();
             machine
@@ -123,13 +123,13 @@ fn rolling_restart_loses_no_requests() {
         }
         turn += 1;
     });
-    let issued = pool.world.issuer.issued() + second_replica.issued();
+    let issued = pool.world.issuer.issued_count() + second_replica.issued_count();
     assert!(
         issued >= 60,
         "expected at least 60 certificates, got {issued}; see {}",
         pool.world.dir.display()
     );
-    assert!(second_replica.issued() > 0, "the second replica also issued certificates");
+    assert!(second_replica.issued_count() > 0, "the second replica also issued certificates");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn single_replica_restart_loses_no_requests() {
     let mut pool = UserPool::new("single-replica");
     pool.renew_during_restarts(1, Issuer::restart);
     assert!(
-        pool.world.issuer.issued() >= 60,
+        pool.world.issuer.issued_count() >= 60,
         "see {}",
         pool.world.dir.display()
     );
@@ -161,8 +161,8 @@ fn drain(mut reader: std::io::PipeReader) -> Arc<Mutex<Vec<u8>>> {
 fn issues_nothing_while_audit_sink_is_blocked() {
     let dir = DIRS.dir("sink");
     let clock = Clock::new(&dir, -HOUR);
-    let idp = Idp::start_at(&dir.join("idp"), Some(&clock));
-    let setup = IssuerSetup::init_at(&dir.join("issuer"), "sink", &idp, Some(&clock))
+    let idp = Idp::start_with_clock(&dir.join("idp"), Some(&clock));
+    let setup = IssuerSetup::init_with_clock(&dir.join("issuer"), "sink", &idp, Some(&clock))
         .for_cluster(DIRS.shared_cluster());
     let (mut reader, mut writer) = pipe().expect("a pipe");
     let issuer = setup.serve_into(

@@ -123,7 +123,7 @@ fn reloads_serving_certificate_under_load() {
     });
     assert!(request_count > 20, "too few requests: {request_count}");
     assert_eq!(
-        issuer.issued(),
+        issuer.issued_count(),
         request_count,
         "every issued certificate was audited"
     );

@@ -34,7 +34,7 @@ fn issuer_command(arguments: &[&str], dir: &std::path::Path) -> Command {
 fn world_with_signer(name: &'static str, service: &dyn KeyService) -> World {
     World::with_setup(&DIRS, name, |setup: &IssuerSetup| {
         setup.enable_gateway();
-        setup.edit(|config| config["signer"] = service.signer());
+        setup.edit(|config| config["signer"] = service.config_section());
         for file in ["ca.crt", "ca.key"] {
             std::fs::remove_file(setup.dir.join(file)).expect("init created the directory");
         }
@@ -71,13 +71,13 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
     };
     let failure = format!("{service_name} failed to sign");
     for fault in [Fault::Slow, Fault::Down, Fault::Refusing] {
-        service.set(fault, true);
+        service.set_fault(fault, true);
         bob.forget_credential();
         bob.get_credential(&world.issuer).expect_refused(&[&failure]);
         assert!(check().contains(&failure), "{fault:?}");
         alice.kubectl(&["get", "pods"]).expect_ok();
         assert_eq!(world.issuer.readiness().status, 200);
-        service.set(fault, false);
+        service.set_fault(fault, false);
         bob.get_credential(&world.issuer).expect_ok();
     }
     assert!(check().contains(&format!("{service_name} returned a valid signature")));
@@ -89,7 +89,7 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
 #[test]
 #[ignore = "extended: needs external signers"]
 fn hsm_signer_recovers_from_faults() {
-    let hsm = Pkcs11Token::card(&DIRS.dir("hsm"));
+    let hsm = Pkcs11Token::softhsm(&DIRS.dir("hsm"));
     assert_recovers_from_faults(&world_with_signer("with-hsm", &hsm), &hsm, "the issuer's SSH agent");
 }
 
@@ -191,7 +191,7 @@ fn aws_kms_signer_works_with_each_credential_source() {
 #[ignore = "extended: needs external signers"]
 fn signers_handle_concurrent_requests() {
     const REQUESTS_PER_CLIENT: u32 = 25;
-    let hsm = Pkcs11Token::card(&DIRS.dir("busy-hsm"));
+    let hsm = Pkcs11Token::softhsm(&DIRS.dir("busy-hsm"));
     let vault = Vault::start(
         &DIRS.dir("busy-vault"),
         LOCALHOST,

@@ -91,7 +91,7 @@ fn x509_v1_identity() -> Identity {
 }
 
 #[test]
-fn init_sets_up_cluster_safely() {
+fn init_creates_least_privilege_account_and_copies_no_client_ca() {
     let (dir, cluster) = (DIRS.dir("init"), Cluster::start(&DIRS.dir("init-cluster")));
     let init = |name: &str, kubeconfig: &Path| {
         let mut command = Command::new(binary("gatepass-issuer"));
@@ -105,7 +105,7 @@ fn init_sets_up_cluster_safely() {
         let out = command.arg("--kubeconfig").arg(kubeconfig).output();
         out.expect("gatepass-issuer runs")
     };
-    let nobody = cluster.kubeconfig_for(&cluster.sign_for("nobody", &["none"]));
+    let nobody = cluster.kubeconfig_for(&cluster.issue_certificate("nobody", &["none"]));
     let refused = init("refused", &nobody);
     let output = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success(), "{output}");

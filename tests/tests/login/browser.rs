@@ -31,7 +31,7 @@ fn landing_page_shows_setup_command_without_hash() {
             config["listen"]["tls"]["authority"] = Value::Null;
         });
     });
-    let alice = Machine::with(
+    let alice = Machine::with_browser(
         &world.dir.join("alice"),
         "alice",
         &world.idp,
@@ -76,7 +76,7 @@ fn landing_page_shows_setup_command_without_hash() {
 #[ignore = "extended: needs Chromium"]
 fn explicit_login_works_in_chromium() {
     let world = World::new(&DIRS, "chromium");
-    let alice = Machine::with(
+    let alice = Machine::with_browser(
         &world.dir.join("alice"),
         "alice",
         &world.idp,
@@ -103,7 +103,7 @@ fn explicit_login_works_in_chromium() {
         "the page confirms the login and names the cluster: {report}"
     );
 
-    alice.kubeconfig(&[Context {
+    alice.write_contexts(&[Context {
         name: "here",
         cluster: &world.cluster,
         issuer: &world.issuer,
@@ -113,7 +113,7 @@ fn explicit_login_works_in_chromium() {
         (
             alice.opened_urls().len(),
             world.idp.stats().logins(),
-            world.issuer.issued()
+            world.issuer.issued_count()
         ),
         (1, 1, 1)
     );

@@ -15,7 +15,7 @@ const TEN_MINUTES: i64 = 600;
 /// Starts an issuer and an identity provider that use the real time, with certificates created an hour ago. The provider's cookies get
 /// a longer lifetime than usual, because a browser whose clock is ahead would otherwise drop them early.
 fn start_world(name: &'static str) -> World {
-    let world = World::at(&DIRS, name, -3600);
+    let world = World::with_clock(&DIRS, name, -3600);
     world.clock.as_ref().expect("a fake clock is set up").set(0);
     world.idp.set(&json!({"ttl": {"Interaction": 7200}}));
     world
@@ -26,7 +26,7 @@ fn skewed_machine(world: &World, browser: Browser, offset: i64) -> (Machine, Clo
     let dir = world.dir.join("alice");
     std::fs::create_dir_all(&dir).expect("the scratch directory is writable");
     let clock = Clock::new(&dir, offset);
-    let alice = world.configure_machine(Machine::with(&dir, "alice", &world.idp, browser, Some(&clock)));
+    let alice = world.configure_machine(Machine::with_browser(&dir, "alice", &world.idp, browser, Some(&clock)));
     alice.configure(|config| config["log"] = json!("warn"));
     (alice, clock)
 }
@@ -73,7 +73,7 @@ fn assert_works_with_skew(name: &'static str, offset: i64, direction: &str) {
             .json()["status"]["userInfo"]["username"],
         "alice"
     );
-    assert_eq!(world.issuer.issued(), 1, "the certificate is reused");
+    assert_eq!(world.issuer.issued_count(), 1, "the certificate is reused");
 
     // Correct the clock, skew it in the other direction, and correct it again.
     for (offset, direction) in [
@@ -176,7 +176,7 @@ fn tls_validity_error_shows_local_time() {
             .expect_refused(&[expected, "UTC; this machine's clock says 20"]);
     }
     assert_eq!(
-        (alice.opened_urls().len(), world.issuer.issued()),
+        (alice.opened_urls().len(), world.issuer.issued_count()),
         (0, 0),
         "no login was started"
     );

@@ -53,7 +53,7 @@ fn first_command_logs_in_with_mapped_identity() {
 
     assert_eq!(alice.opened_urls().len(), 1, "the browser opened once");
     assert_eq!(world.idp.stats().logins(), 1, "the user logged in once");
-    assert_eq!(world.issuer.issued(), 1, "one certificate was issued");
+    assert_eq!(world.issuer.issued_count(), 1, "one certificate was issued");
     assert_eq!(user["username"], "alice");
     assert_eq!(user["uid"], hashed_id(&[&world.idp.issuer, "alice"]));
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
@@ -107,9 +107,9 @@ fn rbac_applies_to_mapped_groups() {
     let world = World::new(&DIRS, "rbac");
     world
         .idp
-        .user("alice", &json!({"groups": ["dev", "pod-readers"]}));
+        .set_user("alice", &json!({"groups": ["dev", "pod-readers"]}));
     // Keep Bob out of the group `dev`, because other tests allow that group to list pods in the shared cluster.
-    world.idp.user("bob", &json!({"groups": ["guests"]}));
+    world.idp.set_user("bob", &json!({"groups": ["guests"]}));
     world.cluster.allow_list_pods("pod-readers");
     let (alice, bob) = (world.machine("alice"), world.machine("bob"));
     alice.kubectl(&["get", "pods"]).expect_ok();

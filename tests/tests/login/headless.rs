@@ -303,7 +303,7 @@ fn device_flow_rejects_denied_or_unsafe_login() {
         );
     }
     assert!(!refused.status.success() && !unbound.status.success());
-    assert!(alice.stored_sessions().is_empty() && world.issuer.issued() == 0);
+    assert!(alice.stored_sessions().is_empty() && world.issuer.issued_count() == 0);
 }
 
 #[test]

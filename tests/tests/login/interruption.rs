@@ -165,7 +165,7 @@ fn ctrl_c_cancels_request_to_hanging_provider() {
 
 #[test]
 fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
-    let world = World::at(&DIRS, "hung-refresh", -3600);
+    let world = World::with_clock(&DIRS, "hung-refresh", -3600);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
     world.clock.as_ref().expect("the test has a fake clock").set(0);
@@ -254,7 +254,7 @@ fn ctrl_c_cancels_call_to_hanging_keyring() {
 fn ctrl_c_at_trust_prompt_pins_nothing() {
     let world = World::new(&DIRS, "trust-prompt");
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
-    alice.kubeconfig(&[Context {
+    alice.write_contexts(&[Context {
         name: "here",
         cluster: &world.cluster,
         issuer: &world.issuer,
@@ -291,7 +291,7 @@ fn kill(mut child: Child) {
 /// Returns the number of browser launches.
 fn kill_during_renewals(name: &'static str, store: &str, rotate_refresh_tokens: bool) -> usize {
     const KILLS: u32 = 12;
-    let world = World::at(&DIRS, name, -6 * 3600);
+    let world = World::with_clock(&DIRS, name, -6 * 3600);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     world.idp.set(&json!({"rotate": rotate_refresh_tokens}));
     let alice = world.machine("alice");

@@ -36,12 +36,12 @@ fn concurrent_cold_starts_share_one_login() {
     let alice = world.machine("alice");
     assert_one_credential(&run_fifty_whoami(&alice));
     assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
-    assert_eq!((world.idp.stats().refreshes(), world.issuer.issued()), (0, 1));
+    assert_eq!((world.idp.stats().refreshes(), world.issuer.issued_count()), (0, 1));
 }
 
 #[test]
 fn concurrent_renewals_share_one_refresh() {
-    let world = World::at(&DIRS, "five-clusters", -3600);
+    let world = World::with_clock(&DIRS, "five-clusters", -3600);
     let other_clusters: Vec<(&str, Cluster, Issuer)> = std::thread::scope(|scope| {
         let threads = ["second", "third", "fourth", "fifth"].map(|name| {
             let world = &world;
@@ -68,10 +68,10 @@ fn concurrent_renewals_share_one_refresh() {
     for (_, _, issuer) in &other_clusters {
         alice.trust_issuer(issuer);
     }
-    alice.kubeconfig(&contexts);
+    alice.write_contexts(&contexts);
     for context in &contexts {
         alice.get_credential(context.issuer).expect_ok();
-        assert_eq!(context.issuer.issued(), 1);
+        assert_eq!(context.issuer.issued_count(), 1);
     }
 
     world.clock.as_ref().expect("the test has a fake clock").set(0);
@@ -107,7 +107,7 @@ fn concurrent_renewals_share_one_refresh() {
         1,
         "all processes share one refresh"
     );
-    let issued_counts: Vec<_> = contexts.iter().map(|context| context.issuer.issued()).collect();
+    let issued_counts: Vec<_> = contexts.iter().map(|context| context.issuer.issued_count()).collect();
     assert_eq!(issued_counts, [2; 5], "each issuer issued one new certificate");
 
     // The provider rotates refresh tokens, so this refresh succeeds only if the plugin stored the latest token and never reused an old one.
@@ -120,10 +120,10 @@ fn concurrent_renewals_share_one_refresh() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn concurrent_renewals_share_one_card_prompt() {
     let world = World::new(&DIRS, "card");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
+    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
     card.use_as_session_key(&alice);
     assert_one_credential(&run_fifty_whoami(&alice));
-    assert_eq!(card.sign_requests(), 1);
+    assert_eq!(card.sign_request_count(), 1);
 
     card.shell("ssh-add -e $MODULE; ssh-add -c -s $MODULE");
     alice.forget_credential();
@@ -142,5 +142,5 @@ fn concurrent_renewals_share_one_card_prompt() {
             .finish(&alice)
             .expect_refused(&["the request was not confirmed"]);
     }
-    assert_eq!((card.sign_requests(), alice.opened_urls().len()), (2, 1));
+    assert_eq!((card.sign_request_count(), alice.opened_urls().len()), (2, 1));
 }

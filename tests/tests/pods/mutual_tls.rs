@@ -55,7 +55,7 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
     let connect =
         r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | openssl s_client -ign_eof -connect web.shop.svc:8443"#;
     assert!(exec_in("outsider", connect).contains("No required SSL certificate"));
-    let forged = TestCa::new("mallory").client_in("shop/till", &[]);
+    let forged = TestCa::new("mallory").client_in_groups("shop/till", &[]);
     let connect_with_forged = format!(
         "echo \"{}{}\" >/tmp/me.pem; {connect} -cert /tmp/me.pem",
         forged.certificate, forged.key

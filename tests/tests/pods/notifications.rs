@@ -50,12 +50,12 @@ fn chart_reaches_webhook_through_network_policy() {
     release.shell(&format!("cd {dir}\n{create_secret}"));
     // Any change to a pod makes the kubelet update its volumes at once.
     release.kubectl("annotate pods --all secret=created");
-    release.idp.user("nora", &json!({"groups": ["dev"]}));
+    release.idp.set_user("nora", &json!({"groups": ["dev"]}));
     let nora = set_up_user(&release, "nora", &check_output);
     nora.gatepass(&["sudo", "--reason=INC-1", "--", "true"])
         .expect_ok();
 
-    let received = receiver.request(0);
+    let received = receiver.wait_for_request(0);
     let message = received.json();
     assert_eq!(
         (&message["type"], &message["data"]["user"]),

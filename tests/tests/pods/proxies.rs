@@ -62,7 +62,7 @@ fn check_kubectl_through_proxy(node: &Node, idp: &Idp, name: &'static str, proxy
     prepared.edit(|config| config["certificate"]["ttl"] = "1m".into());
     let issuer = prepared.for_cluster(node).serve();
     issuer.wait_for_public_url();
-    idp.user(name, &json!({"groups": [POD]}));
+    idp.set_user(name, &json!({"groups": [POD]}));
     let user = Machine::without_desktop(&dir.join("user"), name, idp, None);
     run_setup(&user, &issuer.setup_command());
     let mut client = GoClient::start(&user, &["1", POD]);

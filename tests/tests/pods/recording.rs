@@ -55,7 +55,7 @@ impl Fixture {
         let prepared = IssuerSetup::init(&dir.join("issuer"), name, &idp);
         prepared.enable_gateway();
         prepared.edit(|config| {
-            config["recording"] = auditor.section();
+            config["recording"] = auditor.config_section();
             config["sudo"] = json!([{"role": "debug", "for": ["recorded"], "login": {"maxAge": "off"}}]);
         });
         let issuer = prepared.for_cluster(node).serve_with_env(&S3_CREDENTIALS);
@@ -67,7 +67,7 @@ impl Fixture {
     }
 
     fn user_in(&self, name: &str, group: &str) -> Machine {
-        self.idp.user(name, &json!({"groups": [group]}));
+        self.idp.set_user(name, &json!({"groups": [group]}));
         let machine = Machine::new(&self.issuer.dir().join(name), name, &self.idp);
         machine.configure(|config| config["log"] = "warn".into());
         machine.trust_issuer(&self.issuer);

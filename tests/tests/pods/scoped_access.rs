@@ -8,7 +8,7 @@ use e2e::kubernetes::helm::Release;
 use e2e::system::paths::root;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use serde_json::json;
 
 use crate::clients::k9s::K9s;
@@ -19,7 +19,7 @@ static DIRS: TestDirs = TestDirs::new("scoped_access");
 
 /// A logged-in user who is bound to the ClusterRole `role`.
 fn user_with_cluster_role(release: &Release<'_>, name: &'static str, group: &str, role: &str) -> Machine {
-    release.idp.user(name, &json!({"groups": [group]}));
+    release.idp.set_user(name, &json!({"groups": [group]}));
     release.kubectl(&format!(
         "create clusterrolebinding {name} --clusterrole={role} --user={name}"
     ));
@@ -31,7 +31,7 @@ fn user_with_cluster_role(release: &Release<'_>, name: &'static str, group: &str
 
 #[test]
 #[ignore = "extended: needs a node"]
-fn container_with_lent_directory_can_only_read() {
+fn container_with_delegated_credential_can_only_read() {
     let (release, _) = install("lent", 30_460, "--wait --set replicas=1");
     let lena = user_with_cluster_role(&release, "lena", "lenders", "cluster-admin");
     let mut lend = start_gatepass(&lena, "lend --read --namespace lent");
@@ -117,7 +117,7 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
     );
     release.kubectl("run web --image=busybox:1");
     release.kubectl("wait --for=condition=Ready pod/web --timeout=120s");
-    let mut k9s = K9s::with(&erin, erin.dir.join("kubeconfig"));
+    let mut k9s = K9s::with_kubeconfig(&erin, erin.dir.join("kubeconfig"));
     k9s.wait_for_text(&["K8s Rev: v1"]);
     let open_shell = |duration: &str| {
         let mut shell = start_gatepass(
@@ -167,7 +167,7 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
         .find_map(|line| line.strip_prefix("at ")?.trim().parse::<f64>().ok());
     let expires_at = release.get(&format!("sudorequest {}", request["id"]))["spec"]["until"].as_f64();
     let overrun = last_output_at.expect("a line") - expires_at.expect("a time");
-    assert_prompt(
+    assert_no_long_delay(
         "the last byte after expiry",
         Duration::from_secs_f64(overrun.max(0.0)),
     );

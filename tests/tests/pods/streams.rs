@@ -13,10 +13,10 @@ use e2e::idp::ci_platform::CiPlatform;
 use e2e::issuer::{Issuer, IssuerSetup};
 use e2e::kubernetes::node::Node;
 use e2e::net::http::{Http, free_port};
-use e2e::system::paths::{node, root, unix_time};
+use e2e::system::paths::{node_program, root, unix_time};
 use e2e::system::process::{until, within};
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use serde_json::{Value, json};
 
 use crate::clients::libraries::set_up;
@@ -289,7 +289,7 @@ impl Scenario<'_> {
 fn kubectl_behaves_the_same_through_gateway() {
     let gateway = Gateway::new("scenario", |_| {});
     let alice = gateway.administrator("alice");
-    symlink(node("helm"), alice.dir.join("bin/helm")).expect("the scratch directory is new");
+    symlink(node_program("helm"), alice.dir.join("bin/helm")).expect("the scratch directory is new");
     alice.whoami();
     let via_gateway = Scenario {
         machine: &alice,
@@ -297,7 +297,7 @@ fn kubectl_behaves_the_same_through_gateway() {
         outputs: Vec::new(),
     }
     .run_all();
-    alice.kubeconfig(&[Context {
+    alice.write_contexts(&[Context {
         name: "direct",
         cluster: gateway.node,
         issuer: &gateway.issuer,
@@ -390,7 +390,7 @@ fn revocation_closes_all_streams() {
             child.try_wait().expect("waitpid succeeds")
         });
     }
-    assert_prompt("shells, logs and watches are closed", revoked_at.elapsed());
+    assert_no_long_delay("shells, logs and watches are closed", revoked_at.elapsed());
     forward.kill().expect("the child process can be killed");
     forward.wait().expect("the process exits");
     let record = until("the exec request is audited", || {
@@ -404,7 +404,7 @@ fn revocation_closes_all_streams() {
 #[ignore = "extended: needs a node and client libraries"]
 fn client_libraries_exec_in_a_pod() {
     let gateway = Gateway::new("libraries", |_| {});
-    gateway.idp.user("carol", &json!({}));
+    gateway.idp.set_user("carol", &json!({}));
     let carol = gateway.administrator("carol");
     set_up(&carol, &gateway.issuer.url);
     carol
@@ -465,7 +465,7 @@ fn streams_survive_renewal_until_groups_change() {
             "the watch started once, and no request failed"
         );
     }
-    gateway.idp.user("alice", &json!({"groups": ["ops"]}));
+    gateway.idp.set_user("alice", &json!({"groups": ["ops"]}));
     // The group change must close the stream at the next renewal, so wait for less than two lifetimes of the one-minute certificate.
     let last_line = within(Duration::from_secs(90), "the log stream is closed", || {
         client

@@ -9,7 +9,7 @@ use e2e::issuer::exchange::ManualLogin;
 use e2e::operator::Operator;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use e2e::world::World;
 use gatepass_api::Code;
 use serde_json::{Value, json};
@@ -43,7 +43,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         connected_api,
     );
     for cluster in [connected_api, &best_effort_api, &strict_api] {
-        alice.at(cluster).wait_for_status(200, Instant::now());
+        alice.for_cluster(cluster).wait_for_status(200, Instant::now());
     }
 
     link.disconnect();
@@ -53,9 +53,9 @@ fn partitioned_replica_does_not_delay_revocation() {
         .run(&["revoke", "--user", "alice", "--reason", "stolen"])
         .expect_ok();
     let (latency, _) = alice.wait_for_status(403, Instant::now());
-    assert_prompt("the first denial", latency);
+    assert_no_long_delay("the first denial", latency);
     assert_eq!(
-        alice.at(&best_effort_api).list_pods().status,
+        alice.for_cluster(&best_effort_api).list_pods().status,
         200,
         "the partitioned replica has not seen the revocation"
     );
@@ -84,7 +84,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         .expect_err("the strict replica refuses")
         .expect_refused(&Code::RevocationViewStale);
     // The webhook call fails, so the API server applies `failurePolicy: Deny` and returns a server error.
-    assert_eq!(alice.at(&strict_api).list_pods().status, 500);
+    assert_eq!(alice.for_cluster(&strict_api).list_pods().status, 500);
     until("the best-effort replica reports stale revocations", || {
         (revocation_state(&best_effort_replica)["stale"] == true).then_some(())
     });
@@ -100,12 +100,12 @@ fn partitioned_replica_does_not_delay_revocation() {
     link.reconnect();
     let reconnected_at = Instant::now();
     for cluster in [&best_effort_api, &strict_api] {
-        let (_, response) = alice.at(cluster).wait_for_status(403, reconnected_at);
+        let (_, response) = alice.for_cluster(cluster).wait_for_status(403, reconnected_at);
         assert!(
             response.message.ends_with("access was revoked: stolen"),
             "{response:?}"
         );
-        assert_eq!(renewed.at(cluster).list_pods().status, 403);
+        assert_eq!(renewed.for_cluster(cluster).list_pods().status, 403);
     }
     until("both replicas have recovered", || {
         (revocation_state(&best_effort_replica)["stale"] == false && strict_replica.readiness().status == 200).then_some(())

@@ -7,7 +7,7 @@ use e2e::kubernetes::cluster::{Cluster, revocation};
 use e2e::operator::Operator;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use e2e::world::World;
 use serde_json::{Value, json};
 
@@ -44,11 +44,11 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     );
 
     let probe = |cluster: &Cluster| {
-        let client_for = |name: &str, groups: &[&str]| CertClient::new(cluster.sign_for(name, groups), cluster);
+        let client_for = |name: &str, groups: &[&str]| CertClient::new(cluster.issue_certificate(name, groups), cluster);
         let node = client_for("system:node:n1", &["system:nodes"]);
         Statuses {
-            user: alice.at(cluster).list_pods().status,
-            revoked: bob.at(cluster).list_pods().status,
+            user: alice.for_cluster(cluster).list_pods().status,
+            revoked: bob.for_cluster(cluster).list_pods().status,
             // The kubelet's own Node does not exist, so an authorized request gets 404.
             node: node.get("/api/v1/nodes/n1").status,
             scheduler: client_for("system:kube-scheduler", &[]).get("/api/v1/pods").status,
@@ -78,10 +78,10 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     assert_statuses("issuer running", &probe(best_effort_api), 200, 403, 403);
     assert_statuses("issuer running, strict", &probe(&strict_api), 200, 403, 403);
     // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out after three seconds.
-    world.issuer.halt();
+    world.issuer.shut_down();
     assert_statuses("issuer stopped", &probe(best_effort_api), 200, 200, 500);
     assert_statuses("issuer stopped, strict", &probe(&strict_api), 500, 500, 500);
-    world.issuer.resume();
+    world.issuer.start_again();
     world.issuer.signal("STOP");
     assert_statuses("issuer hung", &probe(best_effort_api), 200, 200, 500);
     assert_statuses("issuer hung, strict", &probe(&strict_api), 500, 500, 500);
@@ -178,7 +178,7 @@ fn revoke_works_for_each_target_kind() {
         operator.run(&[&["unrevoke"], target_flags].concat()).expect_ok();
         alice.wait_for_status(200, Instant::now());
     }
-    assert_prompt("the slowest first denial", max_latency);
+    assert_no_long_delay("the slowest first denial", max_latency);
 }
 
 /// Measures the time from sending a Revocation to the first denied request. The test avoids kubectl, whose overhead exceeds that time.
@@ -214,11 +214,11 @@ fn denial_latency_is_low_for_each_target_kind() {
         }
     }
     latencies.sort_unstable();
-    assert_prompt(
+    assert_no_long_delay(
         "revocation sent → first request denied, median",
         latencies[latencies.len() / 2],
     );
-    assert_prompt(
+    assert_no_long_delay(
         "revocation sent → first request denied, slowest of 30",
         latencies[latencies.len() - 1],
     );
@@ -226,7 +226,7 @@ fn denial_latency_is_low_for_each_target_kind() {
 
 #[test]
 fn new_login_restores_access_unless_blocked() {
-    let world = World::with_webhooks_at(&DIRS, "new-login", -120);
+    let world = World::with_webhooks_and_clock(&DIRS, "new-login", -120);
     world.cluster.allow_list_pods("dev");
     let alice = world.machine("alice");
     let bob = world.machine("bob");
@@ -296,7 +296,7 @@ fn logout_revokes_stolen_certificates() {
     let info = attacker.certificate_info();
     let logout = alice.gatepass(&["logout"]).expect_ok();
     let (latency, response) = attacker.wait_for_status(403, Instant::now());
-    assert_prompt("the first denial", latency);
+    assert_no_long_delay("the first denial", latency);
     assert!(
         response.message.ends_with("access was revoked: logged out"),
         "{response:?}"
@@ -355,7 +355,7 @@ fn revocation_commands_require_rbac_permission() {
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let kubeconfig = world.cluster.kubeconfig_for(&alice.identity);
-    let unprivileged = Operator::with(&world.dir.join("user"), &world.idp, kubeconfig);
+    let unprivileged = Operator::with_kubeconfig(&world.dir.join("user"), &world.idp, kubeconfig);
     for args in [
         &["revoke", "--user", "bob"][..],
         &["unrevoke", "some-name"],

@@ -7,10 +7,10 @@ use std::process::{Child, ChildStdout, Stdio};
 
 use e2e::client::machine::Machine;
 use e2e::net::http::Http;
-use e2e::system::paths::{node, node_modules, program};
+use e2e::system::paths::{node_program, node_modules, program};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
-use e2e::system::timing::assert_prompt;
+use e2e::system::timing::assert_no_long_delay;
 use e2e::world::World;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ fn gateway_and_admin(name: &'static str, ttl: &str) -> (World, Machine) {
         prepared.edit(|config| config["certificate"] = json!({"ttl": ttl}));
     });
     let group = format!("lenders-{name}");
-    world.idp.user("alice", &json!({"groups": [group]}));
+    world.idp.set_user("alice", &json!({"groups": [group]}));
     let binding = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": group},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
@@ -239,7 +239,7 @@ fn grant_read(world: &World, group: &str, resources: &[&str], namespace: Option<
 #[ignore = "extended: needs Helm"]
 fn helm_error_explains_that_secrets_are_denied() {
     let (_world, alice) = gateway_and_admin("helm", "10m");
-    let helm = node("helm").display().to_string();
+    let helm = node_program("helm").display().to_string();
     alice
         .gatepass(&["lend", "--read", "-n", "default", "--", &helm, "list"])
         .expect_refused(&["it cannot read Secrets, open shells or make changes"]);
@@ -260,7 +260,7 @@ fn delegation_matches_rbac_intersection() {
     grant_read(&world, "scope-all", &scope, None);
     grant_read(&world, "scope-default", &scope, Some("default"));
     grant_read(&world, "few", &["pods", "pods/exec", "secrets", "nodes"], None);
-    world.idp.user("bob", &json!({"groups": ["few"]}));
+    world.idp.set_user("bob", &json!({"groups": ["few"]}));
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "secrets"]).expect_ok();
     for (delegator, groups, options, min_allowed) in [
@@ -269,7 +269,7 @@ fn delegation_matches_rbac_intersection() {
         (&bob, ["scope-default", "few"], &["-n", "default"], 2),
     ] {
         let reference_clients = groups.map(|group| {
-            let identity = world.cluster.sign_for(group, &[group]);
+            let identity = world.cluster.issue_certificate(group, &[group]);
             Http::with_client_cert(&world.cluster.ca, &identity.certificate, &identity.key)
         });
         let is_allowed = |method: &str, path: &str| {
@@ -413,7 +413,7 @@ fn copied_directory_works_only_at_gateway_until_exit() {
     until("the delegation is revoked", || {
         (credentials.request(&world.issuer.url, "GET", pods_path, &[]).0 == 403).then_some(())
     });
-    assert_prompt("the copied credential is rejected", exited_at.elapsed());
+    assert_no_long_delay("the copied credential is rejected", exited_at.elapsed());
     // The user's own access is unaffected.
     alice.kubectl(&["get", "pods"]).expect_ok();
     // A logout also revokes the delegation.
@@ -490,7 +490,7 @@ fn delegated_clients_survive_token_renewal() {
         let kubeconfig = first_credentials.original.join("config");
         let (mut mcp, mut k9s) = (
             McpServer::start(&alice, &kubeconfig),
-            K9s::with(&alice, &kubeconfig),
+            K9s::with_kubeconfig(&alice, &kubeconfig),
         );
         k9s.wait_for_text(&["Context: lent", "pods(shop)", "till"]);
         mcp.expect_response("pods_list", &json!({}), "till");

@@ -94,10 +94,10 @@ fn two_replicas_report_each_event_once() {
     receiver.start();
     let world = World::with_setup(&DIRS, "prod", with_notifications(&receiver, "slack"));
     let quorum = Quorum::new(&world.issuer.url, None);
-    fs::write(world.issuer.dir().join("kit"), quorum.kit.write()).expect("the directory is writable");
+    fs::write(world.issuer.dir().join("kit"), quorum.kit.file_contents()).expect("the directory is writable");
     world.issuer.trust_kits(&json!([{"kit": "kit"}]));
     let mut other_replica = world.issuer.replica("other");
-    world.idp.user("bob", &json!({"groups": ["oncall"]}));
+    world.idp.set_user("bob", &json!({"groups": ["oncall"]}));
     let (alice, bob) = (
         world.machine_via_gateway("alice"),
         world.machine_via_gateway("bob"),
@@ -114,7 +114,7 @@ fn two_replicas_report_each_event_once() {
         HOSTILE_REASON,
     ]);
     let requester = Terminal::start(sudo.args(["--", "kubectl", "get", "secrets"]));
-    let request_message = slack_text(&receiver.request(0));
+    let request_message = slack_text(&receiver.wait_for_request(0));
     println!("{request_message}");
     for expected in [
         "*Role requested*",
@@ -141,7 +141,7 @@ fn two_replicas_report_each_event_once() {
     approval.wait_for("Approve? [yes/no]");
     answer_prompt(approval, "yes");
     requester.finish().expect_ok();
-    assert!(slack_text(&receiver.request(1)).contains("Approved by: `bob`"));
+    assert!(slack_text(&receiver.wait_for_request(1)).contains("Approved by: `bob`"));
 
     let key = KeyPair::generate().expect("a key");
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000);
@@ -149,7 +149,7 @@ fn two_replicas_report_each_event_once() {
     for replica in [&other_replica.upstream, &world.issuer.upstream(), &other_replica.upstream] {
         assert!(client.is_ok(&format!("{replica}/api")));
     }
-    let break_glass_message = slack_text(&receiver.request(2));
+    let break_glass_message = slack_text(&receiver.wait_for_request(2));
     assert!(
         break_glass_message.contains("`break-glass:alice`") && break_glass_message.contains(&certificate.credential_id),
         "{break_glass_message}"
@@ -167,7 +167,7 @@ fn failing_webhook_does_not_affect_access() {
     let receiver = Receiver::default();
     let mut world = World::with_setup(&DIRS, "failing", with_notifications(&receiver, "json"));
     world.cluster.allow_list_pods("dev");
-    world.idp.user("bob", &json!({"groups": ["oncall"]}));
+    world.idp.set_user("bob", &json!({"groups": ["oncall"]}));
     let (alice, bob) = (
         world.machine_via_gateway("alice"),
         world.machine_via_gateway("bob"),
@@ -176,9 +176,9 @@ fn failing_webhook_does_not_affect_access() {
     // The receiver is down, then rate-limiting.
     use_debug_role(&alice);
     wait_for_count(&world.issuer, "retried", 1);
-    receiver.reply(&[Reply::With(429, &[("retry-after", "5")])]);
+    receiver.queue_replies(&[Reply::Status(429, &[("retry-after", "5")])]);
     receiver.start();
-    let (rate_limited, accepted) = (receiver.request(0), receiver.request(1));
+    let (rate_limited, accepted) = (receiver.wait_for_request(0), receiver.wait_for_request(1));
     assert!(accepted.at - rate_limited.at >= Duration::from_secs(5));
     assert_eq!(rate_limited.headers["webhook-id"], accepted.headers["webhook-id"]);
     assert_ne!(
@@ -188,16 +188,16 @@ fn failing_webhook_does_not_affect_access() {
     assert_eq!(accepted.json()["type"], "sudo.granted");
 
     // The receiver hangs. The attempt times out, and later messages keep their order.
-    receiver.reply(&[Reply::Never]);
+    receiver.queue_replies(&[Reply::Never]);
     let mut requester = start_gatepass(&alice, "sudo --role=cluster-admin --reason=INC-2 -- true");
     answer_prompt(start_approval(&bob, &mut requester), "no");
     requester.wait_for("bob denied the request");
-    let types = [2, 3, 4].map(|index| receiver.request(index).json()["type"].take());
+    let types = [2, 3, 4].map(|index| receiver.wait_for_request(index).json()["type"].take());
     assert_eq!(types, ["sudo.requested", "sudo.requested", "sudo.denied"]);
     receiver.received().iter().for_each(assert_signed);
 
     // The receiver returns a redirect. The issuer neither follows it nor retries.
-    receiver.reply(&[Reply::With(307, &[("location", "/elsewhere")])]);
+    receiver.queue_replies(&[Reply::Status(307, &[("location", "/elsewhere")])]);
     use_debug_role(&alice);
     wait_for_count(&world.issuer, "failed", 1);
     assert_eq!(

@@ -41,7 +41,7 @@ fn with_role(changes: Value) -> impl FnOnce(&IssuerSetup) {
 
 fn alice_and_bob(world: &World) -> (Machine, Machine) {
     world.cluster.allow_list_pods("dev");
-    world.idp.user("bob", &json!({"groups": ["oncall"]}));
+    world.idp.set_user("bob", &json!({"groups": ["oncall"]}));
     (
         world.machine_via_gateway("alice"),
         world.machine_via_gateway("bob"),
@@ -282,7 +282,7 @@ fn step_up_requires_mfa_but_keeps_session() {
     let (alice, _) = alice_and_bob(&world);
     let sudo = || run_gatepass(&alice, "sudo --reason INC-1 -- kubectl get secrets");
     sudo().expect_refused(&["use your second factor"]);
-    world.idp.user("alice", &json!({"secondFactor": true}));
+    world.idp.set_user("alice", &json!({"secondFactor": true}));
     sudo().expect_ok();
     let login_url = alice.opened_urls().pop().expect("a login");
     assert!(
@@ -324,7 +324,7 @@ fn first_release_rejects_only_scoped_tokens() {
     let (alice, _) = alice_and_bob(&world);
     let old_replica = world
         .issuer
-        .replica_of(released("2d50dcc", "gatepass-issuer"), "old", |config| {
+        .replica_from_binary(released("2d50dcc", "gatepass-issuer"), "old", |config| {
             config["sudo"] = Value::Null
         });
     let new_upstream = world.issuer.upstream();
@@ -335,7 +335,7 @@ fn first_release_rejects_only_scoped_tokens() {
             alice.kubectl(&["get", "pods"]).expect_ok();
         }
     }
-    assert_eq!((old_replica.issued(), world.issuer.issued()), (1, 1));
+    assert_eq!((old_replica.issued_count(), world.issuer.issued_count()), (1, 1));
     for command in ["lend --read", "sudo --reason INC-1"] {
         let get_pods_at = |replica: &str| {
             run_gatepass(
@@ -359,7 +359,7 @@ fn approval_works_across_replica_versions() {
     let (alice, bob) = alice_and_bob(&world);
     let old_replica = world
         .issuer
-        .replica_of(released("850432c", "gatepass-issuer"), "old", |_| {});
+        .replica_from_binary(released("850432c", "gatepass-issuer"), "old", |_| {});
     let new_upstream = world.issuer.upstream();
     for (requester_replica, approver_replica) in [(&old_replica.upstream, &new_upstream), (&new_upstream, &old_replica.upstream)] {
         alice.tunnel_to(requester_replica);

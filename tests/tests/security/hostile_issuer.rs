@@ -27,14 +27,14 @@ struct Fixture {
 
 impl Fixture {
     fn new(name: &'static str) -> Self {
-        let world = World::at(&DIRS, name, -4 * HOUR);
+        let world = World::with_clock(&DIRS, name, -4 * HOUR);
         let dir = world.dir.join("hostile");
-        let prepared = IssuerSetup::init_at(&dir, "hostile", &world.idp, world.clock.as_ref())
+        let prepared = IssuerSetup::init_with_clock(&dir, "hostile", &world.idp, world.clock.as_ref())
             .for_cluster(&world.cluster);
         let interceptor = Interceptor::start(&prepared);
         let url = interceptor.url();
         prepared.edit(|config| config["cluster"]["url"] = json!(url));
-        let hostile = prepared.serve_at(world.clock.as_ref());
+        let hostile = prepared.serve_with_clock(world.clock.as_ref());
         let alice = world.machine("alice");
         alice.trust_issuer(&hostile);
         alice.get_credential(&world.issuer).expect_ok();

@@ -88,7 +88,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
         "only the untrusted issuer was contacted, once"
     );
     assert!(fixture.alice.opened_urls().is_empty());
-    assert_eq!((fixture.idp.stats().logins(), fixture.issuer.issued()), (0, 0));
+    assert_eq!((fixture.idp.stats().logins(), fixture.issuer.issued_count()), (0, 0));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
         exec["env"] = json!([{"name": "GATEPASS_ISSUER", "value": fixture.issuer.url}, {"name": "GATEPASS_PROFILE", "value": "work"}]);
         extension["profile"] = json!("work");
     });
-    assert_eq!(fixture.issuer.issued(), 1, "{}", allowed.stderr);
+    assert_eq!(fixture.issuer.issued_count(), 1, "{}", allowed.stderr);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn cluster_tls_settings_do_not_apply_to_issuer() {
     });
     refused.expect_refused(&["certificate"]);
     assert_eq!(
-        (fixture.idp.stats().connections(), fixture.issuer.issued()),
+        (fixture.idp.stats().connections(), fixture.issuer.issued_count()),
         (before, 0),
         "the identity provider was not contacted"
     );
@@ -191,7 +191,7 @@ fn rejects_issuer_claiming_another_url() {
         .gatepass(&["login", &real_url, "--issuer-ca", &ca])
         .expect_refused(&[&fixture.issuer.url]);
     assert!(fixture.alice.opened_urls().is_empty());
-    assert_eq!((fixture.idp.stats().logins(), hostile.issued()), (0, 0));
+    assert_eq!((fixture.idp.stats().logins(), hostile.issued_count()), (0, 0));
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn rejects_issuer_claiming_another_cluster_id() {
         (
             fixture.alice.opened_urls().len(),
             fixture.idp.stats().logins(),
-            hostile.issued()
+            hostile.issued_count()
         ),
         (1, 1, 0)
     );

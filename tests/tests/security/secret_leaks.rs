@@ -70,7 +70,7 @@ fn session_secrets(alice: &Machine) -> Vec<String> {
 
 #[test]
 fn leaks_no_secrets_at_highest_verbosity() {
-    let world = World::at(&DIRS, "lifecycle", -6 * 3600);
+    let world = World::with_clock(&DIRS, "lifecycle", -6 * 3600);
     let alice = world.machine("alice");
     let monitor = CommandLineMonitor::start();
     let local_secrets = run_lifecycle(&world, &alice);

@@ -25,14 +25,14 @@ fn rejects_stolen_id_token_with_another_key() {
         .expect_refused(&Code::BindingMismatch);
     // The ID token's nonce is derived from the session key and a salt. The attack also fails if the attacker supplies both.
     let attacker = fakes::ClientSession::new(unix_time().unsigned_abs());
-    let request = request.claim("salt", fakes::b64(attacker.salt));
+    let request = request.with_claim("salt", fakes::b64(attacker.salt));
     request
         .send(&attacker.key, &issuer)
         .expect_refused(&Code::BindingMismatch);
     // The salt contains the login time, so even the key's owner cannot change that time without invalidating the nonce.
     let mut salt = alice.keys.salt;
     salt[7] ^= 1;
-    let request = alice.request(&issuer).claim("salt", fakes::b64(salt));
+    let request = alice.request(&issuer).with_claim("salt", fakes::b64(salt));
     request
         .send(&alice.keys.key, &issuer)
         .expect_refused(&Code::BindingMismatch);
@@ -103,7 +103,7 @@ fn rejects_access_token_as_id_token() {
     let request = login.request(&issuer);
     request.send(&login.keys.key, &issuer).expect_issued();
     request
-        .member("idToken", login.access_token.clone())
+        .with_member("idToken", login.access_token.clone())
         .send(&login.keys.key, &issuer)
         .expect_refused(&Code::NotAnIdToken);
 }

@@ -31,8 +31,8 @@ fn assert_one_signature_per_operation(name: &'static str, new_token: fn(&Path) -
         assert_eq!(alice.whoami()["username"], "alice");
         assert_eq!(
             (
-                token.sign_requests(),
-                world.issuer.issued(),
+                token.sign_request_count(),
+                world.issuer.issued_count(),
                 alice.opened_urls().len()
             ),
             (signatures, signatures, 1)
@@ -47,13 +47,13 @@ fn assert_one_signature_per_operation(name: &'static str, new_token: fn(&Path) -
     assert_eq!(status(), 200);
     alice.gatepass(&["logout"]).expect_ok();
     until("the session is revoked", || (status() == 401).then_some(()));
-    assert_eq!(token.sign_requests(), 3);
+    assert_eq!(token.sign_request_count(), 3);
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn card_signs_once_per_login_renewal_and_logout() {
-    assert_one_signature_per_operation("card", Pkcs11Token::card);
+    assert_one_signature_per_operation("card", Pkcs11Token::softhsm);
 }
 
 #[test]
@@ -65,8 +65,8 @@ fn tpm_signs_once_per_login_renewal_and_logout() {
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn copied_files_cannot_renew_without_the_card() {
-    let world = World::at(&DIRS, "copied", -3600);
-    let [alice_card, mallory_card] = ["alices", "mallorys"].map(|name| Pkcs11Token::card(&world.dir.join(name)));
+    let world = World::with_clock(&DIRS, "copied", -3600);
+    let [alice_card, mallory_card] = ["alices", "mallorys"].map(|name| Pkcs11Token::softhsm(&world.dir.join(name)));
     // The names of stored secrets depend on the home directory's path, so put the attacker's copy at the same path.
     let steal_files = |victim: Machine| {
         victim.get_credential(&world.issuer).expect_ok();
@@ -91,14 +91,14 @@ fn copied_files_cannot_renew_without_the_card() {
     get_credential(&card_user_copy).expect_refused(&["did not sign"]);
     mallory_card.use_as_session_key(&card_user_copy);
     get_credential(&card_user_copy).expect_refused(&["login"]);
-    assert_eq!(world.issuer.issued(), 3);
+    assert_eq!(world.issuer.issued_count(), 3);
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn reports_missing_card_or_wrong_pin_without_login() {
     let world = World::new(&DIRS, "no-card");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
+    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
     let fingerprint = card.fingerprint();
     card.use_as_session_key(&alice);
     card.shell("ssh-add -e $MODULE; ! PIN=000000 ssh-add -s $MODULE");
@@ -113,7 +113,7 @@ fn reports_missing_card_or_wrong_pin_without_login() {
     alice
         .kubectl(&["get", "pods"])
         .expect_refused(&[&fingerprint, "unplugged", "ssh-add -e"]);
-    assert_eq!(card.sign_requests(), 2);
+    assert_eq!(card.sign_request_count(), 2);
     card.shell("mv away tokens; ssh-add -e $MODULE; ssh-add -s $MODULE");
     renew(&alice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
@@ -123,27 +123,27 @@ fn reports_missing_card_or_wrong_pin_without_login() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn logout_stops_signing_after_a_failure() {
     let world = World::new(&DIRS, "failed-logout");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
+    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
     card.use_as_session_key(&alice);
     let other = world.another_issuer("other", &world.cluster);
     alice.trust_issuer(&other);
     for issuer in [&world.issuer, &other] {
         alice.get_credential(issuer).expect_ok();
     }
-    assert_eq!(card.sign_requests(), 2);
+    assert_eq!(card.sign_request_count(), 2);
 
     card.shell("mv tokens away");
     alice
         .gatepass(&["logout"])
         .expect_refused(&["did not sign", "this cluster was skipped"]);
-    assert_eq!(card.sign_requests(), 3);
+    assert_eq!(card.sign_request_count(), 3);
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn hanging_agent_times_out_after_a_minute() {
     let world = World::new(&DIRS, "hung");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
+    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
     card.use_as_session_key(&alice);
     renew(&alice).expect_ok();
     card.agent().signal("STOP");
@@ -172,17 +172,17 @@ fn retried_request_reuses_its_signature() {
         let should_fail = line.contains("certificates") && attempts.fetch_add(1, Ordering::SeqCst) < 2;
         Some(if should_fail { (503, json!({})) } else { (status, body) })
     });
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
+    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
     card.use_as_session_key(&alice);
     renew(&alice).expect_ok();
-    assert_eq!((world.issuer.issued(), card.sign_requests()), (3, 1));
+    assert_eq!((world.issuer.issued_count(), card.sign_request_count()), (3, 1));
 }
 
 #[test]
 #[ignore = "extended: needs a PKCS#11 token"]
 fn key_suggested_by_doctor_replaces_the_session() {
     let world = World::new(&DIRS, "doctor");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::card(&world.dir.join("card")));
+    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
     renew(&alice).expect_ok();
     card.shell("ssh-keygen -q -t ed25519 -N '' -C laptop -f other; ssh-add other");
     let doctor = || {
@@ -209,5 +209,5 @@ fn key_suggested_by_doctor_replaces_the_session() {
     renew(&alice).expect_refused(&["SSH_AUTH_SOCK is not set", "`sshAgent`"]);
     alice.configure(|config| config["sshAgent"] = json!(card.socket()));
     renew(&alice).expect_ok();
-    assert_eq!((alice.opened_urls().len(), card.sign_requests()), (2, 1));
+    assert_eq!((alice.opened_urls().len(), card.sign_request_count()), (2, 1));
 }

@@ -95,7 +95,7 @@ fn identity(name: &str, groups: &[&str]) -> (String, Vec<String>) {
 
 #[test]
 fn profiles_have_independent_sessions() {
-    let world = World::at(&DIRS, "accounts", -3600);
+    let world = World::with_clock(&DIRS, "accounts", -3600);
     let machine = world.machine("alice");
     let mut kubeconfig = machine.read_kubeconfig();
     let mut exec = Machine::exec_stanza();
@@ -137,7 +137,7 @@ fn profiles_have_independent_sessions() {
         issued_identities(&world.issuer),
         BTreeSet::from([identity("alice", &["dev", "ops"]), identity("bob", &["dev"])])
     );
-    assert_eq!(machine.kernel_credentials(), 2);
+    assert_eq!(machine.kernel_credential_count(), 2);
     let (alice_session, bob_session) = (find_session(&machine, "sub", "alice"), find_session(&machine, "sub", "bob"));
     assert_no_shared_secret(&alice_session, &bob_session);
 
@@ -158,9 +158,9 @@ fn profiles_have_independent_sessions() {
 #[test]
 #[ignore = "extended: needs the second identity provider"]
 fn same_subject_at_two_providers_is_two_users() {
-    let world = World::at(&DIRS, "providers", -3600);
-    let nano = NanoIdp::start_at(&world.dir.join("nano"), world.clock.as_ref());
-    let prepared = IssuerSetup::init_at(
+    let world = World::with_clock(&DIRS, "providers", -3600);
+    let nano = NanoIdp::start_with_clock(&world.dir.join("nano"), world.clock.as_ref());
+    let prepared = IssuerSetup::init_with_clock(
         &world.dir.join("nano-issuer"),
         "nano",
         &nano,
@@ -172,7 +172,7 @@ fn same_subject_at_two_providers_is_two_users() {
             json!({"username": {"claim": "sub", "prefix": "nano:"}});
     });
     world.cluster.trust_client_ca(&prepared.client_ca());
-    let nano_issuer = prepared.serve_at(world.clock.as_ref());
+    let nano_issuer = prepared.serve_with_clock(world.clock.as_ref());
     let machine = world.machine("alice");
     machine.trust_idp(&nano);
     machine.trust_issuer(&nano_issuer);
@@ -181,7 +181,7 @@ fn same_subject_at_two_providers_is_two_users() {
         cluster: &world.cluster,
         issuer,
     });
-    machine.kubeconfig(&contexts);
+    machine.write_contexts(&contexts);
     machine.get_credential(&world.issuer).expect_ok();
     machine.get_credential(&nano_issuer).expect_ok();
 
@@ -217,7 +217,7 @@ fn same_subject_at_two_providers_is_two_users() {
     assert_refresh_fails(&nano_session, &nano);
     assert_eq!(whoami(&machine, "here")["extra"], idp_user["extra"]);
     assert_eq!(machine.stored_sessions(), std::slice::from_ref(&idp_session));
-    assert_eq!(machine.kernel_credentials(), 1);
+    assert_eq!(machine.kernel_credential_count(), 1);
     assert_refresh_works(&idp_session, &world.idp);
 }
 
@@ -235,7 +235,7 @@ fn clusters_share_session_but_not_credentials() {
     let other_issuer = prepared.serve();
     let alice = world.machine("alice");
     alice.trust_issuer(&other_issuer);
-    alice.kubeconfig(&[
+    alice.write_contexts(&[
         Context {
             name: "here",
             cluster: &world.cluster,
@@ -258,13 +258,13 @@ fn clusters_share_session_but_not_credentials() {
         first_user["extra"], other_user["extra"],
         "each cluster has its own certificate"
     );
-    assert_eq!((world.issuer.issued(), other_issuer.issued()), (1, 1));
+    assert_eq!((world.issuer.issued_count(), other_issuer.issued_count()), (1, 1));
     assert_eq!(
         (alice.opened_urls().len(), alice.stored_sessions().len()),
         (1, 1),
         "both clusters share one login"
     );
-    assert_eq!(alice.kernel_credentials(), 2);
+    assert_eq!(alice.kernel_credential_count(), 2);
 
     // One cluster's certificate does not authenticate at the other.
     let credential = alice.get_credential(&world.issuer).expect_ok().json()["status"].clone();
@@ -315,7 +315,7 @@ fn clusters_share_session_but_not_credentials() {
         logout.stderr
     );
     assert_eq!(
-        (alice.kernel_credentials(), alice.stored_sessions().len()),
+        (alice.kernel_credential_count(), alice.stored_sessions().len()),
         (0, 0)
     );
     assert_refresh_fails(&session, &world.idp);

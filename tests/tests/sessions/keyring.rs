@@ -211,7 +211,7 @@ fn falls_back_to_memory_without_secret_service() {
             assert_once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
         }
         assert_eq!(
-            (alice.kernel_credentials(), alice.files_in_memory("").len()),
+            (alice.kernel_credential_count(), alice.tmpfs_files("").len()),
             (0, 0)
         );
     }
@@ -354,7 +354,7 @@ fn unlock_keyring(machine: &Machine) {
 #[test]
 fn hanging_keyring_times_out_once() {
     // The login is old enough for the credential to be due for renewal, but not expired.
-    let world = World::at(&DIRS, "hung", -530);
+    let world = World::with_clock(&DIRS, "hung", -530);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     let certificate_and_stderr = |machine: &Machine| {
@@ -534,7 +534,7 @@ fn in_mount_namespace(machine: &Machine, script: &str) -> CommandOutput {
 #[ignore = "extended: needs root"]
 fn unwritable_home_allows_renewal_but_no_auto_login() {
     // The login is old enough for its certificate to have expired.
-    let world = World::at(&DIRS, "unwritable", -660);
+    let world = World::with_clock(&DIRS, "unwritable", -660);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     alice.get_credential(&world.issuer).expect_ok();

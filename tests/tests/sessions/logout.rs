@@ -41,7 +41,7 @@ fn assert_nothing_stored(machine: &Machine) {
         machine.keyring_secrets().is_empty(),
         "the desktop keyring is empty"
     );
-    assert_eq!(machine.kernel_credentials(), 0, "the kernel keyring is empty");
+    assert_eq!(machine.kernel_credential_count(), 0, "the kernel keyring is empty");
 }
 
 #[track_caller]
@@ -176,7 +176,7 @@ fn killed_logout_can_be_repeated() {
 
 #[test]
 fn revokes_token_rotated_by_concurrent_renewal() {
-    let world = World::at(&DIRS, "renewing", -3600);
+    let world = World::with_clock(&DIRS, "renewing", -3600);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
     world.clock.as_ref().expect("the test has a fake clock").set(0);
@@ -207,14 +207,14 @@ fn revokes_token_rotated_by_concurrent_renewal() {
 #[test]
 fn deletes_kernel_credential_if_keyring_hangs() {
     let (_world, alice, token) = logged_in("hung-keyring");
-    assert_eq!(alice.kernel_credentials(), 1);
+    assert_eq!(alice.kernel_credential_count(), 1);
     alice.signal_keyring("STOP");
     let start = Instant::now();
     let run = alice.gatepass(&["logout"]);
     assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
     let expected = ["did not respond", "still on this machine", "log out again"];
     assert_logout_incomplete(run, &token, &expected);
-    assert_eq!(alice.kernel_credentials(), 0);
+    assert_eq!(alice.kernel_credential_count(), 0);
     alice.signal_keyring("CONT");
     alice.gatepass(&["logout"]).expect_ok();
     assert_nothing_stored(&alice);
@@ -288,7 +288,7 @@ fn new_login_does_not_revoke_old_token() {
 
 #[test]
 fn logout_does_not_affect_other_machines() {
-    let world = World::at(&DIRS, "two-machines", -3600);
+    let world = World::with_clock(&DIRS, "two-machines", -3600);
     let (first_machine, second_machine) = (world.machine("alice"), world.machine_named("second", "alice"));
     for machine in [&first_machine, &second_machine] {
         machine.get_credential(&world.issuer).expect_ok();

@@ -12,14 +12,14 @@ const HOUR: i64 = 3600;
 
 /// Logs Alice in with the clock set back by `hours`, and returns the test environment and her machine.
 fn logged_in_hours_ago(name: &'static str, hours: i64) -> (World, Machine) {
-    let world = World::at(&DIRS, name, -hours * HOUR);
+    let world = World::with_clock(&DIRS, name, -hours * HOUR);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
     assert_eq!(
         (
             alice.opened_urls().len(),
             world.idp.stats().refreshes(),
-            world.issuer.issued()
+            world.issuer.issued_count()
         ),
         (1, 0, 1)
     );
@@ -33,17 +33,17 @@ fn advance_to_present(world: &World) {
 #[test]
 fn silent_renewal_picks_up_group_changes() {
     let (world, alice) = logged_in_hours_ago("renewal", 1);
-    world.idp.user("alice", &json!({"groups": ["dev"]}));
+    world.idp.set_user("alice", &json!({"groups": ["dev"]}));
     advance_to_present(&world);
     assert_eq!(groups(&alice.whoami()), ["dev", "system:authenticated"]);
     assert_eq!(alice.opened_urls().len(), 1, "the browser does not open again");
     assert_eq!(world.idp.stats().refreshes(), 1);
-    assert_eq!(world.issuer.issued(), 2);
+    assert_eq!(world.issuer.issued_count(), 2);
 }
 
 #[test]
 fn works_with_thirty_second_id_tokens() {
-    let world = World::at(&DIRS, "short-tokens", -HOUR);
+    let world = World::with_clock(&DIRS, "short-tokens", -HOUR);
     world.idp.set(&json!({"ttl": {"IdToken": 30}}));
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
@@ -58,7 +58,7 @@ fn clusters_of_one_provider_share_login() {
     let other_cluster = Cluster::start(&DIRS.dir("other-cluster"));
     let other_issuer = world.another_issuer("other-issuer", &other_cluster);
     alice.trust_issuer(&other_issuer);
-    alice.kubeconfig(&[
+    alice.write_contexts(&[
         Context {
             name: "here",
             cluster: &world.cluster,
@@ -77,7 +77,7 @@ fn clusters_of_one_provider_share_login() {
         (
             alice.opened_urls().len(),
             world.idp.stats().refreshes(),
-            other_issuer.issued()
+            other_issuer.issued_count()
         ),
         (1, 0, 1)
     );
@@ -98,7 +98,7 @@ fn clusters_of_one_provider_share_login() {
         "all clusters share one login"
     );
     assert_eq!(world.idp.stats().refreshes(), 1, "all clusters share one refresh");
-    assert_eq!((world.issuer.issued(), other_issuer.issued(), third_issuer.issued()), (2, 2, 1));
+    assert_eq!((world.issuer.issued_count(), other_issuer.issued_count(), third_issuer.issued_count()), (2, 2, 1));
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn session_expires_twelve_hours_after_login() {
         .kubectl_without_terminal(&["auth", "whoami"])
         .expect_refused(&["kubectl gatepass login"]);
     assert_eq!(
-        world.issuer.issued(),
+        world.issuer.issued_count(),
         1,
         "the expired session obtained no certificate"
     );
@@ -124,23 +124,23 @@ fn rebuilt_cluster_gets_one_new_credential() {
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(
-        world.issuer.issued(),
+        world.issuer.issued_count(),
         2,
         "the login and one renewal each obtained a certificate"
     );
     let rebuilt = Cluster::start(&DIRS.dir("rebuilt-cluster"));
-    world.issuer.trusted_by(&rebuilt);
+    world.issuer.add_client_ca_to(&rebuilt);
     let context = |cluster| Context {
         name: "here",
         cluster,
         issuer: &world.issuer,
     };
     for cluster in [&rebuilt, &world.cluster, &rebuilt] {
-        alice.kubeconfig(&[context(cluster)]);
+        alice.write_contexts(&[context(cluster)]);
         assert_eq!(alice.whoami()["username"], "alice");
     }
     assert_eq!(
-        world.issuer.issued(),
+        world.issuer.issued_count(),
         3,
         "the new API server CA causes one renewal, and switching between known CAs causes none"
     );

@@ -344,7 +344,7 @@ fn warns_if_profiles_share_an_account() {
 
 #[test]
 fn login_after_suspend_reports_timeout() {
-    let world = World::at(&DIRS, "late-login", 0);
+    let world = World::with_clock(&DIRS, "late-login", 0);
     world.idp.set(&json!({"ttl": {"Interaction": 7200}}));
     let alice = world.machine_with("alice", Browser::Idle);
     let login = alice.start("kubectl-gatepass", &["login", &world.issuer.url]);

@@ -135,7 +135,7 @@ fn stolen_cookie_has_limited_use() {
     tab.wait_for_text("Logged out");
     assert_eq!(status_as_cookie(&stolen_cookie), 403);
     tab.open(&fixture.url("/v1/login?next=/ui/"))
-        .inspect("logged-out")
+        .check_accessibility("logged-out")
         .wait_for_text("Logged out");
     machine.kubectl(&["get", "pods", "-n", "shop"]).expect_ok();
 

@@ -109,7 +109,7 @@ impl Fixture {
             idp.imitate(profile);
         }
         let fake_clock = Some(&clock).filter(|_| clock_offset != 0);
-        let prepared = IssuerSetup::init_at(&dir.join("issuer"), name, &idp, fake_clock);
+        let prepared = IssuerSetup::init_with_clock(&dir.join("issuer"), name, &idp, fake_clock);
         idp.set(&json!({"webRedirect": format!("{}/v1/callback", prepared.url())}));
         write_secret(&prepared.dir.join("secret"), "web secret\n");
         prepared.enable_gateway();
@@ -120,7 +120,7 @@ impl Fixture {
             config["sudo"] =
                 json!([{"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}}]);
         });
-        let issuer = prepared.for_cluster(node_with_shop()).serve_at(fake_clock);
+        let issuer = prepared.for_cluster(node_with_shop()).serve_with_clock(fake_clock);
         Self {
             issuer,
             idp,
@@ -137,7 +137,7 @@ impl Fixture {
     /// Opens a page in a new browser and logs in as `user`.
     #[track_caller]
     pub(super) fn browser(&self, user: &str, group: &str, path: &str) -> Tab {
-        self.idp.user(user, &json!({"groups": [group]}));
+        self.idp.set_user(user, &json!({"groups": [group]}));
         let tab = Tab::start(&self.dir, &self.url(path));
         tab.log_in(user);
         tab

@@ -25,7 +25,7 @@ fn replay_matches_dashboard_output() {
     let auditor = Auditor::new(&fixture.dir, &fixture.dir.join("store").to_string_lossy());
     fixture
         .issuer
-        .edit(|config| config["recording"] = auditor.section());
+        .edit(|config| config["recording"] = auditor.config_section());
     fixture.issuer.send_sighup();
     until("recording is on", || {
         fixture.issuer.log().contains(r#""reloaded""#).then_some(())

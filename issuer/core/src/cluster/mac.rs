@@ -11,13 +11,13 @@ impl Cluster {
     /// Encodes a value as JSON in base64url, followed by a dot and a MAC tag.
     pub fn encode_with_mac(&self, domain: MacDomain, value: &impl Serialize) -> String {
         let payload = BASE64URL_NOPAD.encode(&serde_json::to_vec(value).expect("the value serializes to JSON"));
-        format!("{payload}.{}", self.marker_keys.mac(domain, &self.id, &payload))
+        format!("{payload}.{}", self.hmac_keys.mac(domain, &self.id, &payload))
     }
 
     /// Decodes a value, or returns `None` unless an issuer of this cluster encoded it with the same `domain`.
     pub fn decode_with_mac<T: DeserializeOwned>(&self, domain: MacDomain, encoded: &str) -> Option<T> {
         let (payload, tag) = encoded.split_once('.')?;
-        if !self.marker_keys.verify_mac(domain, &self.id, payload, tag) {
+        if !self.hmac_keys.verify_mac(domain, &self.id, payload, tag) {
             return None;
         }
         serde_json::from_slice(&BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?).ok()

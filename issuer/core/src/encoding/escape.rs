@@ -4,15 +4,15 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 pub use gatepass_escape::is_control;
-use gatepass_escape::plainly;
+use gatepass_escape::classify_chars;
 
 /// Escapes backslashes and deceptive characters as in a Rust string, and truncates after about `limit` bytes.
 pub fn sanitize(text: &str, limit: usize) -> Cow<'_, str> {
-    if text.len() <= limit && plainly(text).all(|(c, is_plain)| is_plain && c != '\\') {
+    if text.len() <= limit && classify_chars(text).all(|(c, is_plain)| is_plain && c != '\\') {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::new();
-    for (c, is_plain) in plainly(text) {
+    for (c, is_plain) in classify_chars(text) {
         if escaped.len() >= limit {
             escaped.push('…');
             break;

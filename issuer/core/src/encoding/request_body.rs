@@ -33,7 +33,7 @@ pub enum Error {
 
 /// Parses the body of `POST /v1/logout`, of at most [`gatepass_api::limit::BODY`] bytes.
 pub fn parse_logout(body: &[u8]) -> Result<LogoutRequest, Error> {
-    let members = strict_json::object(body)?;
+    let members = strict_json::parse_object(body)?;
     let request: Option<LogoutRequest> = serde_json::from_value(members.into()).ok();
     request
         .filter(|request| request.lent.as_deref().is_none_or(is_session_id))
@@ -65,7 +65,7 @@ pub fn parse_sudo(body: &[u8]) -> Result<SudoCall, Error> {
 }
 
 fn parse_members<T: DeserializeOwned>(body: &[u8], members_error: Error) -> Result<T, Error> {
-    let members = strict_json::object(body)?;
+    let members = strict_json::parse_object(body)?;
     // serde would treat `null` as absent, but the protocol allows only one way to omit a member.
     if members.values().any(serde_json::Value::is_null) {
         return Err(Error::Null);

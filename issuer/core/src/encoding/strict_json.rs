@@ -25,7 +25,7 @@ pub enum Error {
 }
 
 /// Parses `bytes` as one JSON object and nothing else.
-pub fn object(bytes: &[u8]) -> Result<Map<String, Value>, Error> {
+pub fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, Error> {
     let failure = Cell::new(None);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = ValueSeed {

@@ -180,7 +180,7 @@ impl Cluster {
         } = contents;
         let (binding, kind) = (&caller.binding, scope.as_ref().map(|scope| &scope.kind));
         let not_after = self.certificate_expiry(caller, kind, ca_validity, now)?;
-        let marker = self.marker_keys.create(
+        let marker = self.hmac_keys.create(
             &self.id,
             identity.username(),
             identity.groups().iter().map(String::as_str),

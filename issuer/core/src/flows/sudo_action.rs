@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     /// Builds the participant for a browser that the gateway has already authenticated.
-    pub fn sudo_in_browser<'a>(
+    pub fn browser_sudo_participant<'a>(
         &'a self,
         credential: &GatewayCredential,
         confirmation: Option<Claims>,

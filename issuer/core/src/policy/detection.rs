@@ -61,7 +61,7 @@ impl Finding {
 pub struct DetectionContext<'a> {
     pub rules: &'a DetectionRules,
     pub cluster_id: &'a str,
-    pub marker_keys: &'a MarkerKeys,
+    pub hmac_keys: &'a MarkerKeys,
     pub revocations: &'a RevocationCache,
 }
 
@@ -86,7 +86,7 @@ pub fn analyze<'a>(event: &'a Event<'_>, context: &DetectionContext<'_>, now: i6
     };
     let credential_id = user_info.credential_ids.first().copied()?;
     let groups = &user_info.groups;
-    let origin = user_info.origin(context.cluster_id, context.marker_keys);
+    let origin = user_info.origin(context.cluster_id, context.hmac_keys);
     let (mut findings, mut session) = (Vec::new(), None);
     match origin {
         Origin::BreakGlass => check_break_glass(&user.username, groups, &mut findings),

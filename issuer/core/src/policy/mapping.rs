@@ -297,7 +297,7 @@ impl Mapping {
                 missing_groups_claim = Some(claim.clone());
                 warnings.push(format!(
                     "you have no groups, because the ID token has no claim `{claim}`: {}",
-                    token.hint(claim)
+                    token.missing_claim_hint(claim)
                 ));
             }
         }

@@ -185,8 +185,8 @@ impl RevocationCache {
     }
 
     /// The names of expired revocations.
-    pub fn expired(&self, now: i64) -> Vec<String> {
-        self.state().view.expired(now).map(str::to_owned).collect()
+    pub fn expired_names(&self, now: i64) -> Vec<String> {
+        self.state().view.expired_names(now).map(str::to_owned).collect()
     }
 
     pub fn update(&self, change: impl FnOnce(&mut RevocationView)) {

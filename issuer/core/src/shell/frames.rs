@@ -103,7 +103,7 @@ impl Decoder {
                 bytes = rest;
                 continue;
             }
-            let available = bytes.len().min(self.missing());
+            let available = bytes.len().min(self.min_bytes_to_frame_end());
             let (chunk, rest) = bytes.split_at(match self.payload {
                 Payload::ChannelNumber => 1,
                 _ if self.mask.is_some() => available.min(UNMASK_CHUNK_LEN),
@@ -135,7 +135,7 @@ impl Decoder {
     }
 
     /// A lower bound on the number of bytes until the current frame ends. It is zero exactly between two frames.
-    pub fn missing(&self) -> usize {
+    pub fn min_bytes_to_frame_end(&self) -> usize {
         match self.header.is_empty() {
             true => self.remaining.try_into().unwrap_or(usize::MAX),
             false => 1,

@@ -25,7 +25,7 @@ impl IdentityProvider {
 
     /// The client that an audience names, and the nonce if the audience is `<client id>/<nonce>`. Workloads use that form because their
     /// platforms let them choose a token's audience, but not its nonce.
-    pub(crate) fn audience<'a>(&self, audience: &'a str) -> Option<(&Client, Option<&'a str>)> {
+    pub(crate) fn resolve_audience<'a>(&self, audience: &'a str) -> Option<(&Client, Option<&'a str>)> {
         if let Some(client) = self.client(audience) {
             return Some((client, None));
         }

@@ -57,7 +57,7 @@ impl<'a> UnverifiedJws<'a> {
         if payload.contains('.') {
             return Err(Error::Parts);
         }
-        let mut header = strict_json::object(&base64url(header)?).map_err(Error::Header)?;
+        let mut header = strict_json::parse_object(&base64url(header)?).map_err(Error::Header)?;
         if header.contains_key("crit") {
             return Err(Error::Critical);
         }
@@ -73,7 +73,7 @@ impl<'a> UnverifiedJws<'a> {
             kid: take_string(&mut header, "kid")?,
             typ: take_string(&mut header, "typ")?,
             jwk,
-            payload: strict_json::object(&base64url(payload)?).map_err(Error::Payload)?,
+            payload: strict_json::parse_object(&base64url(payload)?).map_err(Error::Payload)?,
             signing_input: signing_input.as_bytes(),
             signature: base64url(signature)?,
         })

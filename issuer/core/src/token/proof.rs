@@ -19,7 +19,7 @@ pub enum Error {
     #[error("the request has no `DPoP` header")]
     Missing,
     #[error("the request has more than one `DPoP` header")]
-    Several,
+    MultipleHeaders,
     #[error("the `DPoP` header is longer than 8 KiB")]
     TooLarge,
     #[error("the DPoP proof's `jti` claim is longer than 256 bytes")]
@@ -93,7 +93,7 @@ impl<'a> UnverifiedProof<'a> {
         match values {
             [] => Err(Error::Missing),
             [value] => Self::parse(value),
-            _ => Err(Error::Several),
+            _ => Err(Error::MultipleHeaders),
         }
     }
 

@@ -91,7 +91,7 @@ impl KeySecret {
 
     /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends nothing if the Secret has changed since it
     /// was last copied.
-    pub(crate) async fn add(&self, additions: &[(PathBuf, String)]) -> Result<(), SecretError> {
+    pub(crate) async fn append_to_files(&self, additions: &[(PathBuf, String)]) -> Result<(), SecretError> {
         let (secret, mut files) = (self.secrets.get(&self.name).await?, self.read_local()?);
         if secret.data.as_ref() == Some(&files) {
             for (path, text) in additions {

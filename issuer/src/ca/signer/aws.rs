@@ -131,7 +131,7 @@ impl Client {
             });
         }
         // The Pod Identity agent runs on the pod's node and serves plain HTTP.
-        let request = https::builder()
+        let request = https::client_builder()
             .https_only(false)
             .no_proxy()
             .build()?

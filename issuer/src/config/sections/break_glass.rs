@@ -94,7 +94,7 @@ mod tests {
 
     fn entry(server: &str, issuer: Option<&str>, confirmed_issuer: Option<&str>) -> BreakGlassKit {
         let mut kit = File::from(PathBuf::from("prod.kit"));
-        *kit.text = Quorum::new(server, issuer).kit.write();
+        *kit.text = Quorum::new(server, issuer).kit.file_contents();
         let issuer = confirmed_issuer.map(Into::into);
         BreakGlassKit { kit, issuer }
     }

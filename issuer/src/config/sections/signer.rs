@@ -200,7 +200,7 @@ impl SignerConfig {
 
     /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
     /// time after a switch. Tokens that are protected only by an HMAC are accepted for as long as a file-based CA key is trusted.
-    pub(in crate::config) fn trust(&self, ttl: Duration, now: i64) -> Result<TrustedKeys, InvalidSetting> {
+    pub(in crate::config) fn trusted_keys(&self, ttl: Duration, now: i64) -> Result<TrustedKeys, InvalidSetting> {
         let switched_at = self.switched_at.as_deref().map(|text| {
             let time = parse_rfc3339(text).filter(|time| *time < now + 24 * 3600);
             time.ok_or_else(|| {
@@ -267,7 +267,7 @@ mod tests {
         let sections =
             sections.map(|header| format!("{header}\r\n{}", pki::generate_ca("ca", &[], NOW).unwrap().pem()));
         signer.files()[0].1.text = sections.concat().into();
-        let trust = signer.trust(Duration::from_mins(10), NOW)?;
+        let trust = signer.trusted_keys(Duration::from_mins(10), NOW)?;
         Ok((
             trust.mac_tokens_until,
             trust.ca_keys.into_iter().map(|(_, until)| until).collect(),
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn trusts_previous_key_briefly_after_switch() {
         let (now, grace_end, always) = (Some("2026-09-21T14:13:20Z"), NOW + 900, TrustedKeys::ALWAYS);
-        let tomorrow = pki::ten_years(NOW).0 + NEXT_KEY_MAX_AGE;
+        let tomorrow = pki::ten_year_validity(NOW).0 + NEXT_KEY_MAX_AGE;
         assert_eq!(trusted_until("a", None), Ok((0, vec![0, always, tomorrow])));
         assert_eq!(trusted_until("a", now), Ok((grace_end, vec![grace_end, always, tomorrow])));
         assert_eq!(trusted_until("b", now), Ok((0, vec![grace_end, always])));

@@ -70,7 +70,7 @@ struct SudoApproval {
 }
 
 /// Validates and builds the roles.
-pub(in crate::config) fn roles(sections: &[SudoRole], has_gateway: bool) -> Result<Roles, InvalidSetting> {
+pub(in crate::config) fn build_roles(sections: &[SudoRole], has_gateway: bool) -> Result<Roles, InvalidSetting> {
     if !sections.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "sudo",
@@ -131,7 +131,7 @@ mod tests {
 
     fn parse_roles(section: &str, has_gateway: bool) -> Result<Roles, InvalidSetting> {
         let text = format!("{}\nsudo: [{section}]", include_str!("../tests/first.yaml"));
-        roles(&Configuration::parse_without_files(&text)?.sudo, has_gateway)
+        build_roles(&Configuration::parse_without_files(&text)?.sudo, has_gateway)
     }
 
     #[test]

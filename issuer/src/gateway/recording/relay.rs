@@ -144,7 +144,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
 
     /// Closes the shell with an error message. Completes the current frame first, because the client could not otherwise parse the message.
     async fn stop(&mut self, failure: Failure) -> io::Result<()> {
-        while let missing @ 1.. = self.decoder.missing() {
+        while let missing @ 1.. = self.decoder.min_bytes_to_frame_end() {
             if missing > MAX_LAST_FRAME_LEN {
                 return Err(io::Error::other(failure));
             }

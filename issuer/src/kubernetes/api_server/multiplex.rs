@@ -73,7 +73,7 @@ pub(super) fn replayable_head(request: &Request<Body>) -> Option<Request<()>> {
         && request.method() == Method::GET
         && request.body().is_end_stream()
         && !request.headers().contains_key(UPGRADE)
-        && request.headers().keys().all(is_plain);
+        && request.headers().keys().all(is_safe_header_name);
     may_share.then(|| {
         let mut head = Request::new(());
         (*head.uri_mut(), *head.headers_mut()) = (request.uri().clone(), request.headers().clone());
@@ -83,7 +83,7 @@ pub(super) fn replayable_head(request: &Request<Body>) -> Option<Request<()>> {
 
 /// Whether a header name is safe to send on a shared connection. h2 accepts some names that Go's server rejects, possibly by closing the
 /// whole connection. See `readMetaFrame` in golang.org/x/net/http2.
-fn is_plain(name: &HeaderName) -> bool {
+fn is_safe_header_name(name: &HeaderName) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.%".contains(c);
     name.as_str().chars().all(is_allowed)
 }

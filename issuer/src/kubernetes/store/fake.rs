@@ -25,7 +25,7 @@ pub(crate) struct FakeApiServer(Arc<Mutex<FakeState>>);
 
 #[derive(Default)]
 pub(crate) struct FakeState {
-    pub(crate) by_name: BTreeMap<String, Value>,
+    pub(crate) objects: BTreeMap<String, Value>,
     /// The resource version of the last write.
     pub(crate) version: u64,
     pub(crate) requests: Vec<String>,
@@ -71,14 +71,14 @@ impl FakeState {
         object["metadata"]["resourceVersion"] = self.version.to_string().into();
         object["metadata"]["uid"] = name.into();
         object["metadata"]["creationTimestamp"] = "2026-09-21T14:13:20Z".into();
-        self.by_name.insert(name.to_owned(), object.clone());
+        self.objects.insert(name.to_owned(), object.clone());
         self.events
             .push((self.version, json!({"type": "MODIFIED", "object": object})));
         object
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Value {
-        let mut object = self.by_name.remove(name).unwrap();
+        let mut object = self.objects.remove(name).unwrap();
         self.version += 1;
         object["metadata"]["resourceVersion"] = self.version.to_string().into();
         self.events
@@ -115,11 +115,11 @@ impl FakeState {
         let name = path.rsplit('/').next().unwrap().to_owned();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         self.requests.push(format!("{method} {name}"));
-        let existing = self.by_name.get(&name).cloned();
+        let existing = self.objects.get(&name).cloned();
         match (method, existing) {
             ("GET", _) if name == PLURAL || name == "sudorequests" => {
                 let is_listed = |object: &&Value| (object["kind"] == "SudoRequest") == (name != PLURAL);
-                let items: Vec<_> = self.by_name.values().filter(is_listed).collect();
+                let items: Vec<_> = self.objects.values().filter(is_listed).collect();
                 (
                     200,
                     json!({"metadata": {"resourceVersion": self.version.to_string()}, "items": items}),
@@ -127,7 +127,7 @@ impl FakeState {
             }
             ("POST", _) => {
                 let name = body["metadata"]["name"].as_str().unwrap().to_owned();
-                if self.by_name.contains_key(&name) {
+                if self.objects.contains_key(&name) {
                     return failure_status(409, "AlreadyExists");
                 }
                 (201, self.insert(&name, body))
@@ -138,7 +138,7 @@ impl FakeState {
                     self.conflicts -= 1;
                     self.insert(&name, existing.clone());
                 }
-                let current = &self.by_name[&name]["metadata"];
+                let current = &self.objects[&name]["metadata"];
                 let preconditions = if method == "PUT" {
                     &body["metadata"]
                 } else {
@@ -225,11 +225,11 @@ impl FakeApiServer {
     pub(crate) fn revocations(&self) -> Vec<Revocation> {
         let state = self.state();
         let parse = |object: &Value| serde_json::from_value(object.clone()).unwrap();
-        state.by_name.values().map(parse).collect()
+        state.objects.values().map(parse).collect()
     }
 
     /// Returns the requests that were received since the previous call.
-    pub(crate) fn requests(&self) -> Vec<String> {
+    pub(crate) fn take_requests(&self) -> Vec<String> {
         std::mem::take(&mut self.state().requests)
     }
 }

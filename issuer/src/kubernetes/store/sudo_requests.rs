@@ -82,7 +82,7 @@ impl SudoRequests {
         let mut object = DynamicObject {
             types: Some(types),
             metadata: Default::default(),
-            data: request.to_object(&cluster.marker_keys),
+            data: request.to_object(&cluster.hmac_keys),
         };
         object.metadata.name = Some(request.id());
         object
@@ -98,7 +98,7 @@ impl SudoRequests {
         new: &RoleRequest,
         cluster: &Cluster,
     ) -> Result<WriteOutcome, Refusal> {
-        let object = old.object.data(new.to_object(&cluster.marker_keys));
+        let object = old.object.data(new.to_object(&cluster.hmac_keys));
         match self
             .0
             .api
@@ -157,7 +157,7 @@ fn verify_request(object: &DynamicObject, cluster: &Cluster) -> Option<RoleReque
         &object.name_any(),
         &object.data,
         &cluster.id,
-        &cluster.marker_keys,
+        &cluster.hmac_keys,
     )
 }
 

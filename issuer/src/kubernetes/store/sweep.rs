@@ -49,14 +49,14 @@ impl Store {
     }
 
     pub(crate) async fn sweep_requests(&self) -> Result<(), SweepError> {
-        let now = self.agreed_time().await?;
-        Ok(self.requests.sweep(now).await?)
+        let now = self.verified_server_time().await?;
+        Ok(self.sudo_requests.sweep(now).await?)
     }
 
     pub(super) async fn sweep(&self) -> Result<(), SweepError> {
-        self.names.forget_old((self.clock)());
-        let now = self.agreed_time().await?;
-        for name in self.revocations.expired(now) {
+        self.issued_names.forget_old((self.clock)());
+        let now = self.verified_server_time().await?;
+        for name in self.revocations.expired_names(now) {
             let Some(object) = self.resource.api.get_opt(&name).await? else {
                 continue;
             };
@@ -77,7 +77,7 @@ impl Store {
 
     /// Returns the API server's time in Unix seconds, or an error if the local clock differs too much. If the sweep relied on one clock and
     /// that clock ran ahead, it would delete revocations for all replicas before they expire.
-    async fn agreed_time(&self) -> Result<i64, SweepError> {
+    async fn verified_server_time(&self) -> Result<i64, SweepError> {
         let request = Request::get("/version").body(Body::empty());
         let response = self
             .resource

@@ -139,7 +139,7 @@ impl Fixture {
     }
 
     fn stored_names(&self) -> Vec<String> {
-        self.api_server.state().by_name.keys().cloned().collect()
+        self.api_server.state().objects.keys().cloned().collect()
     }
 }
 
@@ -199,7 +199,7 @@ async fn relists_after_interrupted_watch() {
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
     fixture.advance_clocks(10).await;
     let take_list_count = |fixture: &Fixture| {
-        let requests = fixture.api_server.requests();
+        let requests = fixture.api_server.take_requests();
         requests.iter().filter(|request| *request == "GET revocations").count()
     };
     take_list_count(&fixture);
@@ -330,7 +330,7 @@ const EARLIER: &str = "2026-09-21T14:13:10Z";
 const LATER: &str = "2026-09-21T14:13:30Z";
 
 #[tokio::test]
-async fn put_applies_immediately_to_one_object() {
+async fn put_applies_immediately_and_merges() {
     let Fixture {
         api_server,
         store,
@@ -340,10 +340,10 @@ async fn put_applies_immediately_to_one_object() {
     let stored_cutoff = || api_server.revocations()[0].spec.logged_in_before.clone().unwrap();
     store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
     assert_eq!(revocations.count(), 1, "the revocation must apply before the watch delivers it");
-    assert_eq!(api_server.requests(), ["POST revocations"]);
+    assert_eq!(api_server.take_requests(), ["POST revocations"]);
     store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
     assert_eq!(
-        api_server.requests(),
+        api_server.take_requests(),
         ["POST revocations", "GET a"],
         "an unchanged revocation must not be written again"
     );
@@ -351,7 +351,7 @@ async fn put_applies_immediately_to_one_object() {
     // Another client updates the object concurrently, twice.
     api_server.state().conflicts = 2;
     store.put("a", &spec_for_alice(LATER)).await.unwrap();
-    let requests = api_server.requests();
+    let requests = api_server.take_requests();
     assert_eq!(
         requests.iter().filter(|request| *request == "PUT a").count(),
         3,
@@ -446,9 +446,9 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
         fixture.time.store(NOW + seconds, Ordering::SeqCst);
         fixture.store.sweep().await.unwrap();
     };
-    fixture.api_server.requests();
+    fixture.api_server.take_requests();
     sweep_at(59).await;
-    assert_eq!(fixture.api_server.requests(), ["GET version"], "nothing has expired");
+    assert_eq!(fixture.api_server.take_requests(), ["GET version"], "nothing has expired");
     // Two revocations change: one before the sweep reads it, and one after.
     fixture.insert("extended", json!({"target": {"user": "b"}}));
     fixture.api_server.state().conflicts = 1;

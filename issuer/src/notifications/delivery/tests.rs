@@ -115,7 +115,7 @@ async fn first_claim_sends_break_glass_message() {
 }
 
 #[tokio::test]
-async fn message_id_depends_on_marker_key() {
+async fn message_id_depends_on_hmac_key() {
     let (first, second) = (issuer(), issuer());
     let cluster_id = |issuer: &TestIssuer| issuer.app.config.load().cluster.id.clone();
     let (old_id, new_id) = (cluster_id(&second), cluster_id(&first));

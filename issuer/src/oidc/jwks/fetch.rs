@@ -75,7 +75,7 @@ impl Fetcher {
         let metadata = self
             .get(&format!("{base}/.well-known/openid-configuration"))
             .await?;
-        let metadata = strict_json::object(&metadata).map_err(FetchError::Metadata)?;
+        let metadata = strict_json::parse_object(&metadata).map_err(FetchError::Metadata)?;
         // Section 4.3 requires `issuer` to match. Otherwise, another provider on the same host could supply its own keys.
         match metadata.get("issuer") {
             Some(issuer) if *issuer == self.issuer => Ok(metadata),

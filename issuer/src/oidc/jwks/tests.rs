@@ -116,7 +116,7 @@ impl FakeProvider {
             .insert(path.to_owned(), (status, header, body.into()));
     }
 
-    pub(crate) fn request_count(&self) -> usize {
+    pub(crate) fn discovery_request_count(&self) -> usize {
         self.discovery_requests.load(Ordering::Relaxed)
     }
 
@@ -146,7 +146,7 @@ fn has_keys(sources: &JwksSources) -> bool {
 }
 
 /// Advances Tokio's clock, then resumes real time for network I/O.
-pub(crate) async fn wait(duration: Duration) {
+pub(crate) async fn advance_time(duration: Duration) {
     tokio::time::pause();
     tokio::time::advance(duration).await;
     tokio::time::resume();
@@ -183,7 +183,7 @@ async fn rejects_provider_with_untrusted_ca() {
         assert!(!sources.refresh(0).await);
         assert!(!has_keys(&sources));
     }
-    assert_eq!(provider.request_count(), 0);
+    assert_eq!(provider.discovery_request_count(), 0);
 }
 
 /// Changes one response and asserts that no keys are loaded.
@@ -256,7 +256,7 @@ async fn concurrent_refreshes_fetch_once() {
         refreshes.spawn(async move { sources.refresh(0).await });
     }
     assert!(refreshes.join_all().await.into_iter().all(|succeeded| succeeded));
-    assert_eq!(provider.request_count(), 1);
+    assert_eq!(provider.discovery_request_count(), 1);
 }
 
 #[tokio::test]
@@ -266,10 +266,10 @@ async fn cooldown_also_applies_after_failure() {
     let sources = provider.sources();
     assert!(!sources.refresh(0).await);
     assert!(!sources.refresh(0).await);
-    assert_eq!(provider.request_count(), 1);
-    wait(Duration::from_millis(9_500)).await;
+    assert_eq!(provider.discovery_request_count(), 1);
+    advance_time(Duration::from_millis(9_500)).await;
     assert!(!sources.refresh(0).await);
-    assert_eq!(provider.request_count(), 1);
+    assert_eq!(provider.discovery_request_count(), 1);
     provider.respond(
         METADATA,
         &provider
@@ -277,10 +277,10 @@ async fn cooldown_also_applies_after_failure() {
             .metadata(&format!("{}/jwks", provider.idp.issuer()))
             .to_string(),
     );
-    wait(Duration::from_secs(1)).await;
+    advance_time(Duration::from_secs(1)).await;
     assert!(sources.refresh(0).await);
     assert!(sources.refresh(0).await, "a success is remembered too");
-    assert_eq!(provider.request_count(), 2);
+    assert_eq!(provider.discovery_request_count(), 2);
 }
 
 #[tokio::test]
@@ -289,10 +289,10 @@ async fn keeps_keys_for_24_hours_during_outage() {
     let sources = provider.sources();
     assert!(sources.refresh(0).await);
     provider.respond_with(METADATA, 503, None, "");
-    wait(Duration::from_secs(24 * 3600 - 5)).await;
+    advance_time(Duration::from_secs(24 * 3600 - 5)).await;
     assert!(!sources.refresh(0).await);
     assert!(has_keys(&sources));
-    wait(Duration::from_secs(10)).await;
+    advance_time(Duration::from_secs(10)).await;
     assert!(!has_keys(&sources));
 }
 
@@ -302,7 +302,7 @@ async fn drops_withdrawn_key_on_next_fetch() {
     let sources = provider.sources();
     assert!(sources.refresh(0).await);
     provider.respond("/jwks", r#"{"keys":[]}"#);
-    wait(Duration::from_secs(11)).await;
+    advance_time(Duration::from_secs(11)).await;
     assert!(sources.refresh(0).await);
     assert!(!has_keys(&sources));
 }
@@ -313,9 +313,9 @@ async fn refreshes_keys_periodically() {
     let sources = provider.sources();
     let refresh_task = tokio::spawn(Arc::clone(&sources).refresh_forever());
     wait_until(|| has_keys(&sources)).await;
-    let initial_count = provider.request_count();
-    wait(Duration::from_secs(10 * 60)).await;
-    wait_until(|| provider.request_count() > initial_count).await;
+    let initial_count = provider.discovery_request_count();
+    advance_time(Duration::from_secs(10 * 60)).await;
+    wait_until(|| provider.discovery_request_count() > initial_count).await;
     refresh_task.abort();
 }
 
@@ -342,5 +342,5 @@ async fn reload_keeps_cache_of_unchanged_provider() {
     let has_cached_keys: Vec<_> = new.snapshot().iter().map(Option::is_some).collect();
     assert_eq!(has_cached_keys, [false, true], "a changed CA discards the cached keys");
     assert!(new.refresh(1).await);
-    assert_eq!(first.request_count(), 1, "the cooldown survives a reload");
+    assert_eq!(first.discovery_request_count(), 1, "the cooldown survives a reload");
 }

@@ -33,7 +33,7 @@ fn start_replica(mode: Mode) -> Replica {
         })),
         revocations: Arc::new(RevocationCache::new(mode)),
         metrics: Arc::default(),
-        is_new: Arc::default(),
+        is_new_installation: Arc::default(),
         clock: Arc::new(move || now.load(Ordering::Relaxed)),
     };
     Replica {
@@ -110,7 +110,7 @@ async fn only_new_installation_waits_for_providers() {
     };
     remove_keys();
     assert_eq!(replica.readyz_at(0).await.0, 200);
-    replica.health.is_new.store(true, Ordering::Relaxed);
+    replica.health.is_new_installation.store(true, Ordering::Relaxed);
     assert_eq!(replica.readyz_at(0).await.0, 503);
     replica.health.config.store(Arc::clone(&active));
     assert_eq!(replica.readyz_at(0).await.0, 200);
@@ -126,7 +126,7 @@ async fn only_new_installation_waits_for_providers() {
 async fn break_glass_kit_skips_waiting_for_providers() {
     let kit = tempfile::NamedTempFile::new().unwrap();
     let url = TestIssuer::new().app.config.load().cluster.url.clone();
-    std::fs::write(&kit, fakes::quorum::Quorum::new(&url, None).kit.write()).unwrap();
+    std::fs::write(&kit, fakes::quorum::Quorum::new(&url, None).kit.file_contents()).unwrap();
     let issuer = TestIssuer::configured(|config| {
         format!(
             "{config}\ngateway: {{}}\nbreakGlass: [{{kit: {:?}}}]\n",
@@ -136,7 +136,7 @@ async fn break_glass_kit_skips_waiting_for_providers() {
     let active = issuer.app.config.load_full();
     let replica = start_replica(Mode::BestEffort);
     replica.health.revocations.mark_synced(NOW);
-    replica.health.is_new.store(true, Ordering::Relaxed);
+    replica.health.is_new_installation.store(true, Ordering::Relaxed);
     replica.health.config.store(Arc::new(ActiveConfig {
         jwks: Arc::new(JwksSources::with_keys(active.cluster.idps(), |_| None)),
         ..ActiveConfig::clone(&active)

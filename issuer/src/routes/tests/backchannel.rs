@@ -58,7 +58,7 @@ fn assert_refused(issuer: &TestIssuer, (status, body): &(u16, Value), expected: 
         description.contains(&expected.to_string()),
         "{description:?} does not contain {expected}"
     );
-    assert!(issuer.revoked().is_empty());
+    assert!(issuer.stored_revocations().is_empty());
 }
 
 async fn assert_token_refused(token: &str, expected: impl Display) {
@@ -74,7 +74,7 @@ async fn assert_claims_refused(changes: Value, expected: impl Display) {
 async fn assert_accepted(token: &str) -> Revocation {
     let issuer = TestIssuer::new();
     assert_eq!(post_token(&issuer, token).await.0, 200);
-    issuer.revoked().remove(0)
+    issuer.stored_revocations().remove(0)
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn revokes_subject_for_session_lifetime() {
         .unwrap()
         .to_owned();
     assert_eq!(post_token(&issuer, &sign(&claims())).await, (200, Value::Null));
-    let [revocation] = &issuer.revoked()[..] else {
+    let [revocation] = &issuer.stored_revocations()[..] else {
         panic!()
     };
     assert_eq!(revocation.metadata.name, format!("backchannel-{uid}"));
@@ -113,7 +113,7 @@ async fn revocation_cutoff_only_moves_forward() {
             post_token(&issuer, &sign(&claims_with(&json!({"iat": iat})))).await.0,
             200
         );
-        let [revocation] = &issuer.revoked()[..] else {
+        let [revocation] = &issuer.stored_revocations()[..] else {
             panic!()
         };
         let expected = format!("2026-09-21T{cutoff}Z");
@@ -131,7 +131,7 @@ async fn ignores_unknown_parameters_or_claims() {
             .0,
         200
     );
-    assert_eq!(issuer.revoked().len(), 1);
+    assert_eq!(issuer.stored_revocations().len(), 1);
 }
 
 #[tokio::test]
@@ -290,7 +290,7 @@ async fn audits_both_outcomes() {
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     let other_user = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
     issuer.exchange(&other_user).await.assert_issued();
-    let records = issuer.memory.records();
+    let records = issuer.audit_sink.records();
     assert_eq!(records[0]["event"], "subject.logged-out");
     assert_eq!(
         (&records[0]["subject"], &records[0]["tokenId"]),
@@ -309,5 +309,5 @@ async fn accepts_token_for_browser_client() {
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     let other_user = ExchangeRequest::with_claims(json!({"sub": "subject-2"}));
     issuer.exchange(&other_user).await.assert_issued();
-    assert_eq!(issuer.memory.records()[0]["client"], "browsers");
+    assert_eq!(issuer.audit_sink.records()[0]["client"], "browsers");
 }

@@ -677,7 +677,7 @@ async fn sudo_fixture() -> (GatewayFixture, [String; 2]) {
         .as_str()
         .unwrap()
         .to_owned();
-    let spec = fixture.issuer.api_server.state().by_name[&id]["spec"].clone();
+    let spec = fixture.issuer.api_server.state().objects[&id]["spec"].clone();
     (
         fixture,
         ["asker", "terms"].map(|part| spec[part]["session"].as_str().unwrap().to_owned()),

@@ -73,10 +73,10 @@ async fn landing_page_escapes_configured_strings() {
 #[tokio::test]
 async fn drains_body_of_rate_limited_request() {
     let connection = Connection::new(None, None, CancelHandle::default());
-    let _body_permit = connection.lock_body().await;
+    let _body_permit = connection.acquire_body_permit().await;
     let mut waiters = Vec::new();
     loop {
-        let mut waiter = Box::pin(connection.lock_body());
+        let mut waiter = Box::pin(connection.acquire_body_permit());
         if (&mut waiter).now_or_never().is_some() {
             break;
         }
@@ -293,7 +293,7 @@ async fn discovery_includes_client_settings() {
 #[tokio::test]
 async fn discovery_lists_each_client() {
     let outcome = Outcome::read(
-        two_providers()
+        issuer_with_two_providers()
             .send(Request::get("/v1/cluster").body(Body::empty()).unwrap())
             .await,
     )

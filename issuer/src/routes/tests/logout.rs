@@ -47,7 +47,7 @@ async fn assert_logout_refused(request: ExchangeRequest, status: u16, code: &str
         .post_to(PATH, &logout_request(request))
         .await
         .assert_refused(status, code);
-    assert!(issuer.revoked().is_empty(), "{code}");
+    assert!(issuer.stored_revocations().is_empty(), "{code}");
 }
 
 /// Returns a distinct session ID of `subject` for each `number`.
@@ -81,7 +81,7 @@ async fn log_out(issuer: &TestIssuer, session: String, login_time: i64) -> bool 
 async fn users_revoke_only_their_own_delegations() {
     let (issuer, delegation_id) = (TestIssuer::new(), session_id("subject-1", 0));
     assert_logged_out(&issuer.post_to(PATH, &revoke_delegation_request(&delegation_id)).await);
-    assert_eq!(issuer.revoked()[0].spec.target, Target::Session(delegation_id));
+    assert_eq!(issuer.stored_revocations()[0].spec.target, Target::Session(delegation_id));
     assert_logout_refused(
         revoke_delegation_request(&session_id("subject-2", 0)),
         403,
@@ -112,7 +112,7 @@ async fn delegation_limit_does_not_block_login_or_logout() {
         .await
         .assert_refused(403, "not_permitted");
     assert_logged_out(&issuer.post_to(PATH, &last_allowed).await);
-    assert_eq!(issuer.revoked().len(), MAX_REVOKED_TOKENS);
+    assert_eq!(issuer.stored_revocations().len(), MAX_REVOKED_TOKENS);
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     assert_logged_out(
         &issuer
@@ -129,7 +129,7 @@ async fn enforces_logout_limit_across_replicas() {
     // These revocations have already expired, but they count against the limit until the periodic cleanup deletes them.
     let log_out_expired = |number| log_out(&issuer, session_id("subject-1", number), NOW - 13 * 3600);
     futures_util::future::join_all((0..MAX_REVOKED_SESSIONS + 50).map(log_out_expired)).await;
-    assert_eq!(issuer.revoked().len(), MAX_REVOKED_SESSIONS);
+    assert_eq!(issuer.stored_revocations().len(), MAX_REVOKED_SESSIONS);
     let _never_returns =
         tokio::time::timeout(Duration::from_secs(5), Arc::clone(&app.store).watch_forever()).await;
     let response = replica
@@ -150,7 +150,7 @@ async fn revokes_session_for_its_lifetime() {
         .unwrap()
         .to_owned();
     assert_logged_out(&issuer.post_to(PATH, &logout_request(request)).await);
-    let [revocation] = &issuer.revoked()[..] else {
+    let [revocation] = &issuer.stored_revocations()[..] else {
         panic!()
     };
     assert_eq!(revocation.metadata.name, format!("logout-{session}"));
@@ -165,7 +165,7 @@ async fn revokes_session_for_its_lifetime() {
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let record = issuer
-        .memory
+        .audit_sink
         .records()
         .into_iter()
         .find(|record| record["event"] == "session.ended")
@@ -196,7 +196,7 @@ async fn logout_is_idempotent() {
     let version = issuer.api_server.state().version;
     assert_logged_out(&issuer.post_to(PATH, &request).await);
     assert_eq!(issuer.api_server.state().version, version);
-    assert_eq!(issuer.revoked().len(), 1);
+    assert_eq!(issuer.stored_revocations().len(), 1);
 }
 
 #[tokio::test]
@@ -206,7 +206,7 @@ async fn accepts_expired_token() {
     request.claims["exp"] = json!(NOW - 3000);
     assert_logged_out(&issuer.post_to(PATH, &logout_request(request)).await);
     assert_eq!(
-        issuer.revoked()[0].spec.logged_in_before.as_deref(),
+        issuer.stored_revocations()[0].spec.logged_in_before.as_deref(),
         Some("2026-09-21T13:13:20Z")
     );
 }
@@ -220,7 +220,7 @@ async fn revokes_session_despite_clock_skew() {
             .post_to(PATH, &logout_request(expired_by_issuer_clock))
             .await,
     );
-    assert_eq!(issuer.revoked().len(), 1);
+    assert_eq!(issuer.stored_revocations().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -237,7 +237,7 @@ async fn sweeps_expired_revocations() {
     for (elapsed, count) in [(0, 1), (12 * 3600 + 29, 1), (12 * 3600 + 30, 0)] {
         issuer.clock.store(NOW + elapsed, Ordering::Relaxed);
         sleep_minutes(3).await;
-        assert_eq!(issuer.revoked().len(), count, "{elapsed}");
+        assert_eq!(issuer.stored_revocations().len(), count, "{elapsed}");
     }
     watch_task.abort();
 }
@@ -328,5 +328,5 @@ async fn allows_logout_after_backchannel_logout() {
             .await,
     );
     // The session stays revoked even if the subject's revocation is deleted.
-    assert_eq!(issuer.revoked().len(), 2);
+    assert_eq!(issuer.stored_revocations().len(), 2);
 }

@@ -235,7 +235,7 @@ async fn rejects_request_outside_role_limits() {
             .await
             .assert_denied(expected);
     }
-    assert!(issuer.api_server.state().by_name.is_empty());
+    assert!(issuer.api_server.state().objects.is_empty());
 }
 
 #[tokio::test]
@@ -324,7 +324,7 @@ async fn accepts_provider_variations_in_confirmation() {
             ..test_user(&issuer, "alice", &["dev"])
         };
         let id = alice.request_role(role).await;
-        assert!(issuer.api_server.state().by_name.contains_key(&id));
+        assert!(issuer.api_server.state().objects.contains_key(&id));
     }
 }
 
@@ -399,12 +399,12 @@ async fn outsiders_cannot_access_request() {
         .assert_denied(Error::NotFound);
     assert_eq!(mallory.send_action(&json!("list")).await.body, json!([]));
     assert_eq!(bob.send_action(&json!("list")).await.body[0]["id"], id);
-    issuer.api_server.requests();
+    issuer.api_server.take_requests();
     mallory
         .approve("../revocations/x")
         .await
         .assert_denied(Error::NotFound);
-    assert_eq!(issuer.api_server.requests(), [""; 0]);
+    assert_eq!(issuer.api_server.take_requests(), [""; 0]);
 }
 
 #[tokio::test]
@@ -510,7 +510,7 @@ async fn ignores_tampered_or_copied_object() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("admin").await;
-    let mut object = issuer.api_server.state().by_name[&id].clone();
+    let mut object = issuer.api_server.state().objects[&id].clone();
     let mut copy = object.clone();
     copy["metadata"]["name"] = "aaaaaaaa".into();
     issuer.api_server.state().insert("aaaaaaaa", copy);
@@ -538,7 +538,7 @@ async fn stores_no_request_if_audit_fails() {
         .send_and_confirm(&role_request(json!({})))
         .await;
     response.assert_refused(503, "audit_unavailable");
-    assert!(issuer.api_server.state().by_name.is_empty());
+    assert!(issuer.api_server.state().objects.is_empty());
 }
 
 #[tokio::test]
@@ -573,7 +573,7 @@ async fn limits_stored_requests_per_user() {
     for (seconds, expected_count) in [(30 * 86400, 200), (30 * 86400 + 1, 0)] {
         issuer.set_clock_offset(seconds);
         issuer.app.store.sweep_requests().await.unwrap();
-        assert_eq!(issuer.api_server.state().by_name.len(), expected_count);
+        assert_eq!(issuer.api_server.state().objects.len(), expected_count);
     }
 }
 

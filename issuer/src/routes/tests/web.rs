@@ -146,7 +146,7 @@ async fn expired_cookie_logs_out_only_until_its_session_expires() {
         let mut browser = Browser::log_in(&issuer, "bob").await;
         issuer.set_clock_offset(age);
         assert_eq!(browser.log_out().await, StatusCode::OK);
-        assert_eq!(issuer.revoked().len(), revocation_count);
+        assert_eq!(issuer.stored_revocations().len(), revocation_count);
     }
 }
 
@@ -156,7 +156,7 @@ async fn logout_ignores_cookie_of_retired_key() {
     let mut browser = Browser::log_in(&issuer, "bob").await;
     reload_with(&issuer, |cluster| cluster.trust.ca_keys[0].1 = NOW);
     assert_eq!(browser.log_out().await, StatusCode::OK);
-    assert!(issuer.revoked().is_empty());
+    assert!(issuer.stored_revocations().is_empty());
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ async fn approver_can_approve_again_after_a_logout() {
         "{page}"
     );
 
-    let session = issuer.api_server.state().by_name[&id]["spec"]["approvals"][0]["session"].clone();
+    let session = issuer.api_server.state().objects[&id]["spec"]["approvals"][0]["session"].clone();
     issuer
         .revoke(Target::Session(session.as_str().unwrap().into()))
         .await;
@@ -188,7 +188,7 @@ async fn refusal_pages_show_a_request_id() {
     let page = browser.open("/v1/approve/aaaaaaaa").await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
-    let records = issuer.memory.records();
+    let records = issuer.audit_sink.records();
     let id = records[0]["requestId"].as_str().unwrap();
     assert!(page.contains(&format!("<code>{id}</code>")), "{page}");
 

@@ -182,7 +182,7 @@ fn revocation_notices(browser: &BrowserRequest, user: &str) -> String {
         text(user),
         text(&argument(user, "NAME")),
     );
-    let (names, target) = (&browser.app.store.names, Target::User(user.into()));
+    let (names, target) = (&browser.app.store.issued_names, Target::User(user.into()));
     if is_username_typed(browser) && !names.contains(&target) {
         let details = names.unknown_name_warning(&target, browser.now());
         notices += &warning_html(&format!(

@@ -45,7 +45,7 @@ async fn render_page(
     audit_context: &mut AuditContext,
 ) -> Result<Response, Refusal> {
     let (sudo, cluster) = (sudo_handler(browser, credential, None, audit_context)?, browser.cluster());
-    let stored_request = browser.app.store.requests.get(&id, cluster).await?.request;
+    let stored_request = browser.app.store.sudo_requests.get(&id, cluster).await?.request;
     if !sudo.participant.can_view(&stored_request) {
         return Err(Error::NotAnApprover.into());
     }
@@ -160,7 +160,7 @@ fn sudo_handler<'a>(
     audit_context: &mut AuditContext,
 ) -> Result<SudoHandler<'a>, Refusal> {
     let BrowserRequest { app, context, .. } = browser;
-    let participant = browser.cluster().sudo_in_browser(
+    let participant = browser.cluster().browser_sudo_participant(
         credential,
         confirmation,
         &app.revocations,

@@ -103,7 +103,7 @@ pub(super) async fn current_user(browser: BrowserRequest) -> Result<Json<Value>,
 
 /// Logs this browser out, even if its session cannot be revoked.
 pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
-    refuse_other_pages(&browser)?;
+    require_same_origin_script(&browser)?;
     let revocation_result = revoke_session(&browser).await;
     // If the revocation failed, set a cookie that makes the logged-out page report the failure. Otherwise, delete that cookie.
     let max_age = revocation_result.is_ok().then_some(0);
@@ -163,7 +163,7 @@ pub(super) async fn proxy_api(browser: BrowserRequest, mut request: Request) -> 
 
 /// Accepts only requests from scripts on the issuer's own pages. This prevents other sites from calling the API. It also prevents a browser
 /// from navigating to a page that a pod serves, which would then run on the issuer's origin.
-fn refuse_other_pages(browser: &BrowserRequest) -> Result<(), EarlyResponse> {
+fn require_same_origin_script(browser: &BrowserRequest) -> Result<(), EarlyResponse> {
     headlamp(browser)?;
     let is_allowed = match browser.header("upgrade") {
         "" => {
@@ -179,7 +179,7 @@ fn refuse_other_pages(browser: &BrowserRequest) -> Result<(), EarlyResponse> {
 }
 
 async fn authenticate_api_call(browser: &BrowserRequest) -> Result<Arc<GatewayCredential>, EarlyResponse> {
-    refuse_other_pages(browser)?;
+    require_same_origin_script(browser)?;
     let refusal = match browser.authenticate(CredentialSource::Cookie) {
         Ok(credential) => return Ok(credential),
         Err(refusal) => refusal,

@@ -27,7 +27,7 @@ const FORWARDED_REQUEST: &str =
 struct Listener {
     address: SocketAddr,
     roots: RootCertStore,
-    config: ListenerTls,
+    config: SharedListenerConfig,
 }
 
 impl Listener {
@@ -288,7 +288,7 @@ async fn stalled_upload_does_not_block_other_clients() {
 #[tokio::test]
 async fn limits_bodies_per_client_address() {
     let read_body = async |Extension(connection): Extension<Connection>, request: Request<Body>| match connection
-        .lock_body()
+        .acquire_body_permit()
         .await
     {
         Some(_permit) if request.uri().query().is_some() => pending().await,

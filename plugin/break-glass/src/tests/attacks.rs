@@ -86,12 +86,12 @@ fn gateway_kit_stays_backward_compatible() {
 #[test]
 fn rejects_modified_kit() {
     let (kit, _) = generate_kit(2);
-    let file: serde_json::Value = armor::blocks(&kit.write()).unwrap()[0]
+    let file: serde_json::Value = armor::blocks(&kit.file_contents()).unwrap()[0]
         .read::<RawKit>()
         .unwrap()
         .0;
     let (other_kit, _) = generate_kit(2);
-    let other_file: serde_json::Value = armor::blocks(&other_kit.write()).unwrap()[0]
+    let other_file: serde_json::Value = armor::blocks(&other_kit.file_contents()).unwrap()[0]
         .read::<RawKit>()
         .unwrap()
         .0;
@@ -282,7 +282,7 @@ fn tampered_request_yields_no_signature() {
             ceremony.add_response(&response),
             Err(CeremonyError::InvalidShare(_))
         ));
-        assert!(matches!(ceremony.step(), NextStep::Wait { more: 1, .. }));
+        assert!(matches!(ceremony.step(), NextStep::Wait { needed: 1, .. }));
     }
 }
 
@@ -387,7 +387,7 @@ fn recovers_from_forged_commitment() {
         Err(CeremonyError::ConflictingResponse(_))
     ));
     ceremony.replace_response(&commitment).unwrap();
-    assert!(matches!(ceremony.step(), NextStep::Wait { more: 1, .. }));
+    assert!(matches!(ceremony.step(), NextStep::Wait { needed: 1, .. }));
     let (bob, commitment) = commit(&shares[1], &ceremony);
     ceremony.add_response(&commitment).unwrap();
     let NextStep::Send(round_two) = ceremony.step() else {

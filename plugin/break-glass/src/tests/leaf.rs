@@ -79,7 +79,7 @@ fn refuses_any_other_name() {
         "CN=admin,CN=break-glass:alice",
     ] {
         let result = fixture.verify_subject(&format!("O=gatepass:break-glass,{user}"));
-        assert_eq!(result, Err(LeafError::Form), "{user}");
+        assert_eq!(result, Err(LeafError::UnexpectedContent), "{user}");
     }
 }
 
@@ -94,14 +94,14 @@ fn refuses_any_other_group() {
         "O=gatepass:break-glass,O=gatepass:break-glass,",
     ] {
         let result = fixture.verify_subject(&format!("{groups}CN=break-glass:alice"));
-        assert_eq!(result, Err(LeafError::Form), "{groups}");
+        assert_eq!(result, Err(LeafError::UnexpectedContent), "{groups}");
     }
 }
 
 #[test]
 fn refuses_any_other_lifetime() {
     let fixture = Fixture::new();
-    let refused = Err(LeafError::Form);
+    let refused = Err(LeafError::UnexpectedContent);
     for (seconds, expected) in [
         (599, refused),
         (600, Ok(())),
@@ -122,10 +122,10 @@ fn refuses_other_extensions() {
     let fixture = Fixture::new();
     let ca = Certificate::from_der(fixture.kit.certificate()).unwrap();
     let result = fixture.verify_modified(|tbs| tbs.extensions = ca.tbs_certificate.extensions);
-    assert_eq!(result, Err(LeafError::Form));
+    assert_eq!(result, Err(LeafError::UnexpectedContent));
     assert_eq!(
         fixture.kit.verify_leaf(fixture.kit.certificate()),
-        Err(LeafError::Form)
+        Err(LeafError::UnexpectedContent)
     );
 }
 

@@ -49,12 +49,12 @@ impl PendingLogin {
             pid: process::id(),
         };
         // If this fails, other commands wait without the URL.
-        let _ = self.file.change(|pages| pages.insert(self.key.clone(), page));
+        let _ = self.file.update(|pages| pages.insert(self.key.clone(), page));
     }
 
     pub(super) fn clear(&self) {
         if self.page().is_some() {
-            let _ = self.file.change(|pages| pages.remove(&self.key));
+            let _ = self.file.update(|pages| pages.remove(&self.key));
         }
     }
 

@@ -76,7 +76,7 @@ mod tests {
         assert!(matches!(request().await, Ok(Renewal::LoginNeeded(_))));
         log_in();
         for _ in 0..2 {
-            assert!(matches!(request().await, Ok(Renewal::Credential(_))));
+            assert!(matches!(request().await, Ok(Renewal::Success(_))));
         }
         context.store.delete(&context.session_entry(&trusted)).unwrap();
         assert!(matches!(request().await, Err(Error::SessionEnded(_))));

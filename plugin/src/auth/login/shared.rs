@@ -33,8 +33,8 @@ pub async fn log_in_once(
     if let Some(credential) = context.fresh_credential() {
         return Ok(credential);
     }
-    if session_id(context, trusted) != old_fingerprint
-        && let Renewal::Credential(credential) = renew(context, trusted, None).await?
+    if stored_fingerprint(context, trusted) != old_fingerprint
+        && let Renewal::Success(credential) = renew(context, trusted, None).await?
     {
         return Ok(*credential);
     }
@@ -70,7 +70,7 @@ fn would_undo_logout(context: &AuthContext<'_>, session_entry: &Entry<'_>) -> bo
 }
 
 /// The fingerprint of the stored session.
-pub fn session_id(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Option<String> {
+pub fn stored_fingerprint(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Option<String> {
     let session = context.session(trusted).ok()??;
     Some(session.fingerprint())
 }

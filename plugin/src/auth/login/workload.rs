@@ -285,7 +285,7 @@ async fn log_in(context: &AuthContext<'_>, source: &TokenSource) -> Result<Crede
     // Mark the login as already recorded, so that it is not written to the trusted issuers file. That record is needed only for logouts,
     // and jobs do not log out.
     trusted.logins.push(session.fingerprint());
-    let (key, previous) = renewal::key_for(context, JOB_FINGERPRINT)?;
+    let (key, previous) = renewal::reuse_or_generate_key(context, JOB_FINGERPRINT)?;
     let response = renewal::issue(context, &trusted, &session, key.csr()?, renewal::Scope::Standard).await;
     let response = response.map_err(|error| match error {
         Error::Issuer(error) if error.is_permanent() => WorkloadError::Refused(error).into(),

@@ -36,13 +36,13 @@ pub(crate) fn revoked_response(login_after: Option<i64>) -> (u16, Value) {
 }
 
 /// A client whose user logged in two minutes ago and whose credential is due for renewal.
-pub(crate) struct Revoked {
+pub(crate) struct RevokedClient {
     pub(crate) home: FakeHome,
     trusted: TrustedIssuer,
     issuer: FakeServer,
 }
 
-impl Revoked {
+impl RevokedClient {
     pub(crate) fn new(login_after: Option<i64>) -> Self {
         let issuer = fake_server(vec![revoked_response(login_after)]);
         let home = FakeHome::new(&issuer.url, true);
@@ -61,7 +61,7 @@ impl Revoked {
     }
 
     /// Asserts that the credential was deleted, but the session and the record of its use remain.
-    pub(crate) fn assert_only_the_credential_is_gone(&self) {
+    pub(crate) fn assert_only_credential_deleted(&self) {
         let context = self.home.context();
         let session = context.session(&self.trusted).unwrap();
         let session = session.expect("a response from the issuer must never delete the session");
@@ -78,9 +78,9 @@ fn requests_login(outcome: &Result<Renewal, Error>) -> bool {
 
 #[tokio::test]
 async fn requests_login_if_revocation_allows_one() {
-    let client = Revoked::new(Some(-60));
+    let client = RevokedClient::new(Some(-60));
     assert!(requests_login(&client.renew().await));
-    client.assert_only_the_credential_is_gone();
+    client.assert_only_credential_deleted();
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn retries_early_login_unless_cutoff_advances() {
     let now = SystemClock.now().unix_timestamp();
     // The earlier rejection's `loginAfter` is, in turn: later than in the current response, earlier than in it, and absent.
     for (login_after, expects_login) in [(Some(now), true), (Some(now - 90), false), (None, false)] {
-        let client = Revoked::new(Some(-60));
+        let client = RevokedClient::new(Some(-60));
         let context = client.home.context();
         let session = context.session(&client.trusted).unwrap().unwrap();
         Attempts::new(context.paths.state_dir(), seconds_ago(100)).record_rejected_login(

@@ -2,7 +2,7 @@ use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
 use super::{
-    super::session::tests::{NOW, certificate_and_key, home, open_session, session_for, test_kit_hash},
+    super::session::tests::{NOW, certificate_and_key, paths_and_stores, open_session, session_for, test_kit_hash},
     *,
 };
 use crate::{
@@ -25,7 +25,7 @@ struct TestHome {
 impl TestHome {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, sessions, store) = home(dir.path());
+        let (paths, sessions, store) = paths_and_stores(dir.path());
         Self {
             _dir: dir,
             paths,
@@ -60,7 +60,7 @@ impl TestHome {
             clock: &FixedClock(now),
             ui: &self.ui,
         };
-        let credential = request.respond(self.sessions.find(now), get_normal_credential)?;
+        let credential = request.respond(self.sessions.list(now), get_normal_credential)?;
         assert!(credential.expires > now);
         Ok(credential.certificate)
     }
@@ -136,7 +136,7 @@ fn matches_server_url_without_kubeconfig_ca() {
             clock: &FixedClock(NOW),
             ui: &home.ui,
         };
-        let credential = request.respond(home.sessions.find(NOW), normal_credential).unwrap();
+        let credential = request.respond(home.sessions.list(NOW), normal_credential).unwrap();
         assert_eq!(credential.certificate, expected);
     }
 }
@@ -180,8 +180,8 @@ fn removes_expired_session_with_its_key() {
         home.serve(&settings, None, after_expiry, normal_credential).unwrap(),
         "normal"
     );
-    assert!(home.sessions.find(NOW).is_empty());
-    assert!(home.sessions.key(&session, Ok(&home.store)).is_err());
+    assert!(home.sessions.list(NOW).is_empty());
+    assert!(home.sessions.load_key(&session, Ok(&home.store)).is_err());
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn gateway_gets_only_sessions_whose_kit_names_it() {
                 clock: &FixedClock(now),
                 ui: &home.ui,
             };
-            let credential = request.respond_at_gateway(&home.sessions.find(now), normal_credential);
+            let credential = request.respond_at_gateway(&home.sessions.list(now), normal_credential);
             credential.unwrap().certificate
         };
         assert_eq!(
@@ -215,7 +215,7 @@ fn gateway_gets_only_sessions_whose_kit_names_it() {
             "{issuer:?} {server}"
         );
         assert_eq!(certificate_at(NOW + Duration::hours(1)), "normal");
-        assert!(home.sessions.find(NOW).is_empty());
+        assert!(home.sessions.list(NOW).is_empty());
     }
 }
 

@@ -86,7 +86,7 @@ impl EmergencySessionStore {
     }
 
     /// Lists all sessions. If no session was ever opened, this costs a single failed directory lookup.
-    pub fn find(&self, now: OffsetDateTime) -> EmergencySessions {
+    pub fn list(&self, now: OffsetDateTime) -> EmergencySessions {
         let mut sessions = EmergencySessions::default();
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
@@ -137,7 +137,7 @@ impl EmergencySessionStore {
     }
 
     /// Loads a session's private key (PEM).
-    pub fn key(
+    pub fn load_key(
         &self,
         session: &EmergencySession,
         store: Result<&Store, &StoreError>,

@@ -54,7 +54,7 @@ fn state_after_minutes(session: &EmergencySession, minutes: i64) -> State {
     session.state(local_now + Duration::minutes(minutes))
 }
 
-pub(crate) fn home(dir: &Path) -> (Paths, EmergencySessionStore, Store) {
+pub(crate) fn paths_and_stores(dir: &Path) -> (Paths, EmergencySessionStore, Store) {
     let paths = Paths::from_env(|_| Some(dir.to_path_buf())).unwrap();
     let store = Store::files(paths.state_dir());
     let sessions = EmergencySessionStore::new(&paths);
@@ -130,32 +130,32 @@ fn matches_by_issuer_or_any_server_ca() {
 #[test]
 fn finds_session_until_closed() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, store) = home(dir.path());
-    assert!(sessions.find(NOW).is_empty());
+    let (_, sessions, store) = paths_and_stores(dir.path());
+    assert!(sessions.list(NOW).is_empty());
     let (certificate, key) = certificate_and_key(NOW);
     let session = open_session(&sessions, &store, &session_for(&certificate), &key);
-    let listed = sessions.find(NOW);
+    let listed = sessions.list(NOW);
     assert_eq!(listed.open, std::slice::from_ref(&session));
-    assert_eq!(*sessions.key(&session, Ok(&store)).unwrap(), key);
+    assert_eq!(*sessions.load_key(&session, Ok(&store)).unwrap(), key);
     for file in fs::read_dir(&sessions.dir).unwrap().flatten() {
         let text = fs::read_to_string(file.path()).unwrap();
         assert!(!text.contains("PRIVATE"), "{:?}", file.path());
     }
-    let after_expiry = sessions.find(NOW + Duration::hours(1));
+    let after_expiry = sessions.list(NOW + Duration::hours(1));
     assert_eq!(
         (after_expiry.open, after_expiry.expired),
         (Vec::new(), vec![session.clone()])
     );
     sessions.close(&session, Ok(&store)).unwrap();
-    assert!(sessions.find(NOW).is_empty());
-    let error = sessions.key(&session, Ok(&store)).unwrap_err();
+    assert!(sessions.list(NOW).is_empty());
+    let error = sessions.load_key(&session, Ok(&store)).unwrap_err();
     assert!(matches!(error, EmergencySessionError::KeyMissing), "{error}");
 }
 
 #[test]
 fn closing_one_session_keeps_others() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, store) = home(dir.path());
+    let (_, sessions, store) = paths_and_stores(dir.path());
     let [(first, _), (second, key)] = [(); 2].map(|()| {
         let (certificate, key) = certificate_and_key(NOW);
         (
@@ -164,15 +164,15 @@ fn closing_one_session_keeps_others() {
         )
     });
     sessions.close(&first, Ok(&store)).unwrap();
-    assert_eq!(sessions.find(NOW).open, std::slice::from_ref(&second));
-    assert!(sessions.key(&first, Ok(&store)).is_err());
-    assert_eq!(*sessions.key(&second, Ok(&store)).unwrap(), key);
+    assert_eq!(sessions.list(NOW).open, std::slice::from_ref(&second));
+    assert!(sessions.load_key(&first, Ok(&store)).is_err());
+    assert_eq!(*sessions.load_key(&second, Ok(&store)).unwrap(), key);
 }
 
 #[test]
 fn locked_keyring_allows_retry_with_file_store() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, file_store) = home(dir.path());
+    let (_, sessions, file_store) = paths_and_stores(dir.path());
     let (certificate, key) = certificate_and_key(NOW);
     let session = session_for(&certificate);
     let locked_keyring = Err(&StoreError::Locked);
@@ -182,30 +182,30 @@ fn locked_keyring_allows_retry_with_file_store() {
         EmergencySessionError::KeyNotSaved(StoreError::Locked)
     ));
     assert!(error.hint().unwrap().contains("unlock it"), "{error}");
-    assert!(sessions.find(NOW).is_empty());
+    assert!(sessions.list(NOW).is_empty());
 
     sessions.open(&session, &key, Ok(&file_store)).unwrap();
-    assert_eq!(*sessions.key(&session, locked_keyring).unwrap(), key);
+    assert_eq!(*sessions.load_key(&session, locked_keyring).unwrap(), key);
     sessions.close(&session, locked_keyring).unwrap();
-    assert!(sessions.find(NOW).is_empty() && sessions.key(&session, Ok(&file_store)).is_err());
+    assert!(sessions.list(NOW).is_empty() && sessions.load_key(&session, Ok(&file_store)).is_err());
 }
 
 #[test]
 fn close_deletes_key_from_both_stores() {
     let (dir, keyring_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (_, sessions, file_store) = home(dir.path());
+    let (_, sessions, file_store) = paths_and_stores(dir.path());
     let keyring = Store::files(keyring_dir.path());
     let (certificate, key) = certificate_and_key(NOW);
     let session = open_session(&sessions, &keyring, &session_for(&certificate), &key);
     sessions.open(&session, &key, Ok(&file_store)).unwrap();
     sessions.close(&session, Ok(&keyring)).unwrap();
-    assert!(sessions.key(&session, Ok(&keyring)).is_err());
+    assert!(sessions.load_key(&session, Ok(&keyring)).is_err());
 }
 
 #[test]
 fn failed_session_write_leaves_no_key() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, store) = home(dir.path());
+    let (_, sessions, store) = paths_and_stores(dir.path());
     let (certificate, key) = certificate_and_key(NOW);
     let session = open_session(&sessions, &store, &session_for(&certificate), &key);
     let mut files = fs::read_dir(&sessions.dir).unwrap();
@@ -214,27 +214,27 @@ fn failed_session_write_leaves_no_key() {
     fs::create_dir(&file).unwrap();
     let error = sessions.open(&session, &key, Ok(&store)).unwrap_err();
     assert!(matches!(error, EmergencySessionError::File { .. }), "{error}");
-    let error = sessions.key(&session, Ok(&store)).unwrap_err();
+    let error = sessions.load_key(&session, Ok(&store)).unwrap_err();
     assert!(matches!(error, EmergencySessionError::KeyMissing), "{error}");
 }
 
 #[test]
 fn rejects_key_of_another_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, store) = home(dir.path());
+    let (_, sessions, store) = paths_and_stores(dir.path());
     let ((certificate, key), (_, other_key)) = (certificate_and_key(NOW), certificate_and_key(NOW));
     let session = open_session(&sessions, &store, &session_for(&certificate), &key);
     let entry = crate::store::Entry::BreakGlass {
         credential: &session.credential_id,
     };
     store.save(&entry, other_key.as_bytes(), None).unwrap();
-    assert!(sessions.key(&session, Ok(&store)).is_err());
+    assert!(sessions.load_key(&session, Ok(&store)).is_err());
 }
 
 #[test]
 fn warns_about_unreadable_session_files() {
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, store) = home(dir.path());
+    let (_, sessions, store) = paths_and_stores(dir.path());
     let (certificate, key) = certificate_and_key(NOW);
     open_session(&sessions, &store, &session_for(&certificate), &key);
     let path = fs::read_dir(&sessions.dir)
@@ -254,7 +254,7 @@ fn warns_about_unreadable_session_files() {
         &"x".repeat(1 << 20),
     ] {
         fs::write(&path, damaged).unwrap();
-        let listed = sessions.find(NOW);
+        let listed = sessions.list(NOW);
         assert!(listed.open.is_empty() && listed.expired.is_empty(), "{damaged}");
         assert!(
             listed
@@ -265,7 +265,7 @@ fn warns_about_unreadable_session_files() {
     }
     fs::remove_dir_all(&sessions.dir).unwrap();
     fs::write(&sessions.dir, "").unwrap();
-    assert!(sessions.find(NOW).warnings.join("\n").contains("failed to list"));
+    assert!(sessions.list(NOW).warnings.join("\n").contains("failed to list"));
 }
 
 #[test]
@@ -274,11 +274,11 @@ fn warns_about_pipe_without_blocking() {
     use crate::break_glass::files::tests::{make_fifo, without_blocking};
 
     let dir = tempfile::tempdir().unwrap();
-    let (_, sessions, _) = home(dir.path());
+    let (_, sessions, _) = paths_and_stores(dir.path());
     fs::create_dir_all(&sessions.dir).unwrap();
     make_fifo(&sessions.dir.join("window-x.json"));
     fs::write(sessions.dir.join("window-x\nbob: .json"), "{").unwrap();
-    let warnings = without_blocking(move || sessions.find(NOW)).warnings;
+    let warnings = without_blocking(move || sessions.list(NOW)).warnings;
     // A file name must not be able to start a new line.
     assert!(
         warnings.iter().all(|warning| crate::text::escape::is_plain(warning)),

@@ -37,7 +37,7 @@ pub(super) fn approve(
     terminal.say("Paste the request, from its BEGIN line to its END line.");
     let (request, kit, share_files) = read_request(&shares, ctx)?;
     terminal.say("\nYou are asked to approve:");
-    terminal.table(&request.describe(kit));
+    terminal.print_table(&request.describe(kit));
     let requester = &request.terms().by;
     if !confirm_words(&request, ctx)? || !confirm_validity(&request, ctx)? {
         ctx.log_event(Event::Declined(request.clone()));

@@ -16,14 +16,14 @@ use crate::{
 /// Closes every emergency session. Deleting the keys has priority, so this continues even if closing one session or writing the log fails.
 pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let sessions = EmergencySessionStore::new(ctx.paths);
-    let stored = sessions.find(ctx.clock.now());
+    let stored = sessions.list(ctx.clock.now());
     for warning in &stored.warnings {
         ctx.terminal.say(&format!("kubectl-gatepass: {warning}"));
     }
     let store = ctx.settings.store(ctx.paths);
     let (mut any_closed, mut any_failed) = (false, false);
     for session in stored.open.iter().chain(&stored.clock_set_back) {
-        let key = sessions.key(session, store.as_ref());
+        let key = sessions.load_key(session, store.as_ref());
         let outcome = sessions.close(session, store.as_ref());
         ctx.terminal.say(&describe_outcome(session, &outcome));
         any_failed |= outcome.is_err();

@@ -53,7 +53,7 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
          SSH key, run `ssh-keygen -lf FILE.pub`. For any other key longer than 100 characters, run `printf %s KEY | sha256sum`.",
     );
     for holder in spec.holders.iter().filter(|holder| !holder.lock.is_passphrase()) {
-        terminal.table(&[(holder.name.as_str(), holder.lock.fingerprints().join("\n"))]);
+        terminal.print_table(&[(holder.name.as_str(), holder.lock.fingerprints().join("\n"))]);
         if !terminal.prompt_yes_no(&format!("Does this match the key that {} has?", holder.name))? {
             return Err(BreakGlassError::Declined);
         }
@@ -61,7 +61,7 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     let (kit, shares) = generate(spec, &mut OsRng)?;
     // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing behind.
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
-    let mut files = vec![(args.out.join(file_name(&kit, "kit")), kit.write())];
+    let mut files = vec![(args.out.join(file_name(&kit, "kit")), kit.file_contents())];
     for share in shares {
         files.push((share_path(args, &share), encrypt_share(&share, &prompter)?));
     }

@@ -60,7 +60,7 @@ pub(super) fn open(
         return Err(BreakGlassError::Declined.into());
     }
     let sessions = EmergencySessionStore::new(ctx.paths);
-    let previous_sessions = sessions.find(ctx.clock.now()).open;
+    let previous_sessions = sessions.list(ctx.clock.now()).open;
     let previous_sessions: Vec<_> = previous_sessions
         .into_iter()
         .filter(|session| session.is_signed_by(&kit))
@@ -136,7 +136,7 @@ pub(super) fn drill(
     let grant = run_ceremony(&kit, &requester, RequestKind::Drill {}, offset, args, ctx, out)?;
     ctx.terminal.say(&format!(
         "\nDRILL: signing succeeded, and no access was granted. {} have proven that they can use their shares.",
-        Name::list(&grant.holders)
+        Name::join(&grant.holders)
     ));
     let blocker = routes.blocker();
     if blocker.is_none() {
@@ -233,7 +233,7 @@ fn run_ceremony(
     let server_time = now.checked_add(offset).unwrap_or(now).unix_timestamp();
     let begin_ceremony = |shares: &[Share]| Ceremony::begin(kit, requester.clone(), server_time, kind.clone(), shares, &mut OsRng);
     terminal.say("You are requesting:");
-    terminal.table(&begin_ceremony(&[])?.request().describe(kit));
+    terminal.print_table(&begin_ceremony(&[])?.request().describe(kit));
     let mut ceremony = begin_ceremony(&collect_local_shares(kit, requester, args, ctx)?)?;
     let request = ceremony.request().clone();
     let banner = drill_banner(&request);
@@ -244,7 +244,7 @@ fn run_ceremony(
         ));
         print_message(&request, out)?;
         terminal.say(&format!("\n{banner}Call them, and read them these six words:\n"));
-        terminal.table(&[("words", request.words().to_string())]);
+        terminal.print_table(&[("words", request.words().to_string())]);
     }
     loop {
         match ceremony.step() {
@@ -255,10 +255,10 @@ fn run_ceremony(
                 ));
                 print_message(&round_two, out)?;
             }
-            NextStep::Wait { more, of } => {
+            NextStep::Wait { needed, candidates } => {
                 terminal.say(&format!(
-                    "\n{banner}Waiting for {more} more of these holders: {}. Paste their responses here.",
-                    Name::list(&of)
+                    "\n{banner}Waiting for {needed} more of these holders: {}. Paste their responses here.",
+                    Name::join(&candidates)
                 ));
                 read_response(&mut ceremony, ctx)?;
             }

@@ -27,7 +27,7 @@ pub(super) fn status(
 ) -> Result<(), Error> {
     let now = ctx.clock.now();
     let kit_statuses = block_on(check_online(&ctx.settings, ctx.paths))??;
-    let sessions = EmergencySessionStore::new(ctx.paths).find(now);
+    let sessions = EmergencySessionStore::new(ctx.paths).list(now);
     let unix_seconds = OffsetDateTime::unix_timestamp;
     let value = json!({
         "kits": kit_statuses.iter().map(|health| json!({

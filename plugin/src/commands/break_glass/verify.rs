@@ -54,7 +54,7 @@ fn confirm_if_untested(kit: &Kit, ctx: &BreakGlassContext<'_>) -> Result<(), Bre
     let question = format!(
         "This machine has no record of a drill for these holders, so they may be unable to decrypt their share files: {}. Print the CA \
          certificate anyway?",
-        Name::list(untested_holders)
+        Name::join(untested_holders)
     );
     match ctx.terminal.prompt_yes_no(&question)? {
         true => Ok(()),

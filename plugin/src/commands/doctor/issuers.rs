@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use gatepass_api::gateway::Authentication;
 use time::Duration;
 
-use super::{CHECK_TIMEOUT, CheckResult, sessions};
+use super::{CHECK_TIMEOUT, CheckResult, sessions_by_profile};
 use crate::{
     clients::{
         issuer::{IssuerClient, proxy::Interception},
@@ -119,7 +119,7 @@ async fn check_issuer<'a>(
             gateway: discovery.gateway,
         });
         let scopes = &trusted_issuers::check_pins(trusted, &parsed, &discovery.cluster)?.scopes;
-        let sessions = sessions(trusted, store, clock.now());
+        let sessions = sessions_by_profile(trusted, store, clock.now());
         let outdated_session = sessions
             .into_iter()
             .find_map(|(profile, session)| Some((profile, session.missing_scopes(scopes)?)));

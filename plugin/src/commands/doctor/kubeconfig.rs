@@ -23,9 +23,9 @@ pub(super) struct LocalState<'a> {
     pub(super) default_issuer: Option<&'a str>,
     /// The server URLs of break-glass kits that have no issuer. A context for such a server is not tested, because it works only in an
     /// emergency, unless the server is also the gateway of the context's issuer.
-    pub(super) without_issuer: &'a [&'a str],
+    pub(super) break_glass_servers: &'a [&'a str],
     /// The issuers for which this machine has a session.
-    pub(super) logged_in: &'a [&'a str],
+    pub(super) logged_in_issuers: &'a [&'a str],
     /// The issuers whose gateway accepts a client certificate without a gateway token.
     pub(super) gateways: &'a [String],
     /// The value of `PATH`.
@@ -79,11 +79,11 @@ pub(super) async fn check(
         .into_iter()
         .filter(|(_, user, cluster)| {
             let uses_gateway = user.issuer(cluster).is_some_and(|issuer| cluster.is_behind(issuer));
-            uses_gateway || !local_state.without_issuer.contains(&cluster.server.as_str())
+            uses_gateway || !local_state.break_glass_servers.contains(&cluster.server.as_str())
         })
         .map(async |(name, user, cluster)| {
             let issuer = user.issuer(cluster).or(default_issuer);
-            let has_session = |issuer: &str| local_state.logged_in.contains(&issuer.trim_end_matches('/'));
+            let has_session = |issuer: &str| local_state.logged_in_issuers.contains(&issuer.trim_end_matches('/'));
             let escaped_name = Escaped(name);
             let line = if let Some(credential) = other_credential(user) {
                 let message =
@@ -237,7 +237,7 @@ mod tests {
         config["users"][0]["user"][field] = "x".into();
         let config = Ok(serde_json::from_value(config).unwrap());
         let local_state = LocalState {
-            without_issuer: &["break-glass-server"],
+            break_glass_servers: &["break-glass-server"],
             ..LocalState::default()
         };
         block_on(check(&config, &local_state)).unwrap()

@@ -5,7 +5,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::{
-    break_glass::session::tests::home,
+    break_glass::session::tests::paths_and_stores,
     cli::TargetArgs,
     config::{
         settings::{ConfigFile, Environment, IssuerUrl},
@@ -96,7 +96,7 @@ fn prints_one_escaped_line_per_check() {
 #[test]
 fn reports_changed_issuer_or_provider_outage() {
     let dir = tempfile::tempdir().unwrap();
-    let (paths, _, _) = home(dir.path());
+    let (paths, _, _) = paths_and_stores(dir.path());
     let (issuer, idp) = (
         fake_server(vec![discovery_response()]),
         fake_server(vec![(503, Value::Null)]),

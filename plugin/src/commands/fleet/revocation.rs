@@ -108,7 +108,7 @@ async fn create(
     }
     let (deadline, mut outcome, mut message) = (Instant::now() + timeout, Outcome::Revoked, None);
     for revocation in revocations {
-        match confirmation(api, revocation, deadline).await {
+        match wait_until_accepted(api, revocation, deadline).await {
             Ok(condition) if condition["reason"] == CHECKED => {}
             Ok(condition) => {
                 affected.warning = condition["reason"].as_str().map(str::to_owned);
@@ -129,7 +129,7 @@ async fn create(
 }
 
 /// Waits until an issuer accepts the revocation, and returns its `Accepted` condition. This polls, because some proxies buffer watches.
-async fn confirmation(api: &Api, revocation: &Revocation, deadline: Instant) -> Result<Value, String> {
+async fn wait_until_accepted(api: &Api, revocation: &Revocation, deadline: Instant) -> Result<Value, String> {
     let (path, spec) = (
         revocations_path(&format!("/{}", revocation.metadata.name)),
         &revocation.spec,

@@ -102,7 +102,7 @@ impl Invocation {
             store: services.store,
             clock: services.clock,
             ui: services.ui,
-            cluster_ca: self.info.cluster_ca.as_deref(),
+            cluster_ca: self.info.cluster_ca_digest.as_deref(),
         })
     }
 

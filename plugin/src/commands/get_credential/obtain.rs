@@ -18,7 +18,7 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
     // Check again, because `refuse_descendant_fast` cannot detect a parent `lend` process if `XDG_STATE_HOME` was not inherited.
     ancestor::refuse_descendant()?;
     if let Some(source) = &ctx.settings.workload {
-        return login::for_workload(ctx, source).await;
+        return login::workload_credential(ctx, source).await;
     }
     let cached = unexpired_credential(ctx).filter(|cached| cached.matches_cluster(ctx.cluster_ca));
     #[cfg(unix)]
@@ -39,9 +39,9 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
             return outcome;
         }
     }
-    let old_fingerprint = login::session_id(ctx, &trusted);
+    let old_fingerprint = login::stored_fingerprint(ctx, &trusted);
     let error = match renew(ctx, &trusted, issue_lock).await {
-        Ok(Renewal::Credential(credential)) => return Ok(*credential),
+        Ok(Renewal::Success(credential)) => return Ok(*credential),
         Ok(Renewal::LoginNeeded(reason)) => ctx.login_required(reason),
         Err(error) => error,
     };
@@ -81,8 +81,8 @@ fn fall_back_to_cached(ctx: &AuthContext<'_>, trusted: &TrustedIssuer, error: &E
     let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
     let refresh_lock = locks.try_acquire(&ctx.session_entry(trusted), LockKind::Refresh);
     if issue_lock.is_some() && refresh_lock.is_some() && ctx.credential()?.credential_id == cached.credential_id {
-        let postponed = cached.clone().postponed(ctx.clock.now());
-        ctx.save_credential(&postponed.obtained_for(ctx.cluster_ca, None));
+        let postponed = cached.clone().postpone_renewal(ctx.clock.now());
+        ctx.save_credential(&postponed.with_cluster_ca(ctx.cluster_ca, None));
     }
     ctx.say(&format!(
         "the credential could not be renewed and expires in {} s: {}",

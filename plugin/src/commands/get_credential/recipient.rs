@@ -90,7 +90,7 @@ mod tests {
     use zeroize::Zeroizing;
 
     use super::*;
-    use crate::auth::credential::tests::issued;
+    use crate::auth::credential::tests::issuer_response;
 
     const CLIENT_GO: Recipient = Recipient {
         server: ServerKind::Gateway,
@@ -110,7 +110,7 @@ mod tests {
             let response = CertificateResponse {
                 certificate: certificate.into(),
                 pass: Some("bound".into()),
-                ..issued("alice")
+                ..issuer_response("alice")
             };
             let key = Zeroizing::new("key".into());
             Credential::new(response, 600, key, OffsetDateTime::UNIX_EPOCH, Duration::ZERO, 0)

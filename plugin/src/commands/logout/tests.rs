@@ -4,7 +4,7 @@ use zeroize::Zeroizing;
 
 use super::*;
 use crate::{
-    auth::credential::{Credential, tests::issued},
+    auth::credential::{Credential, tests::issuer_response},
     cli::TargetArgs,
     config::settings::{ConfigFile, Environment},
     keys::sha256_base64url,
@@ -35,7 +35,7 @@ impl Home {
         };
         session.apply_refresh(Some(refreshed), None);
         let home = Self {
-            machine: fake_home::FakeHome::with(&TargetArgs::default()),
+            machine: fake_home::FakeHome::for_target(&TargetArgs::default()),
             session,
         };
         home.machine
@@ -80,7 +80,7 @@ impl Home {
         let now = SystemClock.now();
         let issued = gatepass_api::CertificateResponse {
             session: format!("{0}-{0}", "a".repeat(26)),
-            ..issued("alice")
+            ..issuer_response("alice")
         };
         let (expiry, key) = (now.unix_timestamp() + seconds, Zeroizing::new("K".into()));
         let credential = Credential::new(issued, expiry, key, now, time::Duration::ZERO, 0);

@@ -14,7 +14,7 @@ use tempfile::{NamedTempFile, TempDir};
 use crate::{
     config::settings::Environment,
     error::CommandError,
-    keys::{CredentialKey, sec1},
+    keys::{CredentialKey, pkcs8_to_sec1},
     os::{
         files::{open_regular, persist},
         memory_dir,
@@ -117,7 +117,7 @@ impl CredentialDir {
             "contexts": contexts.collect::<Value>(),
         });
         self.write("tls.crt", &response.certificate)?;
-        self.write("tls.key", &sec1(&key.pem()).unwrap_or_else(|| key.pem()))?;
+        self.write("tls.key", &pkcs8_to_sec1(&key.pem()).unwrap_or_else(|| key.pem()))?;
         self.write(TOKEN_FILE, token(response))?;
         self.write("config", &config.to_string())
     }

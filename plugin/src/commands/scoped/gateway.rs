@@ -124,14 +124,14 @@ impl Gateway<'_> {
             ..
         } = self;
         let attempt = async || self.session.exchange(ctx, trusted, &request).await;
-        let old_fingerprint = login::session_id(ctx, trusted);
+        let old_fingerprint = login::stored_fingerprint(ctx, trusted);
         let mut outcome = attempt().await?;
         if let Renewal::LoginNeeded(reason) = &outcome {
             login::log_in_once(ctx, trusted, reason, old_fingerprint).await?;
             outcome = attempt().await?;
         }
         match outcome {
-            Renewal::Credential(response) => Ok(*response),
+            Renewal::Success(response) => Ok(*response),
             Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
         }
     }

@@ -18,7 +18,7 @@ use super::{
     SetupError, ca,
     entries::server_settings,
     exec_command,
-    kubeconfig::{Kubeconfig, kuberc},
+    kubeconfig::{Kubeconfig, kuberc_with_plugin},
     proxy,
 };
 use crate::{
@@ -94,7 +94,7 @@ impl FleetSetup<'_> {
         }
         let plan = planner.finish();
         plan.apply_to(&mut kubeconfig, is_first_run);
-        let kuberc = kuberc(self.env, &program)?;
+        let kuberc = kuberc_with_plugin(self.env, &program)?;
         let files = kubeconfig.files.iter().chain([&kuberc]);
         let changed_files: Vec<_> = files.filter(|file| file.is_changed()).collect();
         let mut report = Report {
@@ -112,10 +112,10 @@ impl FleetSetup<'_> {
             return Ok(report.check_failures()?);
         }
         self.ui.say(&report.summary());
-        if let Some(notice) = proxy::notice(self.settings) {
+        if let Some(notice) = proxy::proxy_ca_notice(self.settings) {
             self.ui.say(&format!("kubectl-gatepass: {notice}"));
         }
-        let apply_result = self.consent(&report, is_first_run).and_then(|should_apply| {
+        let apply_result = self.require_consent(&report, is_first_run).and_then(|should_apply| {
             if !should_apply {
                 return Ok(());
             }
@@ -148,7 +148,7 @@ impl FleetSetup<'_> {
     }
 
     /// Fails unless the user accepts the whole report, at a prompt or with flags. Returns `false` if there is nothing to confirm.
-    fn consent(&self, report: &Report<'_>, is_first_run: bool) -> Result<bool, Error> {
+    fn require_consent(&self, report: &Report<'_>, is_first_run: bool) -> Result<bool, Error> {
         let FleetArgs {
             allow_new,
             allow_changed,

@@ -15,7 +15,7 @@ use crate::{config::settings::Environment, text::document::expand_tilde};
 
 /// Reads kubectl's preferences, and adds `program` to their credential plugin allowlist. `KUBERC=off` needs no special case: it is read as
 /// a missing file, which has no allowlist to edit.
-pub(super) fn kuberc(env: &Environment, program: &str) -> Result<YamlFile, SetupError> {
+pub(super) fn kuberc_with_plugin(env: &Environment, program: &str) -> Result<YamlFile, SetupError> {
     let path = env.var("KUBERC").map(PathBuf::from);
     let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))?;
     for document in &mut kuberc.documents {
@@ -166,7 +166,7 @@ impl Kubeconfig {
         let mut name = user_name(cluster);
         while self
             .user(&name)
-            .is_some_and(|user| !is_issuers_user(user, issuer))
+            .is_some_and(|user| !is_user_entry_for_issuer(user, issuer))
         {
             name.push_str("-setup");
         }
@@ -217,7 +217,7 @@ impl Kubeconfig {
         // redirects an unrelated context to its own API server.
         let is_replaceable = |user: &str| {
             let user = self.user(user);
-            user.is_none_or(|user| is_shared_user(user) || is_issuers_user(user, issuer))
+            user.is_none_or(|user| is_shared_user(user) || is_user_entry_for_issuer(user, issuer))
         };
         let is_generated = |context: &Value| {
             context["cluster"] == name && generated_user(context).is_some_and(is_replaceable)
@@ -257,7 +257,7 @@ fn is_shared_user(user: &Value) -> bool {
 }
 
 /// Whether `setup` or `gatepass-issuer kubeconfig` wrote this user for the issuer.
-pub(super) fn is_issuers_user(user: &Value, issuer: &str) -> bool {
+pub(super) fn is_user_entry_for_issuer(user: &Value, issuer: &str) -> bool {
     has_exec_args(user, &["get-credential", "--issuer", issuer])
         || has_exec_args(user, &["get-credential", "--issuer", issuer, GATEWAY_FLAG])
 }

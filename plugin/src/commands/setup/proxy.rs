@@ -40,7 +40,7 @@ pub(super) async fn propose_pins(
 }
 
 /// Returns a reminder that `proxyCertificateAuthority` is set, to show before the confirmation prompt.
-pub(super) fn notice(settings: &Settings) -> Option<String> {
+pub(super) fn proxy_ca_notice(settings: &Settings) -> Option<String> {
     let path = settings.file.proxy_certificate_authority.as_ref()?;
     Some(format!(
         "the plugin and kubectl also trust the CA in {} (proxyCertificateAuthority); a proxy with this CA can read your tokens and \
@@ -89,7 +89,7 @@ async fn system_cas_suffice(ctx: &AuthContext<'_>) -> bool {
 
 /// Warns if a proxy would break kubectl's requests. `setup` still writes the kubeconfig entry, because it will work on another network or
 /// after the proxy is fixed.
-pub(super) async fn warn(ctx: &AuthContext<'_>, issuer: &TrustedIssuer, gateway: Option<&Authentication>) {
+pub(super) async fn warn_if_incompatible(ctx: &AuthContext<'_>, issuer: &TrustedIssuer, gateway: Option<&Authentication>) {
     let Some(gateway) = gateway else { return };
     let target = Target {
         issuer,

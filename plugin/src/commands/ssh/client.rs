@@ -238,7 +238,7 @@ impl Forwarder<'_> {
         let (new_client_id, connection_id) = (random_id()?, random_id()?);
         // The host uses this ID to recognize connections from the same client.
         let client_id =
-            StateFile::<String>::new(self.paths.state_dir().join("laptop.json")).change(|stored_id| {
+            StateFile::<String>::new(self.paths.state_dir().join("laptop.json")).update(|stored_id| {
                 if stored_id.is_empty() {
                     stored_id.clone_from(&new_client_id);
                 }
@@ -352,7 +352,7 @@ impl Forwarder<'_> {
         }
         match renewal {
             Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
-            Renewal::Credential(issued) => {
+            Renewal::Success(issued) => {
                 self.log_certificate(&cluster, &issued.response)?;
                 *self.issued_counts.borrow_mut().entry(cluster).or_default() += 1;
                 Ok(issued)

@@ -20,7 +20,7 @@ use crate::{
         credential::Credential,
         forwarded_sockets::{self, SOCKET_DIR, client_id},
         login,
-        renewal::{build_credential, key_for},
+        renewal::{build_credential, reuse_or_generate_key},
     },
     error::Error,
     os::{platform::process_ancestry, terminal::is_completing},
@@ -63,7 +63,7 @@ pub(super) async fn request_credential_in(
     }
     // Identify the login by its session ID, because the client does not send the login's fingerprint.
     let cached_session = ctx.credential().map(|cached| cached.session).unwrap_or_default();
-    let (key, previous) = key_for(ctx, &cached_session)?;
+    let (key, previous) = reuse_or_generate_key(ctx, &cached_session)?;
     let request = Request {
         version: VERSION,
         issuer: ctx.issuer.as_str().into(),

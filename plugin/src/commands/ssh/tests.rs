@@ -9,7 +9,7 @@ use super::{
     *,
 };
 use crate::{
-    auth::forwarded_sockets::may_serve,
+    auth::forwarded_sockets::may_use_cached,
     cli::{DelegationArgs, SshArgs},
     config::trusted_issuers::{TrustError, TrustedIssuer, tests::pinned},
     error::Error,
@@ -51,7 +51,7 @@ fn prompts_once_per_host_per_cluster() {
         (false, true, false, "a@two", 0, 0),
         (false, true, true, "a@two", 2, 2),
     ] {
-        (home.ui.absent, home.ui.confirms) = (non_interactive, confirms);
+        (home.ui.non_interactive, home.ui.confirms) = (non_interactive, confirms);
         home.ui.output.lock().unwrap().clear();
         let allowed = allowed_issuers(
             &ssh_args(ask),
@@ -181,9 +181,9 @@ async fn rejects_ambiguous_client() {
     (cached.session, cached.ssh_client) = ("s".into(), "alices".into());
     let _first = bind("gatepass-alices-1.sock");
     let _second = bind("gatepass-alices-2.sock");
-    assert!(may_serve(dir.path(), &cached));
+    assert!(may_use_cached(dir.path(), &cached));
     let bob_listener = bind("gatepass-bobs-1.sock");
-    assert!(!may_serve(dir.path(), &cached));
+    assert!(!may_use_cached(dir.path(), &cached));
     let error = request_credential_in(dir.path(), &home.context(), None)
         .await
         .err()
@@ -200,7 +200,7 @@ async fn rejects_ambiguous_client() {
         home.ui.output().contains("from your local machine"),
         "the request goes to alice's machine"
     );
-    assert!(may_serve(dir.path(), &cached));
+    assert!(may_use_cached(dir.path(), &cached));
 }
 
 #[tokio::test]

@@ -61,7 +61,7 @@ impl TrustedIssuersFile {
 
     /// Like [`Self::save`], for several issuers in one write. Stores all of them or none.
     pub fn save_all(&self, new_issuers: &[NewIssuer]) -> Result<(), TrustError> {
-        let result = self.0.change(|document| {
+        let result = self.0.update(|document| {
             let mut issuers = document.issuers.clone();
             for NewIssuer {
                 trusted,
@@ -90,7 +90,7 @@ impl TrustedIssuersFile {
 
     /// Updates the unpinned fields of an issuer's entry. Does nothing if the issuer is no longer trusted.
     pub fn update(&self, url: &str, update: impl FnOnce(&mut TrustedIssuer)) -> Result<(), TrustError> {
-        let result = self.0.change(|Document { issuers }| {
+        let result = self.0.update(|Document { issuers }| {
             if let Some(trusted) = issuers.iter_mut().find(|trusted| trusted.url == url) {
                 update(trusted);
             }
@@ -102,7 +102,7 @@ impl TrustedIssuersFile {
     pub fn update_all(&self, update: impl FnMut(&mut TrustedIssuer)) -> Result<(), TrustError> {
         let result = self
             .0
-            .change(|Document { issuers }| issuers.iter_mut().for_each(update));
+            .update(|Document { issuers }| issuers.iter_mut().for_each(update));
         result.map_err(|error| self.error(error))
     }
 

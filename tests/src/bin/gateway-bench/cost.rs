@@ -63,7 +63,7 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
         // Older releases reject `gateway.bearerTokens`.
         let replica = world
             .issuer
-            .replica_of(program, &format!("other-{number}"), |config| {
+            .replica_from_binary(program, &format!("other-{number}"), |config| {
                 config["gateway"] = json!({});
             });
         replicas.push((name, replica));

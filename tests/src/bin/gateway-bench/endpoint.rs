@@ -85,7 +85,7 @@ impl Endpoint {
         Self {
             port: world.cluster.port(),
             ca: world.cluster.ca.clone(),
-            identity: Some(world.cluster.sign_for("alice", &["dev"])),
+            identity: Some(world.cluster.issue_certificate("alice", &["dev"])),
             token: gateway.token.clone(),
         }
     }

@@ -64,7 +64,7 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
     world.cluster.add_pod("small", 0);
     let active_users = (0..11).map(|number| {
         let name = format!("user-{number}");
-        world.idp.user(&name, &json!({"groups": ["dev"]}));
+        world.idp.set_user(&name, &json!({"groups": ["dev"]}));
         Endpoint::through_gateway(world, &world.machine_without_desktop(&name))
     });
     let (active_users, mut open_watches) = (active_users.collect::<Vec<_>>(), Vec::new());
@@ -133,7 +133,7 @@ pub(crate) fn groups(world: &World) -> io::Result<()> {
         let groups = (1..count).map(|number| format!("{number:036}"));
         let groups: Vec<_> = groups.chain(["dev".into()]).collect();
         let name = format!("in-{count}");
-        world.idp.user(&name, &json!({"groups": groups}));
+        world.idp.set_user(&name, &json!({"groups": groups}));
         world.machine_without_desktop(&name)
     };
     let labels = [
@@ -186,9 +186,9 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
     ];
     compare("concurrent kubectls, expired credential", 50, labels, |count| {
         alice.forget_credential();
-        let issued_before = world.issuer.issued();
+        let issued_before = world.issuer.issued_count();
         let gateway_seconds = run_concurrently(count, None);
         let direct_seconds = run_concurrently(count, Some(world.cluster.admin_kubeconfig()));
-        [gateway_seconds, direct_seconds, (world.issuer.issued() - issued_before) as f64]
+        [gateway_seconds, direct_seconds, (world.issuer.issued_count() - issued_before) as f64]
     })
 }

@@ -60,7 +60,7 @@ fn storm() -> Result<(), Box<dyn Error>> {
     idp.set(&json!({"ttl": {"IdToken": 120}}));
     let issuer = setup.for_cluster(&node).serve();
     let [server_clock, client_clock] = ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
-    let replicas = ["second", "third"].map(|name| issuer.replica_at(name, &server_clock));
+    let replicas = ["second", "third"].map(|name| issuer.replica_with_clock(name, &server_clock));
     let mut replica_urls = vec![issuer.upstream()];
     replica_urls.extend(replicas.iter().map(|replica| replica.upstream.clone()));
     let scenario = Scenario {
@@ -124,7 +124,7 @@ impl Scenario {
 
     /// Creates a user in the group `dev`.
     fn new_user(&self, name: &str, clock: Option<&Clock>) -> Machine {
-        self.idp.user(name, &json!({"groups": ["dev"]}));
+        self.idp.set_user(name, &json!({"groups": ["dev"]}));
         let machine = Machine::without_desktop(&self.dir.join(name), name, &self.idp, clock);
         machine.configure(|config| config["log"] = "warn".into());
         machine.trust_issuer(&self.issuer);

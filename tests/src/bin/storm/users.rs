@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use e2e::client::machine::{CommandOutput, Machine};
 use e2e::system::clock::Clock;
-use e2e::system::paths::node;
+use e2e::system::paths::node_program;
 
 use crate::{Scenario, pause};
 
@@ -57,7 +57,7 @@ pub(crate) fn simulate(scenario: &Scenario, client_clock: &Clock) -> Vec<UserSta
     // Background load: a client-go program with an informer and twenty requests per second.
     let machine = scenario.new_user("programs", None);
     machine.whoami();
-    let mut client = machine.command(&node("client").display().to_string());
+    let mut client = machine.command(&node_program("client").display().to_string());
     client.arg(machine.dir.join("kubeconfig")).args(["2", ""]);
     client
         .stdin(Stdio::piped())

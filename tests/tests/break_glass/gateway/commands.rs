@@ -2,7 +2,7 @@
 
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
-use e2e::break_glass::quorum::{OPEN, Quorum, path_arg};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, path_arg};
 use e2e::world::World;
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use super::DIRS;
 
 /// Alice creates a kit with these arguments. She and Bob hold its shares.
 fn make_kit(world: &World, args: &[&str]) -> Quorum {
-    let alice = Participant::on(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
+    let alice = Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
     alice.machine.whoami();
     Quorum::create_by_holder(
         alice,
@@ -63,7 +63,7 @@ fn new_kit_works_once_gateway_lists_it() {
     let report = alice.machine.gatepass(&["doctor"]).stdout;
     assert!(report.contains("authenticates you as alice"), "{report}");
 
-    quorum.run_ceremony(&OPEN).expect_ok();
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
     alice.machine.gatepass(&["who", "--all-contexts"]).expect_ok();
     let kubeconfig = alice.file("break-glass.kubeconfig");
@@ -76,7 +76,7 @@ fn new_kit_works_once_gateway_lists_it() {
     alice.run(&["close"]).expect_ok();
     assert_eq!(alice.machine.whoami()["username"], "alice");
 
-    world.issuer.halt();
+    world.issuer.shut_down();
     quorum
         .run_ceremony(&["drill"])
         .expect_refused(&["would not grant access: the gateway "]);
@@ -91,8 +91,8 @@ fn api_server_kit_works_at_gateway_once_listed() {
         "the API server does not accept",
         &format!("the gateway {} does not accept the kit's", world.issuer.url),
     ]);
-    quorum.trusted_by(&world.cluster);
-    quorum.run_ceremony(&OPEN).expect_ok();
+    quorum.grant_access_to(&world.cluster);
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
     let whoami = alice
         .machine
         .kubectl(&["auth", "whoami", "-o", "json"])
@@ -118,7 +118,7 @@ fn kit_without_issuer_works_at_gateway_once_listed() {
     world
         .issuer
         .trust_kits(&json!([{"kit": quorum.file, "issuer": world.issuer.url}]));
-    let stderr = quorum.run_ceremony(&OPEN).expect_ok().stderr;
+    let stderr = quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr;
     assert!(!stderr.contains("WARNING"), "{stderr}");
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
     world.issuer.trust_kits(&json!([]));
@@ -143,7 +143,7 @@ fn kit_for_public_gateway_uses_system_cas() {
     let run_drill = |system_cas| {
         let mut command = quorum.participant("alice").command(&["drill"]);
         command
-            .args(quorum.shares(&["alice", "bob"]))
+            .args(quorum.share_args(&["alice", "bob"]))
             .env("SSL_CERT_FILE", system_cas);
         let mut process = PipedProcess::start("alice", command);
         process.wait_for("[yes/no]");

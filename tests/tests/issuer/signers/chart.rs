@@ -61,10 +61,10 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
         .serialize_request(&key)
         .and_then(|csr| csr.pem())
         .expect("a request");
-    let request = || login.request(&attacker).member("csr", &*csr);
+    let request = || login.request(&attacker).with_member("csr", &*csr);
     [
         request(),
-        request().member("purpose", json!({"by": "attacker", "until": unix_time() + 600})),
+        request().with_member("purpose", json!({"by": "attacker", "until": unix_time() + 600})),
     ]
     .map(|request| {
         let response = request.send(&login.keys.key, &attacker);
@@ -104,7 +104,7 @@ fn wait_for_new_pods(release: &Release<'_>) {
 #[ignore = "extended: needs a node and Helm"]
 fn external_signer_makes_stolen_secret_useless() {
     let (release, _) = install("moving", 30_463, "--wait");
-    release.idp.user("kim", &json!({"groups": ["moving"]}));
+    release.idp.set_user("kim", &json!({"groups": ["moving"]}));
     release.kubectl("create clusterrolebinding kim --clusterrole=view --user=kim");
     let kim = set_up_user(&release, "kim", &release.kubectl(CHECK));
     kim.whoami();
@@ -116,7 +116,7 @@ fn external_signer_makes_stolen_secret_useless() {
         release.node,
         "moving",
     );
-    let flags = signer_values_flag("vault-values", vault.signer());
+    let flags = signer_values_flag("vault-values", vault.config_section());
     let switch_script = code_blocks("docs/keys.md", "sh")[1]
         .replace("--values signer.yaml", &flags)
         .replace("--namespace gatepass", "--namespace moving");
@@ -144,7 +144,7 @@ fn external_signer_makes_stolen_secret_useless() {
     let switched_long_ago = "--set signer.switchedAt=$(date -u -d '16 minutes ago' +%FT%TZ)";
     upgrade(&format!("{flags} {switched_long_ago}"), "attacker-vault");
     let aws = Aws::start(&DIRS.dir("aws-for-pods"), &host_address(), release.node, "moving");
-    upgrade(&signer_values_flag("aws-values", aws.signer()), "attacker-aws");
+    upgrade(&signer_values_flag("aws-values", aws.config_section()), "attacker-aws");
     assert_eq!(kim.opened_urls().len(), 1);
 }
 
@@ -163,7 +163,7 @@ fn agent_sidecar_recovers_without_restart() {
         .node
         .load_programs("hsm-agent:1", &programs.map(Path::new));
     // A host path volume stands in for the HSM.
-    let hsm = Pkcs11Token::card(&release.node.ca_file().with_file_name("hsm"));
+    let hsm = Pkcs11Token::softhsm(&release.node.ca_file().with_file_name("hsm"));
     hsm.shell("echo 'directories.tokendir = /hsm/tokens' >pod.conf; chmod -R a+rwX .");
     let (size, modes) = (json!({"storage": "1Mi"}), ["ReadWriteMany"]);
     for (kind, spec) in [
@@ -196,7 +196,7 @@ fn agent_sidecar_recovers_without_restart() {
     release.kubectl("delete pods --all --now");
     wait_for_new_pods(&release);
 
-    release.idp.user("lee", &json!({"groups": ["sidecar"]}));
+    release.idp.set_user("lee", &json!({"groups": ["sidecar"]}));
     let lee = set_up_user(&release, "lee", &release.kubectl(CHECK));
     assert_eq!(lee.whoami()["username"], "lee");
     assert_eq!(attacker_statuses(&release, "attacker-agent"), [401; 2]);

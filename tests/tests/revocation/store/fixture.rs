@@ -178,7 +178,7 @@ impl Webhook {
     }
 
     /// The reason if the request is denied, or `None`.
-    pub(crate) fn denied(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> Option<String> {
+    pub(crate) fn denial_reason(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> Option<String> {
         let response = self.review(user, uid, group, credential_id);
         assert_eq!(
             response.status,
@@ -193,7 +193,7 @@ impl Webhook {
     /// Waits until the request is denied, and returns the reason.
     pub(crate) fn until_denied(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> String {
         until("the request is denied", || {
-            self.denied(user, uid, group, credential_id)
+            self.denial_reason(user, uid, group, credential_id)
         })
     }
 }

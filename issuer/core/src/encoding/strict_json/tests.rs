@@ -10,7 +10,7 @@ fn parses_valid_json_like_serde_json() {
         r#"{"":18446744073709551615}"#,
     ] {
         let expected: Value = serde_json::from_str(text).unwrap();
-        assert_eq!(Value::Object(object(text.as_bytes()).unwrap()), expected);
+        assert_eq!(Value::Object(parse_object(text.as_bytes()).unwrap()), expected);
     }
 }
 
@@ -40,13 +40,13 @@ fn reports_each_json_error() {
         (array_of_length(10_001), Some(Error::ListTooLong)),
     ] {
         assert_eq!(
-            object(text.as_bytes()).err(),
+            parse_object(text.as_bytes()).err(),
             expected,
             "{}",
             &text[..text.len().min(40)]
         );
     }
-    assert_eq!(object(b"{\"a\":\"\xff\"}"), Err(Error::Syntax));
+    assert_eq!(parse_object(b"{\"a\":\"\xff\"}"), Err(Error::Syntax));
 }
 
 proptest! {
@@ -54,14 +54,14 @@ proptest! {
 
     #[test]
     fn accepted_bytes_match_serde_json(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        if let Ok(members) = object(&bytes) {
+        if let Ok(members) = parse_object(&bytes) {
             prop_assert_eq!(serde_json::from_slice::<Value>(&bytes).unwrap(), Value::Object(members));
         }
     }
 
     #[test]
     fn accepted_json_like_text_matches_serde_json(text in r#"\{("[ab\\u]{0,2}":[\[\]{}0-9a",]{0,9},?){0,3}\}"#) {
-        if let Ok(members) = object(text.as_bytes()) {
+        if let Ok(members) = parse_object(text.as_bytes()) {
             prop_assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), Value::Object(members));
         }
     }

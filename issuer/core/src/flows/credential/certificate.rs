@@ -81,7 +81,7 @@ impl Cluster {
         // that unauthenticated clients cannot trigger the much slower signature verification.
         let parsed_marker = Marker::parse(marker)?;
         let is_own_cluster = self
-            .marker_keys
+            .hmac_keys
             .verify(&self.id, username, groups.iter().copied(), &parsed_marker);
         if !is_own_cluster || !is_canonical(der) {
             return None;

@@ -44,7 +44,7 @@ fn fixture() -> Fixture {
             cap_at_token_expiry: true,
             session: Duration::from_secs(3600),
         },
-        marker_keys: MarkerKeys::new(vec![marker_key]).expect("one key"),
+        hmac_keys: MarkerKeys::new(vec![marker_key]).expect("one key"),
         trust: TrustedKeys {
             ca_keys: vec![(public_key, TrustedKeys::ALWAYS)],
             mac_tokens_until: TrustedKeys::ALWAYS,
@@ -73,7 +73,7 @@ fn sign(signer: &Fixture, params: &CertificateParams) -> String {
 
 fn certificate_params(marker_cluster: &Cluster, extensions: &[(&[u64], &str, bool)]) -> CertificateParams {
     let marker = marker_cluster
-        .marker_keys
+        .hmac_keys
         .create(&marker_cluster.id, "alice", [], SESSION, NOW, NOW + 600);
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "alice");

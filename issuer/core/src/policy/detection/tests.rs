@@ -89,7 +89,7 @@ fn analyze_event(event: &Value, rules: &DetectionRules) -> Option<(Option<String
     let context = DetectionContext {
         rules,
         cluster_id: "c1",
-        marker_keys: &keys(),
+        hmac_keys: &keys(),
         revocations: &revocations(),
     };
     let mut outcome = None;
@@ -468,7 +468,7 @@ fn analyze_list(text: &str) {
     let context = DetectionContext {
         rules: &rules,
         cluster_id: "c1",
-        marker_keys: &keys,
+        hmac_keys: &keys,
         revocations: &revocations,
     };
     let _result = read_events(text.as_bytes(), &mut |event| {

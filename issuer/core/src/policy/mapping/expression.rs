@@ -139,7 +139,7 @@ static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     env.set_error_on_duplicate_map_keys(false);
     let result = env.add_extension(cel::extensions::strings);
     result
-        .and_then(|()| functions::add(&mut env))
+        .and_then(|()| functions::register(&mut env))
         .expect("the function names are unique");
     Arc::new(env)
 });

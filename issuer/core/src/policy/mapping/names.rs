@@ -1,6 +1,6 @@
 use std::fmt;
 
-use gatepass_escape::plainly;
+use gatepass_escape::classify_chars;
 
 /// These prefixes are reserved by Kubernetes, kubeadm or Gatepass. No claim may map to a name that has one.
 const RESERVED_PREFIXES: [&str; 4] = ["system:", "kubeadm:", "gatepass:", "break-glass:"];
@@ -108,7 +108,7 @@ pub(super) fn validate_name(
         Violation::OtherProvider
     } else if name.starts_with(char::is_whitespace) || name.ends_with(char::is_whitespace) {
         Violation::SurroundingSpace
-    } else if plainly(value).any(|(_, plain)| !plain) {
+    } else if classify_chars(value).any(|(_, plain)| !plain) {
         Violation::InvisibleCharacter
     } else if name.len() > limit {
         Violation::TooLong(limit)

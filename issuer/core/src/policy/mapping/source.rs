@@ -131,7 +131,7 @@ impl<'a> TokenClaims<'a> {
             EvalError::NoKey(claim)
                 if expression.claims().any(|name| name == claim) && !self.claims.contains_key(&claim) =>
             {
-                let hint = self.hint(&claim);
+                let hint = self.missing_claim_hint(&claim);
                 EvalError::Missing { claim, hint }
             }
             fault => fault,
@@ -142,12 +142,12 @@ impl<'a> TokenClaims<'a> {
         Error::Missing {
             kind,
             claim: claim.to_owned(),
-            hint: self.hint(claim),
+            hint: self.missing_claim_hint(claim),
         }
     }
 
     /// Advice on how to get a missing claim into the token.
-    pub(super) fn hint(&self, claim: &str) -> String {
+    pub(super) fn missing_claim_hint(&self, claim: &str) -> String {
         // The token has a reference to the claim instead of its values (a distributed claim, OpenID Connect Core section 5.6.2). Entra ID
         // does this for users with more than 200 groups.
         if self

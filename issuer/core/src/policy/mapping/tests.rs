@@ -55,7 +55,7 @@ fn omits_header_unsafe_extra_values_with_warning() {
             json!({"example.com/office": ["Köln\t1"]})
         );
         assert!(
-            identity.warnings()[0].contains("`extra` example.com/office"),
+            identity.warnings()[0].contains("`extra` attribute example.com/office"),
             "{value:?}"
         );
         assert!(identity_with_extra(json!(value), &[]).unwrap().extra().is_empty());

@@ -136,7 +136,7 @@ impl RevocationView {
     }
 
     /// The names of expired revocations.
-    pub fn expired(&self, now: i64) -> impl Iterator<Item = &str> {
+    pub fn expired_names(&self, now: i64) -> impl Iterator<Item = &str> {
         let rules = self.rules.values().flat_map(BTreeMap::values).flatten();
         rules
             .filter(move |rule| rule.expires_at <= now)

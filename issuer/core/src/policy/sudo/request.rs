@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn unrecorded_logins_meet_any_age_but_no_acr() {
+    fn unrecorded_login_meets_max_age_but_not_acr() {
         let object: Value = serde_json::from_str(include_str!("first.json")).unwrap();
         let requester = Spec::deserialize(&object["spec"]).unwrap().asker;
         for (acr, expected) in [(vec![], true), (vec!["phr".into()], false)] {

@@ -57,7 +57,7 @@ proptest! {
             let receive = |channel, data: &[u8]| decoded.extend(data.iter().map(|byte| (channel as u8, *byte)));
             decoder.decode(&wire[cut[0]..cut[1]], receive).unwrap();
             let left_in_frame = boundaries.iter().find_map(|boundary| boundary.checked_sub(cut[1])).unwrap();
-            prop_assert!((left_in_frame.min(1)..=left_in_frame).contains(&decoder.missing()));
+            prop_assert!((left_in_frame.min(1)..=left_in_frame).contains(&decoder.min_bytes_to_frame_end()));
         }
         prop_assert!(decoded == expected);
     }

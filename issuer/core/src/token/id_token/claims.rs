@@ -36,7 +36,7 @@ impl Claims {
         }
         let audiences = audiences(&payload)?;
         let authorized_party = string_claim(&payload, "azp")?;
-        if !audiences.iter().any(|audience| idp.audience(audience).is_some()) {
+        if !audiences.iter().any(|audience| idp.resolve_audience(audience).is_some()) {
             return Err(Error::WrongAudience);
         }
         let audience = match (authorized_party, audiences.as_slice()) {
@@ -44,7 +44,7 @@ impl Claims {
             // Ignore `azp` for workloads, because some platforms put the workload's own identity there.
             (_, [only])
                 if idp
-                    .audience(only)
+                    .resolve_audience(only)
                     .is_some_and(|(client, _)| client.is_for_workloads()) =>
             {
                 *only
@@ -53,7 +53,7 @@ impl Claims {
             (None, _) => return Err(Error::WrongParty),
         };
         let (client, nonce) = idp
-            .audience(audience)
+            .resolve_audience(audience)
             .filter(|_| audiences.contains(&audience))
             .ok_or(Error::WrongParty)?;
         let subject = string_claim(&payload, "sub")?

@@ -81,7 +81,7 @@ pub type KeySets = Vec<Option<Arc<KeySet>>>;
 impl KeySet {
     /// Parses a JWK set. Skips keys that are private, too small, for encryption, or of an unknown type or curve.
     pub fn parse(bytes: &[u8]) -> Result<Self, KeySetError> {
-        let set = strict_json::object(bytes)?;
+        let set = strict_json::parse_object(bytes)?;
         let Some(Value::Array(list)) = set.get("keys") else {
             return Err(KeySetError::NoKeys);
         };

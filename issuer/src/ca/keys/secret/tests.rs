@@ -15,7 +15,7 @@ fn fresh_cluster() -> FakeApiServer {
 }
 
 fn secret_data(api_server: &FakeApiServer) -> Value {
-    api_server.state().by_name["keys"]["data"].clone()
+    api_server.state().objects["keys"]["data"].clone()
 }
 
 /// A replica with its own empty directory.
@@ -63,7 +63,7 @@ async fn copies_changed_keys() {
     let api_server = fresh_cluster();
     let replica = replica(&api_server);
     start(&replica).await;
-    let mut secret = api_server.state().by_name["keys"].clone();
+    let mut secret = api_server.state().objects["keys"].clone();
     secret["data"] = json!({"marker.key": "bmV3"});
     api_server.state().insert("keys", secret);
     assert!(start(&replica).await == Files::from([("marker.key".into(), ByteString(b"new".into()))]));

@@ -233,7 +233,7 @@ async fn writes_audit_record_before_responding() {
     request.proof_claims = json!({"jti": "proof\u{1b}[2J"});
     let response = issuer.exchange(&request).await;
     let response = response.assert_issued();
-    let records = issuer.memory.records();
+    let records = issuer.audit_sink.records();
     assert_eq!(records.len(), 1);
     let mut record = records[0].clone();
     assert_eq!(record["requestId"].as_str().unwrap().len(), 32);
@@ -315,7 +315,7 @@ async fn rate_limits_anonymous_refusals_separately() {
     issuer.exchange(&anonymous_request).await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
-    let records = issuer.memory.records();
+    let records = issuer.audit_sink.records();
     let records_with_code = |code: &str| -> Vec<_> { records.iter().filter(|record| record["code"] == code).collect() };
     assert_eq!(records_with_code("binding_mismatch").len(), 1);
     let anonymous_records = records_with_code("missing_proof");
@@ -332,7 +332,7 @@ async fn audits_refusals() {
         .await
         .assert_refused(403, "forbidden_name");
     let records = loop {
-        let records = issuer.memory.records();
+        let records = issuer.audit_sink.records();
         if !records.is_empty() {
             break records;
         }
@@ -351,7 +351,7 @@ async fn does_not_leak_request_secrets() {
     request.raw_body = Some(request.body());
     let response = issuer.exchange(&request).await;
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
-    let records = String::from_utf8(issuer.memory.lines.lock().unwrap().clone()).unwrap();
+    let records = String::from_utf8(issuer.audit_sink.lines.lock().unwrap().clone()).unwrap();
     for secret in request.body().split('"').filter(|text| text.len() > 60) {
         for part in secret.split('.') {
             assert!(!response.body.to_string().contains(part) && !records.contains(part));

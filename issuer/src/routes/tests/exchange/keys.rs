@@ -3,7 +3,7 @@
 use fakes::SigningKey;
 
 use super::*;
-use crate::oidc::jwks::tests::{FakeProvider, METADATA, wait};
+use crate::oidc::jwks::tests::{FakeProvider, METADATA, advance_time};
 
 /// An issuer that trusts this provider but has not contacted it yet.
 fn issuer_trusting(provider: &FakeProvider) -> TestIssuer {
@@ -72,7 +72,7 @@ async fn recovers_from_provider_outage_at_startup() {
         .assert_refused(503, "idp_unavailable");
     let metadata = provider.idp.metadata(&format!("{}/jwks", provider.idp.issuer()));
     provider.respond(METADATA, &metadata.to_string());
-    wait(Duration::from_secs(11)).await;
+    advance_time(Duration::from_secs(11)).await;
     issuer.exchange(&request_from(&provider)).await.assert_issued();
 }
 
@@ -109,13 +109,13 @@ async fn refreshes_keys_on_unknown_kid() {
         .exchange(&request_signed_by_new_key(&provider, &key))
         .await
         .assert_refused(401, "unknown_key");
-    assert_eq!(provider.request_count(), 1, "no second fetch within 10 s");
-    wait(Duration::from_secs(11)).await;
+    assert_eq!(provider.discovery_request_count(), 1, "no second fetch within 10 s");
+    advance_time(Duration::from_secs(11)).await;
     issuer
         .exchange(&request_signed_by_new_key(&provider, &key))
         .await
         .assert_issued();
-    assert_eq!(provider.request_count(), 2);
+    assert_eq!(provider.discovery_request_count(), 2);
 }
 
 #[tokio::test]
@@ -133,14 +133,14 @@ async fn refreshes_keys_on_bad_signature() {
             .await
             .assert_refused(401, "bad_signature");
     }
-    assert_eq!(provider.request_count(), 1, "no second fetch within 10 s");
-    wait(Duration::from_secs(11)).await;
+    assert_eq!(provider.discovery_request_count(), 1, "no second fetch within 10 s");
+    advance_time(Duration::from_secs(11)).await;
     issuer.exchange(&request_with_key(&new_key)).await.assert_issued();
     issuer
         .exchange(&request_with_key(&old_key))
         .await
         .assert_refused(401, "bad_signature");
-    assert_eq!(provider.request_count(), 2);
+    assert_eq!(provider.discovery_request_count(), 2);
 }
 
 #[tokio::test]
@@ -188,7 +188,7 @@ async fn uses_only_cached_keys_during_outage() {
     let issuer = issuer_trusting(&provider);
     issuer.exchange(&request_from(&provider)).await.assert_issued();
     provider.respond_with(METADATA, 503, None, "");
-    wait(Duration::from_secs(11)).await;
+    advance_time(Duration::from_secs(11)).await;
     issuer.exchange(&request_from(&provider)).await.assert_issued();
     let key = SigningKey::p256();
     issuer
@@ -202,8 +202,8 @@ async fn unrelated_refusal_does_not_refresh_keys() {
     let provider = FakeProvider::start().await;
     let issuer = issuer_trusting(&provider);
     issuer.exchange(&request_from(&provider)).await.assert_issued();
-    wait(Duration::from_secs(11)).await;
+    advance_time(Duration::from_secs(11)).await;
     issuer.set_clock_offset(86_400);
     assert_eq!(issuer.exchange(&request_from(&provider)).await.status, 401);
-    assert_eq!(provider.request_count(), 1);
+    assert_eq!(provider.discovery_request_count(), 1);
 }

@@ -80,7 +80,7 @@ async fn rejects_different_client() {
 
 #[tokio::test]
 async fn rejects_different_provider() {
-    let issuer = crate::routes::tests::two_providers();
+    let issuer = crate::routes::tests::issuer_with_two_providers();
     let mut request = ExchangeRequest::with_login_token(json!({"iss": OTHER_ISSUER}));
     request.login_token = request
         .login_claims

@@ -73,7 +73,7 @@ async fn drops_invalid_group_with_warning() {
         );
         let warnings = &response.body["warnings"];
         assert_eq!(warnings.as_array().unwrap().len(), 1, "{warnings}");
-        assert_eq!(issuer.memory.records().last().unwrap()["warnings"], *warnings);
+        assert_eq!(issuer.audit_sink.records().last().unwrap()["warnings"], *warnings);
     }
     let response = issuer
         .exchange(&ExchangeRequest::with_claims(json!({"groups": "Platform Team "})))
@@ -186,7 +186,7 @@ async fn reports_missing_claim_with_advice() {
         issuer.exchange(&request).await.assert_issued()["missingGroupsClaim"],
         "groups"
     );
-    let records = issuer.memory.records();
+    let records = issuer.audit_sink.records();
     assert_eq!(records.last().unwrap()["missingGroupsClaim"], "groups");
     let metrics = issuer.app.metrics.render(&issuer.app.revocations, NOW);
     for claim in ["username", "uid", "groups"] {
@@ -325,7 +325,7 @@ async fn requires_email_verified_from_entra() {
 
 #[tokio::test]
 async fn same_subject_at_two_providers_is_two_users() {
-    let issuer = two_providers();
+    let issuer = issuer_with_two_providers();
     let first = issuer.exchange(&ExchangeRequest::new()).await;
     let mut request = ExchangeRequest::with_claims(json!({"iss": OTHER_ISSUER}));
     request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
@@ -362,7 +362,7 @@ async fn rejects_name_with_other_providers_prefix() {
 
 #[tokio::test]
 async fn rejects_token_signed_by_other_provider() {
-    let issuer = two_providers();
+    let issuer = issuer_with_two_providers();
     let mut request = ExchangeRequest::with_claims(json!({"iss": OTHER_ISSUER}));
     request.token = Some(IDP.sign("ES256", &request.claims));
     issuer

@@ -40,7 +40,7 @@ async fn nonce_in_audience_binds_token() {
             issuer.exchange(&request).await.assert_issued()["bound"],
             true
         );
-        assert_eq!(issuer.memory.records().last().unwrap()["bound"], true);
+        assert_eq!(issuer.audit_sink.records().last().unwrap()["bound"], true);
     }
     let attacker_request = ExchangeRequest {
         claims: bound_request().claims,
@@ -76,7 +76,7 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
     let unbound_request = with_audience(|_| json!(CLIENT));
     let response = issuer.exchange(&unbound_request).await;
     assert_eq!(response.assert_issued()["bound"], false);
-    assert_eq!(issuer.memory.records().last().unwrap()["bound"], false);
+    assert_eq!(issuer.audit_sink.records().last().unwrap()["bound"], false);
     // An attacker who uses the token with their own key gets the same session ID, so revoking the session stops the attacker too.
     let stolen_token_request = ExchangeRequest {
         claims: unbound_request.claims.clone(),
@@ -144,7 +144,7 @@ async fn rejects_workload_logout() {
     logout.raw_body = Some(json!({"token": IDP.sign(logout.alg, &logout.claims)}).to_string());
     let response = issuer.post_to("/v1/logout", &logout).await;
     response.assert_refused(401, "wrong_audience");
-    assert!(issuer.revoked().is_empty());
+    assert!(issuer.stored_revocations().is_empty());
 }
 
 #[tokio::test]

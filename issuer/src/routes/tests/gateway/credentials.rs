@@ -192,7 +192,7 @@ async fn scoped_certificates_need_their_token() {
 }
 
 #[tokio::test]
-async fn key_bound_token_needs_its_key_in_every_mode() {
+async fn gateway_token_needs_its_key_in_every_mode() {
     for mode in BEARER_MODES {
         let fixture = fixture_with_mode(mode).await;
         let (standard, delegated) = (
@@ -229,7 +229,7 @@ async fn credentials_of_another_cluster_are_refused() {
 }
 
 #[tokio::test]
-async fn token_decides_over_a_valid_certificate() {
+async fn token_takes_precedence_over_certificate() {
     let fixture = fixture_with_mode("off").await;
     let connection = fixture.obtain_credential(ExchangeRequest::new()).await.mtls_connection();
     assert_eq!(fixture.list_pods_on(&connection, None).await.0, 200);
@@ -339,7 +339,7 @@ async fn bearer_token_is_issued_only_if_requested_and_allowed() {
             assert!(fixture.issuer.exchange(&request).await.assert_issued()["bearerToken"].is_null());
             let credential = fixture.obtain_credential(request).await;
             assert_eq!(credential.response["bearerToken"].is_string(), is_expected, "{mode}");
-            let record = fixture.issuer.memory.records().pop().unwrap();
+            let record = fixture.issuer.audit_sink.records().pop().unwrap();
             assert_eq!(record["bearerToken"], json!(is_expected.then_some(true)));
         }
     }
@@ -399,7 +399,7 @@ async fn stricter_mode_invalidates_bearer_tokens() {
 }
 
 #[tokio::test]
-async fn marker_key_cannot_forge_a_bearer_token() {
+async fn hmac_key_cannot_forge_a_bearer_token() {
     let fixture = fixture_with_mode("always").await;
     // Distrust tokens that have only a MAC, as an issuer with an external signer does.
     let mut active = ActiveConfig::clone(&fixture.issuer.app.config.load());
@@ -421,7 +421,7 @@ async fn marker_key_cannot_forge_a_bearer_token() {
         active.cluster.encode_with_mac(MacDomain::BearerToken, &claims)
     );
     let token_signed_by = async |active: &ActiveConfig| {
-        let signature = active.signer.signature(message.as_bytes()).await.unwrap();
+        let signature = active.signer.sign_message(message.as_bytes()).await.unwrap();
         format!("{message}.{}", BASE64URL_NOPAD.encode(&signature))
     };
     let other_config = TestIssuer::new().app.config.load_full();
@@ -446,7 +446,7 @@ async fn audit_records_include_auth_method() {
     }
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     fixture.obtain_credential(ExchangeRequest::new()).await;
-    let mut records = fixture.issuer.memory.records();
+    let mut records = fixture.issuer.audit_sink.records();
     records.retain(|record| record["event"] == "gateway.passed");
     let methods: Vec<_> = records.iter().map(|record| &record["authMethod"]).collect();
     assert_eq!(methods, ["boundToken", "certificate", "bearerToken"]);

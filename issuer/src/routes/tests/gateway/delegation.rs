@@ -21,7 +21,7 @@ async fn issues_audited_delegation_only_with_gateway() {
     let refusal = TestIssuer::new().exchange(&delegation_request()).await;
     assert!(refusal.body["detail"].as_str().unwrap().contains("gateway"));
     let fixture = with_delegation(GatewayFixture::new().await).await;
-    assert_eq!(fixture.issuer.memory.records().last().unwrap()["lentTo"], "agent");
+    assert_eq!(fixture.issuer.audit_sink.records().last().unwrap()["lentTo"], "agent");
 }
 
 #[tokio::test]

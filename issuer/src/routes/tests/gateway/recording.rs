@@ -70,7 +70,7 @@ impl GatewayFixture {
     async fn exec_with_break_glass(&self, upgrade: (&str, &str)) -> u16 {
         let (quorum, key) = (Quorum::new(URL, None), rcgen::KeyPair::generate().unwrap());
         let kit = self.issuer.dir.path().join("prod.kit");
-        std::fs::write(&kit, quorum.kit.write()).unwrap();
+        std::fs::write(&kit, quorum.kit.file_contents()).unwrap();
         self.issuer
             .reload(|yaml| format!("{yaml}\nbreakGlass: [{{kit: {}}}]", kit.display()));
         let pem = quorum.sign(key.public_key_raw(), NOW + 3000).pem;
@@ -176,7 +176,7 @@ async fn refuses_undecodable_protocols_in_both_modes() {
 }
 
 #[tokio::test]
-async fn forwards_only_what_can_be_decoded() {
+async fn strips_undecodable_handshake_options() {
     let fixture = GatewayFixture::new().await;
     let _recordings = Recordings::enable(&fixture, &json!({}));
     let headers = [

@@ -10,7 +10,7 @@ impl GatewayFixture {
             .exchange(&ExchangeRequest::new())
             .await
             .assert_issued();
-        let records = self.issuer.memory.records().into_iter();
+        let records = self.issuer.audit_sink.records().into_iter();
         let forwarded_records = records.filter(|record| record["event"] == "gateway.passed");
         forwarded_records
             .map(|record| {
@@ -47,7 +47,7 @@ async fn audits_plain_reads_only_under_sudo() {
     fixture.assert_metric("seconds_count 3");
 
     let (fixture, _) = sudo_fixture().await;
-    let records = fixture.issuer.memory.records();
+    let records = fixture.issuer.audit_sink.records();
     assert!(
         records
             .iter()
@@ -79,7 +79,7 @@ async fn reports_user_activity() {
         (&*session.user, &*session.by, &session.open[..]),
         ("idp:alice", "kubectl", &["/api/v1/nodes".into()][..])
     );
-    assert_eq!(fixture.issuer.memory.records()[0]["session"], session.session);
+    assert_eq!(fixture.issuer.audit_sink.records()[0]["session"], session.session);
     drop(watch);
     assert_eq!(fixture.gateway.activity().sessions[0].open, [""; 0]);
 

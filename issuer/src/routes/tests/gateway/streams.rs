@@ -14,8 +14,8 @@ impl GatewayFixture {
         // Issuing a certificate waits for its audit record, which flushes all earlier records.
         let issued = self.issuer.exchange(&ExchangeRequest::new()).await;
         issued.assert_issued();
-        let mut records = self.issuer.memory.records();
-        self.issuer.memory.lines.lock().unwrap().clear();
+        let mut records = self.issuer.audit_sink.records();
+        self.issuer.audit_sink.lines.lock().unwrap().clear();
         records.retain(|record| record["subject"].is_null());
         records
     }

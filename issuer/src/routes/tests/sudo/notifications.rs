@@ -52,7 +52,7 @@ async fn disconnecting_does_not_suppress_notification() {
     let gate_guard = create_gate.lock().await;
     let (mut alice, _) = alice_and_bob(&issuer);
     let wait_until_stored = async {
-        while issuer.api_server.state().by_name.is_empty() {
+        while issuer.api_server.state().objects.is_empty() {
             tokio::task::yield_now().await;
         }
     };

@@ -86,8 +86,8 @@ async fn approval_is_lost_when_its_identity_provider_is_removed() {
     bob.approve(&id).await.assert_state("waiting");
     let approved_by = || {
         let cluster = Arc::clone(&issuer.app.config.load().cluster);
-        let object = issuer.api_server.state().by_name[&id].clone();
-        let request = RoleRequest::from_object(&id, &object, &cluster.id, &cluster.marker_keys).unwrap();
+        let object = issuer.api_server.state().objects[&id].clone();
+        let request = RoleRequest::from_object(&id, &object, &cluster.id, &cluster.hmac_keys).unwrap();
         let api_request = issuer
             .app
             .revocations
@@ -100,13 +100,13 @@ async fn approval_is_lost_when_its_identity_provider_is_removed() {
 }
 
 #[tokio::test]
-async fn recorded_login_cannot_be_removed() {
+async fn removing_authn_context_invalidates_request() {
     let issuer = issuer();
     let id = test_user(&issuer, "alice", &["dev"]).request_role("admin").await;
-    let mut object = issuer.api_server.state().by_name[&id].clone();
+    let mut object = issuer.api_server.state().objects[&id].clone();
     let cluster = &issuer.app.config.load().cluster;
     let is_authentic =
-        |object: &Value| RoleRequest::from_object(&id, object, &cluster.id, &cluster.marker_keys).is_some();
+        |object: &Value| RoleRequest::from_object(&id, object, &cluster.id, &cluster.hmac_keys).is_some();
     assert!(is_authentic(&object));
     object["spec"]["asker"]["groups"] = json!(["dev"]);
     assert!(!is_authentic(&object));

@@ -168,7 +168,7 @@ impl ExpectedRequest {
     fn parse_redirect(&self, request: &Request<Incoming>) -> Option<Redirect> {
         let host = request.headers().get(header::HOST)?.to_str().ok()?;
         let is_callback = request.method() == Method::GET && request.uri().path() == PATH && host == self.host;
-        is_callback.then(|| Redirect::read(request.uri().query()?, &self.state))?
+        is_callback.then(|| Redirect::parse(request.uri().query()?, &self.state))?
     }
 
     /// Passes the first redirect to the login and waits for the result page. Returns `None` for any other request.

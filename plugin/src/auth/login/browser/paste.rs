@@ -32,7 +32,7 @@ pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redir
             "this is not the redirect URL of this login, which begins with {redirect_uri}?"
         ));
     }
-    let mut redirects = queries.iter().filter_map(|query| Redirect::read(query, state));
+    let mut redirects = queries.iter().filter_map(|query| Redirect::parse(query, state));
     redirects
         .next()
         .ok_or_else(|| "this URL belongs to another login or is incomplete".into())

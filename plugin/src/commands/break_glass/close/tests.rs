@@ -8,7 +8,7 @@ use crate::{
     break_glass::{
         session::{
             State,
-            tests::{NOW, certificate_and_key, home, open_session, session_for, test_kit_hash},
+            tests::{NOW, certificate_and_key, paths_and_stores, open_session, session_for, test_kit_hash},
         },
         terminal::CeremonyTerminal,
     },
@@ -27,7 +27,7 @@ struct Machine {
 impl Machine {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (paths, sessions, store) = home(dir.path());
+        let (paths, sessions, store) = paths_and_stores(dir.path());
         Self {
             _dir: dir,
             paths,
@@ -62,7 +62,7 @@ impl Machine {
     }
 
     fn has_key(&self, session: &EmergencySession) -> bool {
-        self.sessions.key(session, Ok(&self.store)).is_ok()
+        self.sessions.load_key(session, Ok(&self.store)).is_ok()
     }
 }
 
@@ -72,7 +72,7 @@ fn closes_session_despite_unwritable_log() {
     let session = machine.open(test_kit_hash('a'));
     fs::create_dir(machine.paths.break_glass_dir().join("log.jsonl")).unwrap();
     machine.close(NOW).unwrap();
-    assert!(machine.sessions.find(NOW).is_empty() && !machine.has_key(&session));
+    assert!(machine.sessions.list(NOW).is_empty() && !machine.has_key(&session));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn closes_session_after_clock_is_set_back() {
     let before_opening = NOW - Duration::hours(5);
     assert_eq!(session.state(before_opening), State::ClockSetBack);
     machine.close(before_opening).unwrap();
-    assert!(machine.sessions.find(NOW).is_empty() && !machine.has_key(&session));
+    assert!(machine.sessions.list(NOW).is_empty() && !machine.has_key(&session));
     let error = machine.close(before_opening).unwrap_err();
     assert!(matches!(error, BreakGlassError::NoSession), "{error}");
 }
@@ -101,7 +101,7 @@ fn continues_after_key_deletion_fails() {
     let second = machine.open(test_kit_hash('b'));
     let error = machine.close(NOW).unwrap_err();
     assert!(matches!(error, BreakGlassError::NotClosed), "{error}");
-    assert!(machine.sessions.find(NOW).is_empty() && !machine.has_key(&second));
+    assert!(machine.sessions.list(NOW).is_empty() && !machine.has_key(&second));
     let outcome = machine.sessions.close(&first, Ok(&machine.store));
     let hint = outcome.unwrap_err().hint().unwrap();
     assert!(

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    auth::renewal::tests::Revoked,
+    auth::renewal::tests::RevokedClient,
     os::clock::{Clock as _, SystemClock},
     tests::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential},
 };
@@ -71,7 +71,7 @@ async fn waits_for_renewal_after_cluster_ca_changes() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     home.trust(|_| {});
     let mut ctx = home.context();
-    ctx.save_credential(&due_credential("alice").obtained_for(Some("old"), None));
+    ctx.save_credential(&due_credential("alice").with_cluster_ca(Some("old"), None));
     let locks = ctx.locks();
     let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
     ctx.cluster_ca = Some("old");
@@ -138,13 +138,13 @@ async fn reports_revocation_without_starting_login() {
         (Some(60), " s, then log in again"),
         (Some(-600), "log in again: "),
     ] {
-        let machine = Revoked::new(login_after);
+        let machine = RevokedClient::new(login_after);
         let Err(error) = obtain(&machine.home.context()).await else {
             panic!("a revoked credential was served")
         };
         assert!(matches!(error, Error::Issuer(_)), "expected the issuer's error and no login attempt: {error}");
         assert!(error.to_string().contains("laptop stolen"), "{error}");
         assert!(error.hint().unwrap().contains(expected_hint), "{:?}", error.hint());
-        machine.assert_only_the_credential_is_gone();
+        machine.assert_only_credential_deleted();
     }
 }

@@ -1,12 +1,12 @@
 use std::fs;
 
 use super::*;
-use crate::auth::credential::tests::issued;
+use crate::auth::credential::tests::issuer_response;
 
 fn response(token: &str) -> CertificateResponse {
     CertificateResponse {
         pass: Some(token.into()),
-        ..issued("alice")
+        ..issuer_response("alice")
     }
 }
 

@@ -53,7 +53,7 @@ impl History {
     ) -> Result<(), TrustError> {
         let accepted = accepted.map(|(name, pins)| (name.clone(), pins.clone()));
         let result =
-            (self.file).change(|fleets| fleets.entry(self.source.clone()).or_default().extend(accepted));
+            (self.file).update(|fleets| fleets.entry(self.source.clone()).or_default().extend(accepted));
         result.map_err(|error| file_error(&self.file, error))
     }
 }

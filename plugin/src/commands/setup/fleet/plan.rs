@@ -17,7 +17,7 @@ use crate::{
     cli::FleetArgs,
     commands::setup::{
         entries::{Names, entries},
-        kubeconfig::{Kubeconfig, List, is_issuers_user, merge},
+        kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge},
     },
     config::trusted_issuers::{NewIssuer, TrustError, TrustedIssuer},
     error::Error,
@@ -151,7 +151,7 @@ impl<'a> Planner<'a> {
         self.ownership.add_extension(&mut update, entry, &names);
         // Keep the user entry if the user has customized its command, for example with `--profile`.
         let user = self.ownership.settings(List::Users, &names.user);
-        if is_known && row.changes.is_empty() && !user.is_null() && !is_issuers_user(user, &issuer.url) {
+        if is_known && row.changes.is_empty() && !user.is_null() && !is_user_entry_for_issuer(user, &issuer.url) {
             update[List::Users.key()] = json!([]);
         }
         let is_up_to_date = self.is_up_to_date(&update);

@@ -196,13 +196,13 @@ async fn writes_nothing_without_consent() {
     assert_eq!(machine.file_contents(), [None, None, None]);
     machine.home.ui.confirms = false;
     assert_eq!(machine.setup_fails(&fleet, &[]).await.report["applied"], false);
-    machine.home.ui.absent = true;
+    machine.home.ui.non_interactive = true;
     assert_eq!(machine.setup_fails(&fleet, &[]).await.exit_code, 2);
     assert_eq!(machine.setup(&fleet, &["--yes"]).await.report["applied"], true);
 }
 
 #[tokio::test]
-async fn yes_rejects_new_cluster_after_first_run() {
+async fn new_cluster_needs_allow_new() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
     // Only the first run accepts new clusters with `--yes` alone, even if that run added no clusters.
     assert_eq!(machine.setup(&[], &["--yes"]).await.exit_code, 0);
@@ -228,7 +228,7 @@ async fn yes_rejects_new_cluster_after_first_run() {
 }
 
 #[tokio::test]
-async fn yes_rejects_each_changed_pin() {
+async fn changed_pin_needs_allow_changed() {
     type Edit = fn(&mut Value);
     let edits: [(&str, Edit); 6] = [
         ("clusterId", |info| info["clusterId"] = "other".into()),
@@ -280,7 +280,7 @@ async fn first_run_does_not_replace_trusted_pins() {
 }
 
 #[tokio::test]
-async fn pruning_and_adding_again_is_a_change() {
+async fn pruned_cluster_keeps_its_pins() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
     machine.setup(&[entry("a", &a), entry("b", &b)], &["--yes"]).await;
     let run = machine.setup(&[], &["--yes", "--prune"]).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cel::common::ast::{CallExpr, EntryExpr, Expr, IdedExpr, LiteralValue, operators as op};
 
-use super::functions::{self, pattern};
+use super::functions::{self, compile_pattern};
 use super::{ENV, MAX_SOURCE_LEN};
 
 /// The maximum nesting depth. Each level uses stack during evaluation.
@@ -258,7 +258,7 @@ impl Rewriter {
                 else {
                     return Err(CompileError::DynamicPattern);
                 };
-                pattern(regex).map_err(CompileError::InvalidPattern)?;
+                compile_pattern(regex).map_err(CompileError::InvalidPattern)?;
                 functions::MATCHES
             }
             _ => return Ok(Expr::Call(call)),

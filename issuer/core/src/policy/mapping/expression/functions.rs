@@ -30,7 +30,7 @@ pub(super) const STRING: &str = "@string";
 type Result<T> = std::result::Result<T, ExecutionError>;
 
 /// Registers the replacement functions. Their names start with `@`, so an expression cannot call them directly.
-pub(super) fn add(env: &mut Env) -> std::result::Result<(), DeclarationError> {
+pub(super) fn register(env: &mut Env) -> std::result::Result<(), DeclarationError> {
     env.add_overload(SPEND, SPEND, vec![DYN_TYPE], spend)?;
     env.add_overload(STRING, STRING, vec![DYN_TYPE], string)?;
     env.add_overload(ADD, ADD, vec![DYN_TYPE, DYN_TYPE], sum)?;
@@ -177,7 +177,7 @@ fn format_like_go(number: f64) -> String {
 }
 
 /// Compiles a pattern for `matches`. As in Go, classes such as `\d` match only ASCII.
-pub(super) fn pattern(text: &str) -> std::result::Result<Regex, String> {
+pub(super) fn compile_pattern(text: &str) -> std::result::Result<Regex, String> {
     let regex = RegexBuilder::new(text).size_limit(MAX_PATTERN_SIZE).build();
     regex.map_err(|error| format!("the pattern {text:?} is invalid: {error}"))
 }
@@ -200,7 +200,7 @@ fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
         error("case-insensitive matching is not supported for this pattern and non-ASCII text")
     })?;
     Ok(CowVal::owned(CelBool::from(
-        pattern(&regex)
+        compile_pattern(&regex)
             .map_err(|problem| error(&problem))?
             .is_match(&text),
     )))
