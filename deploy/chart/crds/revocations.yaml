@@ -33,10 +33,10 @@ spec:
     additionalPrinterColumns:
     - {name: Target, type: string, jsonPath: .spec.target}
     - {name: Logged in before, type: string, jsonPath: .spec.loggedInBefore, description: "Defaults to the creation time."}
-    - {name: Blocks, type: boolean, jsonPath: .spec.blockIssuance, description: Whether new logins are also refused.}
+    - {name: Blocks login, type: boolean, jsonPath: .spec.blockIssuance, description: Whether new logins are also refused.}
     - {name: Expires, type: string, jsonPath: .spec.expiresAt}
     - {name: Reason, type: string, jsonPath: .spec.reason}
-    - name: Issuer says
+    - name: Status
       type: string
       priority: 1
       jsonPath: .status.conditions[?(@.type=="Accepted")].reason

@@ -20,7 +20,7 @@ static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
 
 /// An armored message, its JSON payload, the JSON of a break-glass request, a log, or a certificate.
 pub(crate) const TEXTS: Target = Target {
-    name: "break-glass-texts",
+    name: "break-glass-messages",
     seeds: || {
         let decode_payload = |text: &str| {
             let lines = text

@@ -110,7 +110,7 @@ pub(crate) const METADATA: Target = Target {
 
 /// The bytes that an SSH agent sends.
 pub(crate) const AGENT_RESPONSES: Target = Target {
-    name: "agent-answers",
+    name: "agent-responses",
     seeds: || {
         let ssh_string = |bytes: &[u8]| [&(bytes.len() as u32).to_be_bytes(), bytes].concat();
         let ssh_string_list =

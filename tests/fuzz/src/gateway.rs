@@ -58,7 +58,7 @@ static DELEGATED_CREDENTIAL: LazyLock<GatewayCredential> = LazyLock::new(|| {
 
 /// A gateway token, or a certificate in DER.
 pub(crate) const CREDENTIALS: Target = Target {
-    name: "passes",
+    name: "gateway-credentials",
     seeds: || vec![GENUINE_CREDENTIALS.0.clone().into(), GENUINE_CREDENTIALS.1.clone()],
     run: |input| {
         let text = String::from_utf8_lossy(input);

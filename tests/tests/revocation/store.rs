@@ -165,7 +165,7 @@ fn kubectl_describes_revocations() {
             "NAME",
             "TARGET",
             "LOGGED IN BEFORE",
-            "BLOCKS",
+            "BLOCKS LOGIN",
             "EXPIRES",
             "REASON",
             "AGE"

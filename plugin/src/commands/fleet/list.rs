@@ -68,10 +68,10 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
             "CLUSTER",
             "NAME",
             "TARGET",
-            "BLOCKS",
+            "BLOCKS LOGIN",
             "CREATED",
             "EXPIRES",
-            "ISSUER SAYS",
+            "STATUS",
             "REASON",
         ];
         table(head, lines, out)?;
