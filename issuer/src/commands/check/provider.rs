@@ -154,6 +154,8 @@ impl LoginProbe<'_> {
             redirect_uri,
             ..
         } = self;
+        // The web login has no scopes or parameters of its own. It uses those of the provider's client with the `browser` flow.
+        let client_key = if *key == WEB_KEY { "authentication.jwt[].clients[]" } else { key };
         // With `prompt=none`, the provider reports errors immediately instead of showing a page.
         let mut request_url = self.authorization_url(Some("none"))?;
         let mut response = self.http.get(request_url.clone()).send().await?;
@@ -195,12 +197,12 @@ impl LoginProbe<'_> {
                     }
                 });
             }
-            "invalid_scope" | "not_allowed" => {
-                format!("Allow the scopes {scopes} for this client at the provider, or fix {key}.scopes")
-            }
+            "invalid_scope" | "not_allowed" => format!(
+                "Allow the scopes {scopes} for this client at the provider, or fix {client_key}.scopes"
+            ),
             _ => format!(
-                "Check {key}.clientId and {key}.parameters, and that the client is registered as a public client with the authorization \
-                 code flow and PKCE"
+                "Check {key}.clientId and {client_key}.parameters, and that the client is registered as a public client with the \
+                 authorization code flow and PKCE"
             ),
         };
         let (error, description) = (parameter("error"), parameter("error_description"));
