@@ -443,7 +443,7 @@ async fn forwards_cookies_only_to_pod_or_service_proxy() {
 
 #[tokio::test]
 async fn cleans_up_after_abandoned_upgrade() {
-    let fixture = GatewayFixture::new().await;
+    let fixture = GatewayFixture::with_connection_limit(sudo::issuer(), 1, |_| Router::new()).await;
     let upgrade = [
         ("connection", "upgrade"),
         ("upgrade", "websocket"),
@@ -459,7 +459,7 @@ async fn cleans_up_after_abandoned_upgrade() {
     assert_eq!(
         fixture.list_pods(&[]).await.0,
         200,
-        "the gateway still accepts requests"
+        "the only slot was not released"
     );
 }
 
