@@ -226,6 +226,9 @@ fn idp_command(dir: &Path) -> Command {
     let mut command = Command::new(program("node"));
     // Disable V8's helper threads: on a busy machine, about one start in a hundred hung waiting for one.
     command.arg("--single-threaded")
+        // The provider needs neither the optimizing compiler nor the host's CAs, and starts faster without them.
+        .arg("--no-opt")
+        .env_remove("NODE_EXTRA_CA_CERTS")
         .arg(asset("idp/idp.mjs"))
         .env("UV_THREADPOOL_SIZE", "1")
         .env("IDP_MODULES", node_modules())

@@ -21,7 +21,7 @@ use crate::kubernetes::cluster::{Cluster, base64};
 use crate::net::http::Http;
 use crate::net::pki::Identity;
 use crate::system::clock::Clock;
-use crate::system::paths::{binary, control_plane, program};
+use crate::system::paths::{binary, control_plane, env_var, program};
 use crate::system::process::write_atomically;
 
 use desktop::{BROWSER_CA_FILE, BROWSER_USER_FILE, Desktop, write_browser, write_noop_browser};
@@ -141,6 +141,8 @@ impl Machine {
             ("XDG_CACHE_HOME".into(), path_of("cache")),
             ("KUBECONFIG".into(), path_of("kubeconfig")),
         ]);
+        // tests/run sets GOGC, so that kubectl spends less time on garbage collection.
+        environment.extend(env_var("GOGC").map(|value| ("GOGC".into(), value.to_string_lossy().into())));
         if let Some(clock) = clock {
             environment.extend(clock.variables().map(|(name, value)| (name.into(), value)));
         }

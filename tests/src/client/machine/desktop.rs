@@ -122,14 +122,15 @@ impl Desktop {
 /// Writes `bin/browser`, which logs each URL, and `bin/simulated-user`, which opens the URL in the chosen browser and logs in.
 pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser) {
     let path = env_var("PATH").unwrap_or_default();
+    // The script needs only the standard library, and -S saves the time to scan the installed packages.
+    let script = format!("python3 -S {}", quote_path(&asset("idp/browser-http.py")));
     let browser_command = match browser {
-        Browser::Fast => format!("python3 {}", quote_path(&asset("idp/browser-http.py"))),
+        Browser::Fast | Browser::Idle => script,
         Browser::Chromium => {
             program("chromium");
             format!("node {}", quote_path(&asset("idp/browser-chromium.mjs")))
         }
-        Browser::Denying => format!("python3 {} --deny", quote_path(&asset("idp/browser-http.py"))),
-        Browser::Idle => format!("python3 {}", quote_path(&asset("idp/browser-http.py"))),
+        Browser::Denying => format!("{script} --deny"),
     };
     let login_script = format!(
         "#!/bin/sh\nPATH={path} IDP_USER=$(cat {user}) IDP_CA={ca} IDP_SPKI={pin} IDP_MODULES={modules} \\\n  exec {browser_command} \"$@\" >> {out} 2>&1\n",
