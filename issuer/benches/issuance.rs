@@ -64,9 +64,12 @@ fn issuer_config(has_expressions: bool) -> RuntimeConfig {
     let config_path = dir.path().join("issuer.yaml");
     if has_expressions {
         let text = std::fs::read_to_string(&config_path).expect("`init` writes the configuration");
-        let (before, after) = text.split_once("    claimMappings:\n").expect("a `claimMappings` key");
+        let (before, after) = text
+            .split_once("    claimMappings:\n")
+            .expect("a `claimMappings` key");
         let (_, after) = after.split_once("    clients:").expect("a `clients` key");
-        std::fs::write(&config_path, format!("{before}{EXPRESSIONS}    clients:{after}")).expect("the file is writable");
+        std::fs::write(&config_path, format!("{before}{EXPRESSIONS}    clients:{after}"))
+            .expect("the file is writable");
     }
     RuntimeConfig::load(&config_path, NOW).expect("a configuration")
 }
@@ -102,7 +105,9 @@ fn mean_cpu_time(work: impl Fn()) -> Duration {
     let (elapsed, cpu_after) = (start.elapsed(), cpu_time());
     let total = cpu_before
         .zip(cpu_after)
-        .map_or(elapsed, |(cpu_before, cpu_after)| cpu_after.saturating_sub(cpu_before));
+        .map_or(elapsed, |(cpu_before, cpu_after)| {
+            cpu_after.saturating_sub(cpu_before)
+        });
     total / BATCH_SIZE
 }
 
@@ -130,8 +135,7 @@ impl<'a> Candidate<'a> {
 fn main() {
     let RuntimeConfig { cluster, signer, .. } = issuer_config(false);
     let RuntimeConfig {
-        cluster: cel_cluster,
-        ..
+        cluster: cel_cluster, ..
     } = issuer_config(true);
     let idp = Idp::new("https://idp.test");
     let keys: KeySets = vec![Some(
@@ -158,7 +162,10 @@ fn main() {
         let signed = signer.sign(&approved).now_or_never();
         assert!(std::hint::black_box(signed).is_some_and(|signed| signed.is_ok()));
     };
-    let (basic_request, login_token_request) = (build_request(&cluster, &idp, false), build_request(&cluster, &idp, true));
+    let (basic_request, login_token_request) = (
+        build_request(&cluster, &idp, false),
+        build_request(&cluster, &idp, true),
+    );
     let cel_request = build_request(&cel_cluster, &idp, false);
 
     let message = basic_request.body.as_bytes();
@@ -196,7 +203,9 @@ fn main() {
             "its primitives: 1 RSA verify, 2 P-256 verify, 1 P-256 sign",
             || run_primitives(1),
         ),
-        Candidate::new("exchange with login token", || exchange(&cluster, &login_token_request)),
+        Candidate::new("exchange with login token", || {
+            exchange(&cluster, &login_token_request)
+        }),
         Candidate::new(
             "its primitives: 2 RSA verify, 2 P-256 verify, 1 P-256 sign",
             || run_primitives(2),

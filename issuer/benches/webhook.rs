@@ -76,7 +76,8 @@ fn main() {
     let (app, webhooks, client) = runtime.block_on(build_issuer(dir.path()));
     app.revocations.update(|current_view| *current_view = view);
     app.revocations.mark_synced(NOW);
-    let constant_router = Router::new().route("/v1/authorize", post(async |_body: axum::body::Bytes| "hello"));
+    let constant_router =
+        Router::new().route("/v1/authorize", post(async |_body: axum::body::Bytes| "hello"));
     let servers = [
         ("webhook, a million revocations", webhooks_router(app)),
         ("the same server returning a constant", constant_router),
@@ -97,7 +98,8 @@ fn main() {
         let medians = samples.map(|(name, mut rates, mut latencies)| {
             rates.sort_by(f64::total_cmp);
             latencies.sort_unstable();
-            let percentile_ms = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
+            let percentile_ms =
+                |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
             println!(
                 "{:<62} {:>7.0} per second   (p50 {:.2}, p99 {:.2} ms)",
                 format!("{name}, {connections} connections"),
@@ -216,8 +218,8 @@ fn tls_connector(dir: &std::path::Path) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     let ca = CertificateDer::from_pem_slice(&decode_field(cluster, "certificate-authority-data"));
     roots.add(ca.expect("a certificate")).expect("a certificate");
-    let certificate =
-        CertificateDer::from_pem_slice(&decode_field(user, "client-certificate-data")).expect("a certificate");
+    let certificate = CertificateDer::from_pem_slice(&decode_field(user, "client-certificate-data"))
+        .expect("a certificate");
     let key = PrivateKeyDer::from_pem_slice(&decode_field(user, "client-key-data")).expect("a key");
     let config = ClientConfig::builder()
         .with_root_certificates(roots)
@@ -284,7 +286,9 @@ fn run_load(address: std::net::SocketAddr, client: &Arc<Client>, connections: us
     runtime.block_on(async {
         let mut streams = Vec::new();
         for _ in 0..connections {
-            let stream = TcpStream::connect(address).await.expect("the server accepts connections");
+            let stream = TcpStream::connect(address)
+                .await
+                .expect("the server accepts connections");
             stream.set_nodelay(true).expect("TCP_NODELAY is supported");
             let name = ServerName::try_from("localhost").expect("a valid server name");
             streams.push(client.tls.connect(name, stream).await.expect("a TLS handshake"));
@@ -298,11 +302,18 @@ fn run_load(address: std::net::SocketAddr, client: &Arc<Client>, connections: us
         for task in tasks {
             latencies.extend(task.await.expect("the connection stays open"));
         }
-        (latencies.len() as f64 / started.elapsed().as_secs_f64(), latencies)
+        (
+            latencies.len() as f64 / started.elapsed().as_secs_f64(),
+            latencies,
+        )
     })
 }
 
-async fn send_until(mut stream: TlsStream<TcpStream>, client: Arc<Client>, deadline: Instant) -> Vec<Duration> {
+async fn send_until(
+    mut stream: TlsStream<TcpStream>,
+    client: Arc<Client>,
+    deadline: Instant,
+) -> Vec<Duration> {
     let mut latencies = Vec::new();
     let mut buffer = vec![0; 4096];
     while Instant::now() < deadline {

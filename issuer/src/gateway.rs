@@ -137,9 +137,12 @@ impl Gateway {
         // cancelled by a revocation.
         let attributes = RequestAttributes::new(&request, remote);
         let cancel_handle = connection.cancel_handle().clone();
-        let (stream, pending_rejection) =
-            self.streams
-                .add(Arc::clone(&credential), cancel_handle, attributes.stream_path(), now)?;
+        let (stream, pending_rejection) = self.streams.add(
+            Arc::clone(&credential),
+            cancel_handle,
+            attributes.stream_path(),
+            now,
+        )?;
         let open_request = OpenRequest::new(Arc::clone(&self), stream, attributes);
         tokio::select! {
             biased;
@@ -180,9 +183,15 @@ impl Gateway {
                 let is_review = impersonation.is_service_account_review(&request)?;
                 let identity = match is_review || impersonation.is_service_account_discovery(&request_info) {
                     true => headers::for_user(credential)?,
-                    false => headers::for_impersonation(&impersonation.user, &impersonation.uid, &impersonation.groups, credential)?,
+                    false => headers::for_impersonation(
+                        &impersonation.user,
+                        &impersonation.uid,
+                        &impersonation.groups,
+                        credential,
+                    )?,
                 };
-                with_review_timeout(impersonation.authorize(&self.api_server, credential, &request_info)).await?;
+                with_review_timeout(impersonation.authorize(&self.api_server, credential, &request_info))
+                    .await?;
                 // The access reviews, one for each impersonated name, take time. Authenticate again in case the user was revoked during
                 // them.
                 self.authenticate(request.headers(), request.extensions(), source)?;
@@ -359,8 +368,9 @@ fn tunnel_upgrade(
     connection.set_tunnel(Box::pin(async move {
         if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
             let mut client_io = TokioIo::new(client_io);
-            let mut upstream_io =
-                InspectReader::new(TokioIo::new(upstream_io), |bytes| open_request.inspect_output(bytes));
+            let mut upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
+                open_request.inspect_output(bytes)
+            });
             let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
         }
     }));

@@ -57,10 +57,11 @@ pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientE
 /// Returns the innermost cause. reqwest's own message, "error sending request", does not give the reason.
 pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     // The `source` of an `io::Error` skips the error that it wraps.
-    let cause_of = |&error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
-        Some(wrapped) => Some(wrapped as _),
-        None => error.source(),
-    };
+    let cause_of =
+        |&error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
+            Some(wrapped) => Some(wrapped as _),
+            None => error.source(),
+        };
     successors(Some(error), cause_of).last().unwrap_or(error)
 }
 

@@ -65,7 +65,9 @@ impl Notifier {
 
     /// Queues a notification for a role request that this replica has just stored as new, granted or denied. Other changes are ignored.
     pub(crate) fn role_request_stored(&self, request: &SudoRequest, now: i64) {
-        self.enqueue(&self.role_queue, |cluster| Message::for_role(request, cluster, now));
+        self.enqueue(&self.role_queue, |cluster| {
+            Message::for_role(request, cluster, now)
+        });
     }
 
     /// Reports the first use of a break-glass certificate that this replica has seen.

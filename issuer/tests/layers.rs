@@ -89,12 +89,11 @@ fn modules_have_no_import_cycles() {
         let mut dirs = BTreeMap::<_, BTreeMap<_, BTreeSet<_>>>::new();
         for (importer, code) in &modules {
             for imported in referenced_paths(importer, code) {
-                let common_len = importer
-                    .iter()
-                    .zip(&imported)
-                    .take_while(|(a, b)| a == b)
-                    .count();
-                if importer.len() > common_len && imported.len() > common_len && modules.contains_key(&imported[..=common_len]) {
+                let common_len = importer.iter().zip(&imported).take_while(|(a, b)| a == b).count();
+                if importer.len() > common_len
+                    && imported.len() > common_len
+                    && modules.contains_key(&imported[..=common_len])
+                {
                     let imports = dirs.entry(importer[..common_len].join("/")).or_default();
                     imports
                         .entry(importer[common_len].clone())
@@ -106,7 +105,9 @@ fn modules_have_no_import_cycles() {
         for (dir, mut remaining) in dirs {
             // A module is not in a cycle if it imports no remaining module, or no remaining module imports it.
             while let Some(acyclic_module) = remaining.keys().find(|name| {
-                !remaining[*name].iter().any(|import| remaining.contains_key(import))
+                !remaining[*name]
+                    .iter()
+                    .any(|import| remaining.contains_key(import))
                     || !remaining.values().any(|imports| imports.contains(*name))
             }) {
                 remaining.remove(&acyclic_module.clone());

@@ -264,7 +264,8 @@ fn serves_until_sigterm_or_sigint() {
         let mut serve = issuer_command(&["serve", "--config", &config]);
         let KillOnDrop(child) = &mut KillOnDrop(serve.stderr(Stdio::piped()).spawn().unwrap());
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut next_log_line = || -> Value { serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap() };
+        let mut next_log_line =
+            || -> Value { serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap() };
         assert!(
             next_log_line()["message"]
                 .as_str()
@@ -295,14 +296,18 @@ fn serves_until_sigterm_or_sigint() {
             "the health listener must not serve the API"
         );
         // The main listener accepts only TLS.
-        let plaintext_response = TcpStream::connect(listening["address"].as_str().unwrap()).and_then(|mut stream| {
-            stream.write_all(b"GET /v1/cluster HTTP/1.1\r\nHost: h\r\n\r\n")?;
-            let mut response = Vec::new();
-            stream.read_to_end(&mut response).map(|_| response)
-        });
+        let plaintext_response =
+            TcpStream::connect(listening["address"].as_str().unwrap()).and_then(|mut stream| {
+                stream.write_all(b"GET /v1/cluster HTTP/1.1\r\nHost: h\r\n\r\n")?;
+                let mut response = Vec::new();
+                stream.read_to_end(&mut response).map(|_| response)
+            });
         assert!(plaintext_response.is_err() || !plaintext_response.unwrap().starts_with(b"HTTP"));
         send_signal(signal, child);
-        assert_eq!(next_log_line()["message"], "shutting down: finishing requests in flight");
+        assert_eq!(
+            next_log_line()["message"],
+            "shutting down: finishing requests in flight"
+        );
         assert_eq!(next_log_line()["message"], "shutdown complete");
         assert_eq!(child.wait().unwrap().code(), Some(0));
     }

@@ -9,7 +9,9 @@ const BASE_DIRS: [&str; 5] = ["", "issuer", "tests/tests", "issuer/src", "plugin
 /// Appends the contents of a file, or of all files in a directory.
 fn append_contents(path: &Path, text: &mut String) {
     if let Ok(entries) = fs::read_dir(path) {
-        entries.flatten().for_each(|entry| append_contents(&entry.path(), text));
+        entries
+            .flatten()
+            .for_each(|entry| append_contents(&entry.path(), text));
     } else if !path.ends_with("attacks.md") {
         text.push_str(&fs::read_to_string(path).unwrap_or_default());
     }
@@ -67,7 +69,11 @@ fn attack_table_references_exist() {
                 }
                 // A test name may be abbreviated with an ellipsis.
                 let is_fn_prefix = is_test && !name.starts_with('…');
-                let needle = format!("{}{}", if is_fn_prefix { "fn " } else { "" }, name.trim_matches('…'));
+                let needle = format!(
+                    "{}{}",
+                    if is_fn_prefix { "fn " } else { "" },
+                    name.trim_matches('…')
+                );
                 if !haystack.contains(&needle) {
                     missing.push(name);
                 }

@@ -60,7 +60,9 @@ pub enum Error {
     #[cfg(not(unix))]
     #[error("kubectl gatepass ssh works on Linux, macOS and other Unix systems only")]
     NeedsUnix,
-    #[error("you logged in as {account_name}, but your other clusters use another account; the login was not saved")]
+    #[error(
+        "you logged in as {account_name}, but your other clusters use another account; the login was not saved"
+    )]
     AccountMismatch {
         account_name: String,
         issuer: IssuerUrl,

@@ -220,7 +220,9 @@ pub fn client_with_identity(
         tls.resumption = Resumption::disabled();
     }
     let (builder, url) = match route {
-        Some(route) => route.builder_factory(url).map(|(new_builder, url)| (new_builder(), url))?,
+        Some(route) => route
+            .builder_factory(url)
+            .map(|(new_builder, url)| (new_builder(), url))?,
         None => (base_builder(), url.trim_end_matches('/').into()),
     };
     Ok((builder.tls_backend_preconfigured(tls).build()?, url))
@@ -276,7 +278,10 @@ impl Route {
         Ok((build(new_builder(), trust)?, url))
     }
 
-    fn builder_factory(&self, issuer: &str) -> Result<(impl Fn() -> ClientBuilder + use<>, String), HttpError> {
+    fn builder_factory(
+        &self,
+        issuer: &str,
+    ) -> Result<(impl Fn() -> ClientBuilder + use<>, String), HttpError> {
         let proxy = self.proxy.as_deref().map(proxy::read);
         let proxy = proxy
             .or_else(|| proxy_for_url(&self.server))
@@ -464,7 +469,8 @@ mod tests {
         let get = async |ca, url: &str| {
             let proxy_ca = Some(proxy.ca.as_str());
             let result = client(Trust { ca, proxy_ca }).unwrap().get(url).send().await;
-            result.map(drop)
+            result
+                .map(drop)
                 .map_err(|error| HttpError::from(error).is_unknown_ca())
         };
         let ca = Some(server.ca.as_str());

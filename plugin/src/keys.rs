@@ -202,7 +202,8 @@ mod tests {
         );
         assert_ne!(*first.pem(), *second.pem());
         assert!(
-            first.csr()
+            first
+                .csr()
                 .unwrap()
                 .starts_with("-----BEGIN CERTIFICATE REQUEST-----")
         );

@@ -238,12 +238,15 @@ impl Session {
         let half_lifetime = exp.map_or(Duration::MAX, |exp| {
             Duration::seconds(exp.saturating_sub(iat)) / 2
         });
-        Duration::seconds(now.unix_timestamp().saturating_sub(iat)) >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
+        Duration::seconds(now.unix_timestamp().saturating_sub(iat))
+            >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
     }
 
     /// Whether the latest ID token has expired. `now` is the issuer's time.
     pub fn is_id_token_expired(&self, now: OffsetDateTime) -> bool {
-        self.iat_and_exp().1.is_some_and(|exp| exp <= now.unix_timestamp())
+        self.iat_and_exp()
+            .1
+            .is_some_and(|exp| exp <= now.unix_timestamp())
     }
 
     /// Whether there is a refresh token that may still work.

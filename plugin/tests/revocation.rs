@@ -37,7 +37,8 @@ impl OperatorHome {
 
     fn run(&self, args: &[&str]) -> CommandOutput {
         let fake_kubectl_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
-        let path = std::env::join_paths([fake_kubectl_dir, PathBuf::from("/usr/bin"), PathBuf::from("/bin")]).unwrap();
+        let path = std::env::join_paths([fake_kubectl_dir, PathBuf::from("/usr/bin"), PathBuf::from("/bin")])
+            .unwrap();
         self.run_with(args, path.to_str().unwrap(), None)
     }
 

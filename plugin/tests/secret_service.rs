@@ -83,7 +83,9 @@ fn unlocked() {
 #[ignore = "needs an unlocked Secret Service: run by make test"]
 fn unlocked_in_parallel() {
     let home = tempfile::tempdir().unwrap();
-    keyring_store(home.path()).save(&SESSION, b"s3cret", None).unwrap();
+    keyring_store(home.path())
+        .save(&SESSION, b"s3cret", None)
+        .unwrap();
     thread::scope(|scope| {
         for _ in 0..20 {
             scope.spawn(|| {

@@ -144,7 +144,8 @@ impl Idp {
     }
 
     fn control_request(&self, operation: &str, body: &Value) -> Value {
-        self.http.post_json(&format!("{}/{operation}", self.control_url), body)
+        self.http
+            .post_json(&format!("{}/{operation}", self.control_url), body)
     }
 
     /// Returns the current counters.
@@ -225,7 +226,8 @@ fn signing_key() -> String {
 fn idp_command(dir: &Path) -> Command {
     let mut command = Command::new(program("node"));
     // Disable V8's helper threads: on a busy machine, about one start in a hundred hung waiting for one.
-    command.arg("--single-threaded")
+    command
+        .arg("--single-threaded")
         // The provider needs neither the optimizing compiler nor the host's CAs, and starts faster without them.
         .arg("--no-opt")
         .env_remove("NODE_EXTRA_CA_CERTS")

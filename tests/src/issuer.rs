@@ -133,7 +133,9 @@ impl IssuerSetup {
         let test_ca = TestCa::new("serving certificates");
         let generated_ca =
             std::fs::read_to_string(dir.join("serving-ca.crt")).expect("init created the directory");
-        test_ca.server_with_validity_of(&generated_ca).write(dir, "serving");
+        test_ca
+            .server_with_validity_of(&generated_ca)
+            .write(dir, "serving");
         let owner_only = Permissions::from_mode(0o600);
         std::fs::set_permissions(dir.join("serving.key"), owner_only).expect("the test owns the file");
         write_atomically(&dir.join("serving-ca.crt"), &test_ca.pem());
@@ -587,7 +589,12 @@ impl Issuer {
     }
 
     /// Like `replica_with`, with another binary, such as an earlier release.
-    pub fn replica_from_binary(&self, program: PathBuf, name: &str, change: impl FnOnce(&mut Value)) -> Replica {
+    pub fn replica_from_binary(
+        &self,
+        program: PathBuf,
+        name: &str,
+        change: impl FnOnce(&mut Value),
+    ) -> Replica {
         let mut variables = self.server.variables.clone();
         if program != self.server.program {
             // The first release fails to start if `HTTPS_PROXY` is set.
@@ -629,7 +636,13 @@ impl Issuer {
                 ),
             ],
         );
-        let server = ServeProcess::start(program, path_stem, health_port, variables, open_for_append(&audit_file).into());
+        let server = ServeProcess::start(
+            program,
+            path_stem,
+            health_port,
+            variables,
+            open_for_append(&audit_file).into(),
+        );
         self.setup.load_balancer.add_upstream(listen_port);
         let upstream = format!("https://localhost:{listen_port}");
         Replica {

@@ -133,7 +133,10 @@ impl Vault {
         let init_request = json!({"secret_shares": 1, "secret_threshold": 1});
         let init_response =
             Http::trusting(&server.ca).post_json(&format!("{}/v1/sys/init", server.url), &init_request);
-        let vault = Self { server, init_response };
+        let vault = Self {
+            server,
+            init_response,
+        };
         vault.set_fault(Fault::Down, false);
         let kubectl = |args: String| cluster.admin_ok(&args.split(' ').collect::<Vec<_>>());
         kubectl(format!("create serviceaccount vault -n {namespace}"));
@@ -166,7 +169,10 @@ impl Vault {
             .env("BAO_ADDR", &self.server.url)
             .env("BAO_CACERT", self.server.dir.join("ca.crt"));
         let output = shell
-            .env("BAO_TOKEN", self.init_response["root_token"].as_str().expect("a token"))
+            .env(
+                "BAO_TOKEN",
+                self.init_response["root_token"].as_str().expect("a token"),
+            )
             .output()
             .expect("sh runs");
         assert!(output.status.success(), "{script}: {}", combined_output(&output));
@@ -185,7 +191,10 @@ impl KeyService for Vault {
         match (fault, active) {
             (Fault::Slow, _) => set_suspended(&self.server.process, active),
             (Fault::Down, true) => self.shell("vault operator seal"),
-            (Fault::Down, false) => self.shell(&format!("vault operator unseal {}", self.init_response["keys"][0])),
+            (Fault::Down, false) => self.shell(&format!(
+                "vault operator unseal {}",
+                self.init_response["keys"][0]
+            )),
             (Fault::Refusing, true) => {
                 self.shell("vault policy read gatepass >~/policy; vault policy delete gatepass")
             }

@@ -139,7 +139,8 @@ impl World {
     }
 
     fn create_machine(&self, dir: &str, user: &str, browser: Browser) -> Machine {
-        let machine = Machine::with_browser(&self.dir.join(dir), user, &self.idp, browser, self.clock.as_ref());
+        let machine =
+            Machine::with_browser(&self.dir.join(dir), user, &self.idp, browser, self.clock.as_ref());
         self.configure_machine(machine)
     }
 

@@ -88,7 +88,8 @@ fn open_requests(operator: &Machine, user: &str) -> Vec<usize> {
     let count_in_cluster = |cluster: &Value| {
         let sessions = cluster["sessions"].as_array().expect("a list").iter();
         let user_sessions = sessions.filter(|session| session["user"] == user);
-        user_sessions.map(|session| session["open"].as_array().expect("a list").len())
+        user_sessions
+            .map(|session| session["open"].as_array().expect("a list").len())
             .sum()
     };
     receipt["clusters"]
@@ -224,7 +225,10 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
             "jsonpath={..target.session}",
         ]);
         let sudo_revocations = usize::from(cluster.url == sites[2].1.url);
-        assert!(revoked_sessions.split_whitespace().count() > sudo_revocations, "{revoked_sessions}");
+        assert!(
+            revoked_sessions.split_whitespace().count() > sudo_revocations,
+            "{revoked_sessions}"
+        );
     }
 }
 
@@ -292,7 +296,9 @@ fn old_id_token_is_refreshed_once_for_all_clusters() {
     const HOUR: i64 = 3600;
     let world = World::with_clock(&DIRS, "old-token", -3 * HOUR);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
-    world.idp.set_user("bob", &json!({"groups": ["on-call-revokers"]}));
+    world
+        .idp
+        .set_user("bob", &json!({"groups": ["on-call-revokers"]}));
     allow_revoking(&world.cluster, "on-call-revokers");
     let bob = world.machine("bob");
     let [used, unused] = ["used", "unused"].map(|name| world.another_issuer(name, &world.cluster));

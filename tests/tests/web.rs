@@ -51,7 +51,9 @@ fn dashboard_works_when_installed_by_chart() {
     let cleo = set_up_user(&release, "cleo", &release.kubectl(check));
 
     let dave = Tab::start(&dir, &url);
-    dave.check_accessibility("start").press("Open the dashboard").log_in("dave");
+    dave.check_accessibility("start")
+        .press("Open the dashboard")
+        .log_in("dave");
     assert!(
         !dave
             .open(&format!("{url}/ui/c/main/pods?namespace=shop+kube-system"))
@@ -136,7 +138,8 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
     fixture.clock.set(0);
     fixture.idp.set(&json!({"iatLag": 0, "ttl": {"IdToken": 2}}));
     until("the issuer has resynced after the clock change", || {
-        list_tab.open(&fixture.url("/v1/people"))
+        list_tab
+            .open(&fixture.url("/v1/people"))
             .wait_for_text("Access denied")
             .contains("permission to revoke")
             .then_some(())
@@ -150,7 +153,8 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
         (fixture.open_requests() == 1).then_some(())
     });
     fixture.idp.set_user("hugo", &json!({"groups": ["shop"]}));
-    list_tab.open(&fixture.url("/ui/c/main/pods?namespace=shop"))
+    list_tab
+        .open(&fixture.url("/ui/c/main/pods?namespace=shop"))
         .wait_for_text("till");
     let shell_tab = open_shell(&list_tab, &fixture.issuer.url);
 
@@ -167,7 +171,11 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
     });
     list_tab.wait_for_text("till");
     assert_eq!(
-        (list_tab.url(), list_tab.load_count(), fixture.idp.stats().logins()),
+        (
+            list_tab.url(),
+            list_tab.load_count(),
+            fixture.idp.stats().logins()
+        ),
         (page_url, loads + 1, 2)
     );
     assert!(watch.exit_status().is_none(), "{}", watch.stderr());
@@ -240,9 +248,9 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     let fixture = Fixture::new("people");
     let address = |url: &str| url.replace("https://localhost", "127.0.0.1");
     let first_address = address(&fixture.issuer.upstream());
-    let other_replica = fixture
-        .issuer
-        .replica_with("other", |config| config["listen"]["replicas"] = json!([first_address]));
+    let other_replica = fixture.issuer.replica_with("other", |config| {
+        config["listen"]["replicas"] = json!([first_address])
+    });
     let [(paul, mut paul_logs), (_pia, mut pia_logs)] = [
         ("paul", fixture.issuer.upstream()),
         ("pia<i>", other_replica.upstream.clone()),
@@ -281,8 +289,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
         .wait_for_text("Revoked access for paul");
     until("Paul's log stream is closed", || paul_logs.exit_status());
     assert!(pia_logs.exit_status().is_none());
-    paul
-        .gatepass(&["login"])
+    paul.gatepass(&["login"])
         .expect_refused(&["ended by carol", "logging in again will not help"]);
     assert!(
         carol
@@ -309,7 +316,10 @@ fn active_users_page_lists_and_revokes_across_replicas() {
         .collect();
     assert_eq!(users, ["audrey", "carol", "carol", "pia<i>"]);
     assert_eq!(
-        (&active_users["sessions"][3]["from"], &active_users["refused"][0]["user"]),
+        (
+            &active_users["sessions"][3]["from"],
+            &active_users["refused"][0]["user"]
+        ),
         (&json!(["127.0.0.1"]), &json!("paul"))
     );
     carol_machine
@@ -363,8 +373,12 @@ fn approval_requires_genuine_form_and_fresh_login() {
 
     // A script in Headlamp can neither read the approval page nor forge its form.
     let dashboard_tab = ben.new_tab(&fixture.url("/ui/"));
-    assert_eq!(dashboard_tab.run(&format!("fetch('{link}').then(r => r.status)")), 403);
-    let poll_page = "setInterval(() => (page.closed || page.document.forms.length) && done(!page.closed), 50)";
+    assert_eq!(
+        dashboard_tab.run(&format!("fetch('{link}').then(r => r.status)")),
+        403
+    );
+    let poll_page =
+        "setInterval(() => (page.closed || page.document.forms.length) && done(!page.closed), 50)";
     assert_eq!(
         dashboard_tab.run(&format!(
             "new Promise(done => {{ const page = open('{link}'); {poll_page} }})"

@@ -27,14 +27,16 @@ impl<'a> Marker<'a> {
     /// Parses a group; `None` if it is not exactly a marker.
     pub fn parse(group: &'a str) -> Option<Self> {
         let mut fields = group.strip_prefix(MARKER_PREFIX)?.split(':');
-        let (session, login_time, not_after, tag) = (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+        let (session, login_time, not_after, tag) =
+            (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
         let marker = Self {
             session,
             login_time: login_time.parse().ok()?,
             not_after: not_after.parse().ok()?,
             tag,
         };
-        let is_valid_tag = tag.len() == TAG_LEN && tag.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
+        let is_valid_tag =
+            tag.len() == TAG_LEN && tag.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
         // The marker must round-trip. This rejects a plus sign, a leading zero and a fifth field.
         (is_session_id(session) && is_valid_tag && marker.to_string() == group).then_some(marker)
     }
@@ -86,7 +88,11 @@ mod tests {
             (tag.as_str(), "bbb"),
             (tag.as_str(), "BBBBBBBBBBBBBBBBBBBBBBBBBB"),
         ] {
-            assert_eq!(Marker::parse(&group.replacen(original, replacement, 1)), None, "{original} {replacement}");
+            assert_eq!(
+                Marker::parse(&group.replacen(original, replacement, 1)),
+                None,
+                "{original} {replacement}"
+            );
         }
         assert_eq!(Marker::parse(&format!("{group}:")), None);
         assert_eq!(Marker::parse(&format!("{group}\n")), None);

@@ -29,11 +29,11 @@ impl Proxy {
         let host = host.trim_matches(['[', ']']).to_lowercase();
         let ip = host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
         let is_local = host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
-        let mut no_proxy_entries = self
-            .no_proxy
-            .split(',')
-            .map(|entry| entry.trim().to_lowercase());
-        if self.url.is_empty() || is_local || no_proxy_entries.any(|entry| entry_matches(&entry, &host, ip, port)) {
+        let mut no_proxy_entries = self.no_proxy.split(',').map(|entry| entry.trim().to_lowercase());
+        if self.url.is_empty()
+            || is_local
+            || no_proxy_entries.any(|entry| entry_matches(&entry, &host, ip, port))
+        {
             return None;
         }
         Some(read(&self.url))
@@ -54,11 +54,13 @@ pub fn read(url: &str) -> String {
 /// and `*.example.com` (subdomains only). A port may follow a name or an address.
 fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
     if let Some((network, prefix_length)) = entry.split_once('/') {
-        let (Ok(network), Ok(prefix_length), Some(ip)) = (network.parse::<IpAddr>(), prefix_length.parse::<u32>(), ip)
+        let (Ok(network), Ok(prefix_length), Some(ip)) =
+            (network.parse::<IpAddr>(), prefix_length.parse::<u32>(), ip)
         else {
             return false;
         };
-        return network.is_ipv4() == ip.is_ipv4() && (left_aligned_bits(network) ^ left_aligned_bits(ip)).leading_zeros() >= prefix_length;
+        return network.is_ipv4() == ip.is_ipv4()
+            && (left_aligned_bits(network) ^ left_aligned_bits(ip)).leading_zeros() >= prefix_length;
     }
     let name = match entry.rsplit_once(':') {
         // In an IPv6 address without brackets, a colon does not introduce a port.
@@ -146,16 +148,17 @@ mod tests {
             ),
             (",, :443, /8, .", &[], &["example.com"]),
         ] {
-            let variables = [
-                ("HTTPS_PROXY", "http://proxy.test:3128"),
-                ("NO_PROXY", no_proxy),
-            ];
+            let variables = [("HTTPS_PROXY", "http://proxy.test:3128"), ("NO_PROXY", no_proxy)];
             for host in direct_hosts {
                 assert_eq!(select_proxy(&variables, host, 443), None, "{no_proxy:?}: {host}");
             }
             for host in proxied_hosts {
                 let expected = Some("http://proxy.test:3128".to_owned());
-                assert_eq!(select_proxy(&variables, host, 443), expected, "{no_proxy:?}: {host}");
+                assert_eq!(
+                    select_proxy(&variables, host, 443),
+                    expected,
+                    "{no_proxy:?}: {host}"
+                );
             }
         }
     }
@@ -172,7 +175,10 @@ mod tests {
             ("https_proxy", "lowercase.test:3128"),
             ("ALL_PROXY", "socks5://all.test"),
         ];
-        assert_eq!(proxy_url(&variables).as_deref(), Some("http://lowercase.test:3128"));
+        assert_eq!(
+            proxy_url(&variables).as_deref(),
+            Some("http://lowercase.test:3128")
+        );
         assert_eq!(proxy_url(&variables[2..]).as_deref(), Some("socks5h://all.test"));
         assert_eq!(proxy_url(&[variables[2], ("no_proxy", "example.com")]), None);
     }

@@ -170,8 +170,12 @@ impl Target {
             }
         };
         match self {
-            Self::User(user) => check_length(user, "a username").and_then(|()| check_unreserved(user, "users")),
-            Self::Group(group) => check_length(group, "a group").and_then(|()| check_unreserved(group, "groups")),
+            Self::User(user) => {
+                check_length(user, "a username").and_then(|()| check_unreserved(user, "users"))
+            }
+            Self::Group(group) => {
+                check_length(group, "a group").and_then(|()| check_unreserved(group, "groups"))
+            }
             Self::Uid(uid) => check_length(uid, "a UID").and_then(|()| check_unreserved(uid, "UIDs")),
             Self::Subject(subject) => check_length(&subject.issuer, "a subject's issuer")
                 .and_then(|()| check_length(&subject.subject, "a subject")),

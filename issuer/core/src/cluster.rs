@@ -226,6 +226,9 @@ mod tests {
             "openid offline_access email groups"
         );
         let client_with_scopes = client(Some(vec!["openid".into(), "roles".into()]));
-        assert_eq!(authenticator.scopes(&client_with_scopes, Some(&[])), ["openid", "roles"]);
+        assert_eq!(
+            authenticator.scopes(&client_with_scopes, Some(&[])),
+            ["openid", "roles"]
+        );
     }
 }

@@ -60,7 +60,9 @@ pub(crate) fn generate(
     random: &dyn SecureRandom,
 ) -> Result<Vec<OutputFile>, GenerateError> {
     let mut marker_key = Zeroizing::new([0; 32]);
-    random.fill(&mut marker_key[..]).map_err(|_| GenerateError::Random)?;
+    random
+        .fill(&mut marker_key[..])
+        .map_err(|_| GenerateError::Random)?;
     // The name must be unique: an API server advertises the client CAs that it trusts by name only.
     let user_ca = pki::generate_ca(&unique_name("gatepass", random)?, &[ClientAuth], now)?;
     let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;

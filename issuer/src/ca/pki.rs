@@ -40,7 +40,9 @@ pub(crate) fn extract_certificates(file: &[u8]) -> Option<String> {
         x509_parser::parse_x509_certificate(&certificate).ok()?;
         encode_string("CERTIFICATE", LineEnding::LF, &certificate).ok()
     });
-    certificates.collect::<Option<String>>().filter(|pem| !pem.is_empty())
+    certificates
+        .collect::<Option<String>>()
+        .filter(|pem| !pem.is_empty())
 }
 
 pub(crate) fn validity(certificate: &x509_cert::Certificate) -> Validity {
@@ -137,7 +139,13 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let hosts = [host, "localhost", "127.0.0.1", "::1"];
     let usage = ExtendedKeyUsagePurpose::ServerAuth;
-    Ok(issue_certificate(&ca, "gatepass-issuer", &hosts, usage, validity)?)
+    Ok(issue_certificate(
+        &ca,
+        "gatepass-issuer",
+        &hosts,
+        usage,
+        validity,
+    )?)
 }
 
 /// If the first certificate in `pem` is not valid for `host`, returns a DNS name that it is valid for.
@@ -189,7 +197,10 @@ mod tests {
         };
         let body = body.concat();
         let rewrapped = body.as_bytes().chunks(76).map(String::from_utf8_lossy);
-        let rewrapped = format!("{begin}\n{}\n{end}\n{second}", rewrapped.collect::<Vec<_>>().join("\n"));
+        let rewrapped = format!(
+            "{begin}\n{}\n{end}\n{second}",
+            rewrapped.collect::<Vec<_>>().join("\n")
+        );
         for file in [
             format!("# Ask the network team\n\n{first}\n# valid until 2030\n{second}\nthe end"),
             both.replace('\n', "\r\n"),

@@ -50,7 +50,10 @@ impl PodSigner {
     /// Publishes the trust bundle and signs pending requests. Never returns.
     pub(crate) async fn run(self) {
         loop {
-            let iteration = tokio::time::timeout(2 * Duration::from_secs(RELIST_INTERVAL.into()), self.list_and_watch());
+            let iteration = tokio::time::timeout(
+                2 * Duration::from_secs(RELIST_INTERVAL.into()),
+                self.list_and_watch(),
+            );
             if let Ok(Err(error)) = iteration.await {
                 tracing::error!(%error, "failed to process PodCertificateRequests");
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -139,9 +142,12 @@ impl PodSigner {
             ["serviceAccountName", "podName", "nodeName"].map(|key| spec[key].as_str().unwrap_or_default());
         let now = (self.clock)();
         let not_before = now - BACKDATE;
-        let certificate = self
-            .ca
-            .sign(&namespace, service_account, &public_key(spec)?, (not_before, not_before + LIFETIME))?;
+        let certificate = self.ca.sign(
+            &namespace,
+            service_account,
+            &public_key(spec)?,
+            (not_before, not_before + LIFETIME),
+        )?;
         let mut audit_context = AuditContext::default();
         audit_context.add("namespace", &namespace);
         audit_context.add("serviceAccount", service_account);

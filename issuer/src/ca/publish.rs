@@ -88,7 +88,9 @@ impl CaPublisher {
         update(&self.secrets, &self.name, |secret| {
             let data = secret.data.get_or_insert_default();
             if is_pem_new || !data.contains_key(DATA_KEY) {
-                data.extend([DATA_KEY, HAPROXY_DATA_KEY].map(|key| (key.to_owned(), ByteString(pem.clone().into()))));
+                data.extend(
+                    [DATA_KEY, HAPROXY_DATA_KEY].map(|key| (key.to_owned(), ByteString(pem.clone().into()))),
+                );
             }
         })
         .await?;

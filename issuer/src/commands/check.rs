@@ -70,7 +70,11 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
         config.web.client_secret.as_ref().map(Token::expose),
     );
     let web_login = cluster.browser_auth.iter().map(|browser_auth| {
-        provider::check_web_login(browser_auth, client_secret, format!("{}{}", cluster.url, path::CALLBACK))
+        provider::check_web_login(
+            browser_auth,
+            client_secret,
+            format!("{}{}", cluster.url, path::CALLBACK),
+        )
     });
     let authenticators = cluster.authenticators.iter().enumerate();
     let providers = authenticators.map(|(position, authenticator)| {
@@ -213,7 +217,10 @@ struct CaProbe {
 
 impl ResolvesClientCert for CaProbe {
     fn resolve(&self, acceptable_cas: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let is_accepted = self.names.iter().any(|name| acceptable_cas.contains(&name.as_slice()));
+        let is_accepted = self
+            .names
+            .iter()
+            .any(|name| acceptable_cas.contains(&name.as_slice()));
         self.is_accepted.store(is_accepted, Ordering::Relaxed);
         None
     }
@@ -307,7 +314,8 @@ async fn check_store(configuration: &Configuration, cluster: &Cluster, clock: Cl
         let outcome = store.sudo_requests.list(None, cluster).await;
         results.push(check_result(
             "sudo",
-            outcome.map(|_| "the issuer's service account can list SudoRequest objects")
+            outcome
+                .map(|_| "the issuer's service account can list SudoRequest objects")
                 .map_err(Into::into),
         ));
     }
@@ -332,9 +340,15 @@ mod tests {
             section.build(dir.path(), true).unwrap()
         });
         assert!(check_recording(None, 0).await.is_none());
-        assert!(matches!(check_recording(Some(&*broken), 0).await, Some(Failed(_))));
+        assert!(matches!(
+            check_recording(Some(&*broken), 0).await,
+            Some(Failed(_))
+        ));
         for _ in 0..2 {
-            assert!(matches!(check_recording(Some(&*writable), 0).await, Some(Passed(_))));
+            assert!(matches!(
+                check_recording(Some(&*writable), 0).await,
+                Some(Passed(_))
+            ));
         }
         let probes = std::fs::read_dir(dir.path().join("store/probes")).unwrap();
         assert_eq!(probes.count(), 2, "a probe must not overwrite another");

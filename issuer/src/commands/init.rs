@@ -80,7 +80,8 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
 
     outputs.extend(apiserver::files(options, cluster.as_ref()));
     if options.gateway {
-        outputs.retain(|output| !output.name.starts_with(API_SERVER_DIR) && !output.name.starts_with("webhook"));
+        outputs
+            .retain(|output| !output.name.starts_with(API_SERVER_DIR) && !output.name.starts_with("webhook"));
     }
     let mut api_server = None;
     if let Some(cluster) = cluster {

@@ -51,7 +51,10 @@ pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: i64) ->
 }
 
 /// Returns the CA file's path and the text to append to it, if the key in the key service has no entry there yet.
-async fn new_signer_ca(configuration: &Configuration, now: i64) -> Result<Option<(PathBuf, String)>, BoxError> {
+async fn new_signer_ca(
+    configuration: &Configuration,
+    now: i64,
+) -> Result<Option<(PathBuf, String)>, BoxError> {
     let signer = &configuration.signer;
     let Some(((name, path), service)) = signer
         .external_key()

@@ -69,8 +69,9 @@ pub(crate) fn whois(
     claims: &Map<String, Value>,
 ) -> Result<(String, Result<(), mapping::Error>), WhoisError> {
     let issuer = claims.get("iss").and_then(Value::as_str);
-    let authenticator = authenticator_for(authenticators, issuer)
-        .ok_or_else(|| WhoisError::UnknownIssuer(issuer.map_or("missing".to_owned(), |url| format!("{url:?}"))))?;
+    let authenticator = authenticator_for(authenticators, issuer).ok_or_else(|| {
+        WhoisError::UnknownIssuer(issuer.map_or("missing".to_owned(), |url| format!("{url:?}")))
+    })?;
     let mut report = String::new();
     let mut add_line = |name: &str, value: &str| {
         writeln!(report, "{name:<26}{}", sanitize(value, MAX_VALUE_LEN))

@@ -41,8 +41,9 @@ impl Configuration {
     /// logins.
     pub fn group_prefix_conflict(&self) -> Option<InvalidSetting> {
         let providers = &self.authentication.jwt;
-        let group_prefix =
-            |provider: &file::IdentityProvider| Some(provider.claim_mappings.groups.as_ref()?.prefix()?.to_owned());
+        let group_prefix = |provider: &file::IdentityProvider| {
+            Some(provider.claim_mappings.groups.as_ref()?.prefix()?.to_owned())
+        };
         providers.iter().enumerate().find_map(|(position, provider)| {
             let prefix = group_prefix(provider)?;
             let conflicts = |other: &file::IdentityProvider| {
@@ -92,7 +93,8 @@ pub(super) fn build_authenticators(
         let key = format!("authentication.jwt[{position}]");
         let mut authenticator = build_authenticator(provider, &key)?;
         let mapping = &mut authenticator.mapping;
-        mapping.other_username_prefixes = prefixes_extending(mapping.username.prefix(), username_prefixes.clone());
+        mapping.other_username_prefixes =
+            prefixes_extending(mapping.username.prefix(), username_prefixes.clone());
         mapping.other_group_prefixes = prefixes_extending(
             mapping.groups.as_ref().and_then(NameSource::prefix),
             group_prefixes.clone(),
@@ -105,7 +107,8 @@ pub(super) fn build_authenticators(
 
 /// The prefixes that begin with `base` and are longer.
 fn prefixes_extending<'a>(base: Option<&str>, prefixes: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let extensions = prefixes.filter(|prefix| base.is_some_and(|base| *prefix != base && prefix.starts_with(base)));
+    let extensions =
+        prefixes.filter(|prefix| base.is_some_and(|base| *prefix != base && prefix.starts_with(base)));
     extensions.map(str::to_owned).collect()
 }
 
@@ -123,7 +126,11 @@ fn check_examples(
         };
         if username != example.username.as_deref() || groups != example.groups.iter().collect() {
             let actual = match &result {
-                Ok(identity) => format!("username {:?} with groups {:?}", identity.username(), identity.groups()),
+                Ok(identity) => format!(
+                    "username {:?} with groups {:?}",
+                    identity.username(),
+                    identity.groups()
+                ),
                 Err(error) => format!("no user (the login is rejected: {error})"),
             };
             return Err(InvalidSetting::new(
@@ -135,7 +142,10 @@ fn check_examples(
     Ok(())
 }
 
-fn build_authenticator(provider: &file::IdentityProvider, key: &str) -> Result<JwtAuthenticator, InvalidSetting> {
+fn build_authenticator(
+    provider: &file::IdentityProvider,
+    key: &str,
+) -> Result<JwtAuthenticator, InvalidSetting> {
     let audiences = &provider.issuer.audiences;
     let clients = match &provider.clients {
         Some(clients) => clients.clone(),

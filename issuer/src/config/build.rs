@@ -96,7 +96,9 @@ impl RuntimeConfig {
             Some(_) => {
                 let ca_subject = signer.ca().name_der().map_err(at_key("signer"))?;
                 let kit_subjects = break_glass.iter().map(Kit::ca_subject);
-                ClientAuthMode::Any(AnyClientVerifier::new([ca_subject].into_iter().chain(kit_subjects)))
+                ClientAuthMode::Any(AnyClientVerifier::new(
+                    [ca_subject].into_iter().chain(kit_subjects),
+                ))
             }
             None => ClientAuthMode::Disabled,
         };
@@ -159,7 +161,9 @@ impl RuntimeConfig {
                 "requires `gateway`, because client certificates cannot carry extra attributes",
             ));
         }
-        if config.web.is_some() && (config.gateway.is_none() || listen_tls.certificate.is_none() && proxy.is_none()) {
+        if config.web.is_some()
+            && (config.gateway.is_none() || listen_tls.certificate.is_none() && proxy.is_none())
+        {
             // Require a certificate that browsers trust, because a user who dismisses a certificate warning exposes the session cookie to
             // any on-path attacker.
             return Err(InvalidSetting::new(
@@ -247,7 +251,10 @@ fn extract_certificates(field_path: &str, file: Option<&File>) -> Result<Option<
             "expected PEM-encoded X.509 certificates",
         ));
     }
-    let pem: Result<String, _> = chain.iter().map(|certificate| certificate.to_pem(LineEnding::LF)).collect();
+    let pem: Result<String, _> = chain
+        .iter()
+        .map(|certificate| certificate.to_pem(LineEnding::LF))
+        .collect();
     pem.map(Some).map_err(at_key(field_path))
 }
 
@@ -282,9 +289,17 @@ fn build_listener(
     key_pair: &PemPair,
     client_auth: ClientAuthMode,
 ) -> Result<Arc<ListenerConfig>, TlsError> {
-    let build_tls = |client_auth| server_config(&key_pair.certificate, &key_pair.key, listen.tls.min_version, client_auth);
+    let build_tls = |client_auth| {
+        server_config(
+            &key_pair.certificate,
+            &key_pair.key,
+            listen.tls.min_version,
+            client_auth,
+        )
+    };
     let terminating = listen.terminating_proxy.as_ref().map(|proxy| {
-        build_tls(ClientAuthMode::Disabled).map(|tls| TerminatingProxies::new(proxy.trusted_proxies.clone(), tls))
+        build_tls(ClientAuthMode::Disabled)
+            .map(|tls| TerminatingProxies::new(proxy.trusted_proxies.clone(), tls))
     });
     let proxy_protocol = listen
         .proxy_protocol
@@ -316,7 +331,8 @@ fn build_webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Resul
     );
     Ok(Webhooks {
         tls: ListenerConfig::without_proxies(tls.map_err(at_key("webhooks.tls"))?),
-        validity: ServingValidity::from_pem(&certificate.text, now).map_err(at_key("webhooks.tls.certificate"))?,
+        validity: ServingValidity::from_pem(&certificate.text, now)
+            .map_err(at_key("webhooks.tls.certificate"))?,
         client_names: webhooks.clients.names.clone().into(),
     })
 }
@@ -399,7 +415,10 @@ impl ServingValidity {
             ));
         }
         if now > period.not_after {
-            return Err(format!("the certificate expired at {}", rfc3339(period.not_after)));
+            return Err(format!(
+                "the certificate expired at {}",
+                rfc3339(period.not_after)
+            ));
         }
         Ok(())
     }

@@ -638,10 +638,12 @@ impl Configuration {
         let read = || {
             let mut config_file = File::from(file.to_owned());
             // The surrounding error already names the file.
-            config_file.read(Path::new(""), FileKind::Text).map_err(|mut error| {
-                error.name = "the file".into();
-                InvalidSetting::without_key(error)
-            })?;
+            config_file
+                .read(Path::new(""), FileKind::Text)
+                .map_err(|mut error| {
+                    error.name = "the file".into();
+                    InvalidSetting::without_key(error)
+                })?;
             Self::parse(&config_file.text, file)
         };
         read().map_err(|problem| ConfigError::new(file, redact_pem(problem)))
@@ -790,7 +792,9 @@ fn without_nulls(value: Value) -> Value {
             let kept_members = members
                 .into_iter()
                 .filter(|(key, value)| !value.is_null() || KEEP_IF_NULL.contains(&key.as_str()));
-            kept_members.map(|(key, value)| (key, without_nulls(value))).collect()
+            kept_members
+                .map(|(key, value)| (key, without_nulls(value)))
+                .collect()
         }
         Value::Array(list) => list.into_iter().map(without_nulls).collect(),
         other => other,

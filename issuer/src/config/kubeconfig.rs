@@ -14,7 +14,8 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
     let server = cluster.api_server.as_ref()?;
     let mut extension = json!({"issuer": cluster.url});
     set_base64(&mut extension, "certificateAuthorityData", &cluster.issuer_ca);
-    let mut entry = json!({"server": server.url, "extensions": [{"name": EXTENSION, "extension": extension}]});
+    let mut entry =
+        json!({"server": server.url, "extensions": [{"name": EXTENSION, "extension": extension}]});
     set_base64(
         &mut entry,
         "certificate-authority-data",

@@ -251,8 +251,13 @@ impl Reloader {
         if validity_error.is_some() {
             self.update_status(|status| status.refused = true);
         }
-        let expiry = || validities.iter().find_map(|validity| validity.upcoming_expiry(now));
-        let warning = validity_error.or_else(|| expiry().map(|end| format!("the certificate expires at {end}")));
+        let expiry = || {
+            validities
+                .iter()
+                .find_map(|validity| validity.upcoming_expiry(now))
+        };
+        let warning =
+            validity_error.or_else(|| expiry().map(|end| format!("the certificate expires at {end}")));
         if warning != self.warning {
             self.warning = warning;
             if let Some(warning) = &self.warning {

@@ -478,7 +478,8 @@ fn matches_schema(root: &Value, schema: &Value, value: &Value) -> bool {
         return schema == &Value::Bool(true);
     };
     let matches_any = |schemas: &Value| {
-        schemas.as_array()
+        schemas
+            .as_array()
             .unwrap()
             .iter()
             .any(|schema| matches_schema(root, schema, value))
@@ -631,7 +632,11 @@ fn shared_group_prefix_needs_mutual_opt_in() {
              {second_opt_in}\n# Signs client"
         );
         let yaml = fixture.yaml.replacen("\n# Signs client", &provider, 1);
-        let yaml = yaml.replacen("    claimMappings:", &format!("{first_opt_in}    claimMappings:"), 1);
+        let yaml = yaml.replacen(
+            "    claimMappings:",
+            &format!("{first_opt_in}    claimMappings:"),
+            1,
+        );
         fixture.parse(&yaml).unwrap();
         fixture.read(&yaml).unwrap().group_prefix_conflict()
     };
@@ -639,7 +644,9 @@ fn shared_group_prefix_needs_mutual_opt_in() {
     assert_eq!(prefix_conflict("", "", "other:"), None);
     assert_eq!(prefix_conflict(SHARED_GROUPS, SHARED_GROUPS, ""), None);
     for (first_opt_in, second_opt_in) in [("", ""), (SHARED_GROUPS, ""), ("", SHARED_GROUPS)] {
-        let problem = prefix_conflict(first_opt_in, second_opt_in, "").unwrap().to_string();
+        let problem = prefix_conflict(first_opt_in, second_opt_in, "")
+            .unwrap()
+            .to_string();
         assert!(
             problem.starts_with(
                 "authentication.jwt[1].claimMappings.groups.prefix: \"\" is already used by jwt[0]"
@@ -730,7 +737,10 @@ fn rejects_expired_certificates() {
         std::fs::copy(older_fixture.dir.path().join(name), fixture.dir.path().join(name)).unwrap();
     }
     for (now, expected) in [
-        (years_from_now(6), "listen.tls.certificate: the certificate expired at "),
+        (
+            years_from_now(6),
+            "listen.tls.certificate: the certificate expired at ",
+        ),
         (years_from_now(11), "signer.file: the certificate has expired"),
     ] {
         let problem = fixture.parse_at(&fixture.yaml, now).unwrap_err();
@@ -811,7 +821,9 @@ fn validates_revocation_kubeconfig() {
         0o640,
     );
     let yaml = "  kubeconfig: api.kubeconfig #";
-    let configuration = fixture.read(&fixture.yaml.replacen(placeholder, yaml, 1)).unwrap();
+    let configuration = fixture
+        .read(&fixture.yaml.replacen(placeholder, yaml, 1))
+        .unwrap();
     assert_eq!(configuration.revocation.kubeconfig.unwrap().path, file);
     write_file("secret.txt", "a: [secret", 0o640);
     write_file(
@@ -855,7 +867,10 @@ fn validates_detection_rules() {
         .replace("  # expected:", "  expected:")
         .replace("  #   usernames:", "    usernames:")
         .replace("  #   groups:", "    groups:");
-    assert_eq!(fixture.parse(&suggested_yaml).unwrap().rules.unset_keys(), [""; 0]);
+    assert_eq!(
+        fixture.parse(&suggested_yaml).unwrap().rules.unset_keys(),
+        [""; 0]
+    );
     assert!(suggested_yaml.contains(r#"usernames: ["idp:.*"]"#));
 
     for (extra_yaml, expected) in [

@@ -23,7 +23,11 @@ pub(super) fn authorize(
         Some(Rejection::revoked(&reason, credential.is_replaceable(view, now)))
     });
     let cache_unavailable = || Rejection::revocations_unknown("no recent updates from the API server");
-    if let Some(rejection) = denial.ok().filter(|_| is_cache_fresh).ok_or_else(cache_unavailable)? {
+    if let Some(rejection) = denial
+        .ok()
+        .filter(|_| is_cache_fresh)
+        .ok_or_else(cache_unavailable)?
+    {
         return Err(rejection);
     }
     if let Some(session) = &credential.emergency {

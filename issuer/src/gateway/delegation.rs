@@ -17,8 +17,11 @@ use crate::kubernetes::api_server::ApiServer;
 
 /// Rejects requests that the delegation does not allow.
 pub(super) fn authorize(delegation: &Loan, request: &Request) -> Result<(), Rejection> {
-    let is_impersonating =
-        |headers: &HeaderMap| headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX));
+    let is_impersonating = |headers: &HeaderMap| {
+        headers
+            .keys()
+            .any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX))
+    };
     // A GET can also open a shell, by upgrading to WebSocket or SPDY.
     let is_allowed = delegation::allows(delegation, request.method().as_str(), request.uri().path())
         && !request.headers().contains_key(UPGRADE)

@@ -116,7 +116,9 @@ fn filter_request(headers: &mut HeaderMap) {
     let connection = headers.get_all(CONNECTION).iter();
     let connection_options = connection.filter_map(|value| value.to_str().ok());
     let connection_options = connection_options.flat_map(|value| value.split(','));
-    let connection_options: Vec<HeaderName> = connection_options.filter_map(|name| name.trim().parse().ok()).collect();
+    let connection_options: Vec<HeaderName> = connection_options
+        .filter_map(|name| name.trim().parse().ok())
+        .collect();
     let is_dropped = |name: &HeaderName| {
         connection_options.contains(name)
             || HOP_BY_HOP.contains(&name.as_str())
@@ -136,7 +138,9 @@ fn filter_request(headers: &mut HeaderMap) {
     let subprotocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
     let subprotocols = subprotocols.filter_map(|value| value.to_str().ok());
     let subprotocols = subprotocols.flat_map(|value| value.split(',')).map(str::trim);
-    let subprotocols: Vec<&str> = subprotocols.filter(|name| !name.starts_with(TOKEN_PROTOCOL_PREFIX)).collect();
+    let subprotocols: Vec<&str> = subprotocols
+        .filter(|name| !name.starts_with(TOKEN_PROTOCOL_PREFIX))
+        .collect();
     if let Ok(subprotocols) = HeaderValue::from_str(&subprotocols.join(", "))
         && !subprotocols.is_empty()
     {

@@ -30,11 +30,15 @@ pub(super) struct Impersonation {
 impl Impersonation {
     /// Returns `None` if the request has no impersonation headers.
     pub(super) fn from_headers(headers: &HeaderMap) -> Result<Option<Self>, Rejection> {
-        if !headers.keys().any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX)) {
+        if !headers
+            .keys()
+            .any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX))
+        {
             return Ok(None);
         }
         let supported = [USER, GROUP, UID];
-        let is_unsupported = |name: &HeaderName| name.as_str().starts_with(IMPERSONATE_PREFIX) && !supported.contains(name);
+        let is_unsupported =
+            |name: &HeaderName| name.as_str().starts_with(IMPERSONATE_PREFIX) && !supported.contains(name);
         if headers.keys().any(is_unsupported) {
             return Err(Rejection::bad_request(
                 "the gateway can impersonate only a user, a UID and groups; for other attributes, use the API server's own address",
@@ -115,7 +119,11 @@ impl Impersonation {
         if is_supported && first_denied(specs).await?.is_none() {
             return Ok(());
         }
-        let attribute = |key: &str| denied_spec["resourceAttributes"][key].as_str().unwrap_or_default();
+        let attribute = |key: &str| {
+            denied_spec["resourceAttributes"][key]
+                .as_str()
+                .unwrap_or_default()
+        };
         Err(Rejection::forbidden(format!(
             "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \"{resource}\" in API group \"{}\"",
             attribute("name"),
@@ -165,7 +173,8 @@ impl Impersonation {
         for key in ["resourceAttributes", "nonResourceAttributes"] {
             spec[key] = self_review["spec"][key].clone();
         }
-        let (status, mut review) = create_review(api_server, ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
+        let (status, mut review) =
+            create_review(api_server, ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
         if status == StatusCode::FORBIDDEN {
             return Err(Rejection::forbidden(
                 "Gatepass: the issuer is not allowed to create SubjectAccessReviews, so it cannot check a service account's permissions. \

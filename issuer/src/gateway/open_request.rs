@@ -67,7 +67,10 @@ impl RequestAttributes {
     }
 
     fn is_audited(&self) -> bool {
-        let is_mutating = !self.method.is_safe() && !REVIEW_API_PREFIXES.iter().any(|prefix| self.path.starts_with(prefix));
+        let is_mutating = !self.method.is_safe()
+            && !REVIEW_API_PREFIXES
+                .iter()
+                .any(|prefix| self.path.starts_with(prefix));
         self.is_stream || is_mutating
     }
 }
@@ -198,7 +201,9 @@ impl OpenRequest {
         Some(PodAccess {
             namespace: sanitize_name(&pod.namespace),
             pod: sanitize_name(&pod.name),
-            container: shell.and_then(|shell| shell.container.as_deref()).map(sanitize_name),
+            container: shell
+                .and_then(|shell| shell.container.as_deref())
+                .map(sanitize_name),
             command: shell
                 .and_then(|shell| shell.command.as_deref())
                 .map(sanitize_command),
@@ -226,7 +231,8 @@ impl Drop for OpenRequest {
         app.metrics.add_in_flight(-1);
         let credential = &self.stream.credential;
         // Under sudo, reads are audited too, because the role may allow reading Secrets.
-        let is_audited = self.is_forwarded && (self.attributes.is_audited() || credential.elevation().is_some());
+        let is_audited =
+            self.is_forwarded && (self.attributes.is_audited() || credential.elevation().is_some());
         // Every break-glass request is audited, even one that the gateway refused or handled itself.
         if !is_audited && credential.emergency.is_none() {
             return;

@@ -188,8 +188,9 @@ impl Session {
         let upstream_io = hyper::upgrade::on(&mut response);
         connection.set_tunnel(Box::pin(async move {
             if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
-                let upstream_io =
-                    InspectReader::new(TokioIo::new(upstream_io), |bytes| open_request.inspect_output(bytes));
+                let upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
+                    open_request.inspect_output(bytes)
+                });
                 relay::run(TokioIo::new(client_io), upstream_io, &recorder, notice).await;
             }
             recorder.finish(open_request.exit_code());

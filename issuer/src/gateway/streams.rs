@@ -54,7 +54,9 @@ impl Streams {
     /// Counts a connection against the user's limit until the returned value is dropped. Idle connections count too.
     pub(super) fn connect(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
         let mut connections_by_user = lock(&self.connections_by_user);
-        let user_slot = connections_by_user.get(&user_id(credential)).and_then(Weak::upgrade);
+        let user_slot = connections_by_user
+            .get(&user_id(credential))
+            .and_then(Weak::upgrade);
         let user_slot = user_slot.unwrap_or_default();
         if Arc::strong_count(&user_slot) > MAX_OPEN_PER_USER {
             return Err(Rejection::user_limit());
@@ -99,7 +101,9 @@ impl Streams {
 
     pub(super) fn remove(&self, stream: &Arc<Stream>) {
         let (id, mut by_user) = (user_id(&stream.credential), lock(&self.by_user));
-        let Some(streams) = by_user.get_mut(&id) else { return };
+        let Some(streams) = by_user.get_mut(&id) else {
+            return;
+        };
         streams.retain(|other| !Arc::ptr_eq(other, stream));
         if streams.is_empty() {
             by_user.remove(&id);
@@ -109,7 +113,8 @@ impl Streams {
     pub(super) fn open_paths(&self) -> OpenPaths {
         let mut paths = OpenPaths::new();
         for stream in lock(&self.by_user).values().flatten() {
-            paths.entry(stream.credential.session_id().to_owned())
+            paths
+                .entry(stream.credential.session_id().to_owned())
                 .or_default()
                 .extend(stream.stream_path.clone());
         }
@@ -123,7 +128,10 @@ impl Streams {
         authorize: impl Fn(&GatewayCredential) -> Result<(), Rejection>,
     ) {
         lock(&self.connections_by_user).retain(|_, user_slot| user_slot.strong_count() > 0);
-        for streams in lock(&self.by_user).values().flat_map(|streams| by_credential(streams)) {
+        for streams in lock(&self.by_user)
+            .values()
+            .flat_map(|streams| by_credential(streams))
+        {
             let outcome = authorize(&streams[0].credential);
             for stream in streams {
                 match &outcome {
@@ -169,7 +177,8 @@ impl PendingRejection {
 /// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
 /// slow, and an IDE opens many watches with the same credential.
 fn by_credential(streams: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
-    streams.chunk_by(|previous, next| credential_key(&previous.credential) == credential_key(&next.credential))
+    streams
+        .chunk_by(|previous, next| credential_key(&previous.credential) == credential_key(&next.credential))
 }
 
 /// Identifies a credential by its ID and auth method. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow
@@ -257,7 +266,10 @@ mod tests {
         };
         let long_lived = issued_credential(60, 3600, &["dev"]);
         assert!(has_lost_permissions(&long_lived, &issued_credential(0, 600, &[])));
-        assert!(!has_lost_permissions(&issued_credential(0, 600, &["dev", "new"]), &long_lived));
+        assert!(!has_lost_permissions(
+            &issued_credential(0, 600, &["dev", "new"]),
+            &long_lived
+        ));
     }
 
     #[test]
@@ -334,7 +346,8 @@ mod tests {
                 .ok_or_else(Rejection::connection_limit)
         });
         assert_eq!(*lock(&checked_ids), ["a", "b"]);
-        let has_ended = pending_rejections.map(|pending_rejection| pending_rejection.rejection().now_or_never().is_some());
+        let has_ended = pending_rejections
+            .map(|pending_rejection| pending_rejection.rejection().now_or_never().is_some());
         assert_eq!(has_ended, [false, true, false, true]);
     }
 

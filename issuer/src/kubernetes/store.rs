@@ -136,7 +136,11 @@ impl Store {
     ) -> Result<Self, ConnectError> {
         config.connect_timeout = Some(api_server::connect_timeout(&config));
         config.read_timeout = Some(READ_TIMEOUT);
-        Ok(Self::with_client(api_server::client(&config)?, revocations, clock))
+        Ok(Self::with_client(
+            api_server::client(&config)?,
+            revocations,
+            clock,
+        ))
     }
 
     fn with_client(client: Client, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
@@ -184,11 +188,19 @@ impl Store {
                 }
             }
         };
-        tokio::join!(watch_loop, self.write_statuses(status_receiver), self.sweep_forever());
+        tokio::join!(
+            watch_loop,
+            self.write_statuses(status_receiver),
+            self.sweep_forever()
+        );
     }
 
     /// Lists, then watches. Returns `Ok` if an immediate relist is needed.
-    async fn list_and_watch(&self, status_queue: &StatusQueue, retry: &mut RetryState) -> Result<(), kube::Error> {
+    async fn list_and_watch(
+        &self,
+        status_queue: &StatusQueue,
+        retry: &mut RetryState,
+    ) -> Result<(), kube::Error> {
         let (mut version, mut invalid_names) = self.relist(status_queue).await?;
         let list_version = parse_version(&version);
         if list_version < retry.newest_version {
@@ -284,7 +296,8 @@ impl Store {
                     .update(|view| apply_to_view(&revocation, view, invalid_names));
                 queue_status(revocation, status_queue);
             } else {
-                self.revocations.update(|view| remove_from_view(&revocation, view));
+                self.revocations
+                    .update(|view| remove_from_view(&revocation, view));
                 invalid_names.remove(&revocation.name);
             }
             self.revocations.set_invalid_count(invalid_names.len());
@@ -318,7 +331,9 @@ impl Store {
                 tracing::error!(name, %problem, "ignoring an invalid revocation");
             }
             // Let replicas that have issued a certificate for the target write first. If one does, this patch fails with a conflict.
-            let distance = revocation.target().map_or(0, |target| self.issued_names.distance(target));
+            let distance = revocation
+                .target()
+                .map_or(0, |target| self.issued_names.distance(target));
             tokio::time::sleep_until(read_at + STATUS_STAGGER * distance).await;
             let result = self
                 .resource
@@ -355,7 +370,11 @@ fn queue_status(revocation: RevocationObject, status_queue: &StatusQueue) {
 
 /// Adds a revocation to `view`, replacing any earlier version, or records its name in `invalid_names` if it is invalid. The earlier
 /// version is looked up by target, which is immutable.
-fn apply_to_view(revocation: &RevocationObject, view: &mut RevocationView, invalid_names: &mut HashSet<String>) {
+fn apply_to_view(
+    revocation: &RevocationObject,
+    view: &mut RevocationView,
+    invalid_names: &mut HashSet<String>,
+) {
     if let Ok(validated) = revocation.validate() {
         view.insert(&revocation.name, &validated);
         invalid_names.remove(&revocation.name);
@@ -378,7 +397,8 @@ impl RetryState {
         let now = Instant::now();
         let ongoing = self.error.filter(|(previous_remedy, _)| *previous_remedy == next);
         let (_, first_seen) = *self.error.insert(ongoing.unwrap_or((next, now)));
-        if (!is_api_error || now - first_seen >= LOG_DELAY) && self.logged_remedy.replace(next) != Some(next) {
+        if (!is_api_error || now - first_seen >= LOG_DELAY) && self.logged_remedy.replace(next) != Some(next)
+        {
             tracing::error!(
                 error = error_message(error),
                 next,

@@ -42,7 +42,8 @@ impl Outbox {
             // Each attempt uses the current configuration.
             let attempt = || async {
                 let webhook = self.config.load().notifications.clone();
-                let not_configured = || Failure::Misconfigured("`notifications` is no longer configured".into());
+                let not_configured =
+                    || Failure::Misconfigured("`notifications` is no longer configured".into());
                 webhook::post(webhook.ok_or_else(not_configured)?, &message, clock()).await
             };
             let (notification, id) = (message.kind.name(), &message.id);

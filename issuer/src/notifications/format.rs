@@ -62,7 +62,10 @@ impl<'a> ChatMessage<'a> {
                 add_field("Role", Some(role));
                 add_field("Duration", Some(&duration(*seconds)));
                 add_field("Request", Some(request));
-                add_field("Approvals needed", approve_command.as_ref().map(|_| &*approvals_text));
+                add_field(
+                    "Approvals needed",
+                    approve_command.as_ref().map(|_| &*approvals_text),
+                );
                 add_field("Approved by", Some(&approved_by.join(", ")));
                 add_field("Denied by", denied_by.as_deref());
                 add_field("Expires", until.as_deref());

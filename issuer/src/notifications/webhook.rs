@@ -117,7 +117,11 @@ fn retry_after(headers: &HeaderMap, now: i64) -> Option<Duration> {
         let date = OffsetDateTime::parse(value, &Rfc2822).ok()?;
         u64::try_from(date.unix_timestamp() - now).ok()
     };
-    value.parse().ok().or_else(seconds_until_date).map(Duration::from_secs)
+    value
+        .parse()
+        .ok()
+        .or_else(seconds_until_date)
+        .map(Duration::from_secs)
 }
 
 #[cfg(test)]
@@ -164,7 +168,10 @@ mod tests {
             ("1".to_owned(), 200),
         ] {
             let response = hyper::Response::new(body).into();
-            assert_eq!(effective_status(response, NotificationFormat::Teams).await, expected);
+            assert_eq!(
+                effective_status(response, NotificationFormat::Teams).await,
+                expected
+            );
         }
     }
 }

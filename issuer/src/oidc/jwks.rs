@@ -123,10 +123,7 @@ impl JwksSources {
     }
 
     /// Returns the HTTP client and metadata for the provider at `index`, or `None` until the metadata has been fetched.
-    pub(crate) fn client_and_metadata(
-        &self,
-        index: usize,
-    ) -> Option<(reqwest::Client, Map<String, Value>)> {
+    pub(crate) fn client_and_metadata(&self, index: usize) -> Option<(reqwest::Client, Map<String, Value>)> {
         let source = self.sources.get(index)?;
         Some((
             source.fetcher.client.clone(),
@@ -189,7 +186,10 @@ impl Source {
     async fn fetch(&self) -> bool {
         let mut last_attempt = self.last_attempt.lock().await;
         // Another request may have fetched the keys while this one waited for the lock.
-        if let Some(attempt) = last_attempt.as_ref().filter(|attempt| attempt.finished_at.elapsed() < COOLDOWN) {
+        if let Some(attempt) = last_attempt
+            .as_ref()
+            .filter(|attempt| attempt.finished_at.elapsed() < COOLDOWN)
+        {
             return attempt.succeeded;
         }
         let fetched = async {

@@ -77,7 +77,11 @@ impl FromStr for Location {
             _ => return Err(SYNTAX_ERROR),
         };
         let has_credentials = !url.username().is_empty() || url.password().is_some();
-        if has_credentials || url.query_pairs().any(|(name, _)| !allowed_options.contains(&&*name)) {
+        if has_credentials
+            || url
+                .query_pairs()
+                .any(|(name, _)| !allowed_options.contains(&&*name))
+        {
             return Err(
                 "the URL contains credentials or an unsupported parameter: s3 URLs support endpoint, region and checksum_algorithm, az \
                  URLs support endpoint and account_name, and gs URLs support none. Pass credentials in environment variables",
@@ -126,7 +130,9 @@ impl FromStr for RecordingId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const PATTERN: &[u8] = b"0000-00-00T000000Z-000000000000";
-        let matches_pattern = |(byte, pattern_byte): (u8, &u8)| byte == *pattern_byte || *pattern_byte == b'0' && byte.is_ascii_hexdigit();
+        let matches_pattern = |(byte, pattern_byte): (u8, &u8)| {
+            byte == *pattern_byte || *pattern_byte == b'0' && byte.is_ascii_hexdigit()
+        };
         match text.len() == PATTERN.len() && text.bytes().zip(PATTERN).all(matches_pattern) {
             true => Ok(Self(text.to_owned())),
             false => Err("expected an ID from `recordings list`, such as 2026-03-17T091500Z-5f2c81d0a7b3"),

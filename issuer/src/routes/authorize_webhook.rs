@@ -34,7 +34,12 @@ pub(super) async fn require_allowed_client(State(app): State<App>, request: Requ
     let id = request.extensions().get::<RequestId>().cloned();
     let client_name = request.extensions().get::<ClientName>().cloned();
     let active = app.config.load_full();
-    let is_allowed = |client_name: &ClientName| active.webhook_clients.iter().any(|allowed_name| **allowed_name == *client_name.0);
+    let is_allowed = |client_name: &ClientName| {
+        active
+            .webhook_clients
+            .iter()
+            .any(|allowed_name| **allowed_name == *client_name.0)
+    };
     let response = if client_name.as_ref().is_some_and(is_allowed) {
         next.run(request).await
     } else {

@@ -156,7 +156,9 @@ mod tests {
             drop(max_live_chunks);
             Poll::Ready(self.remaining.checked_sub(1).map(|remaining| {
                 self.remaining = remaining;
-                Ok(Frame::data(Bytes::from_owner(Chunk(Arc::clone(&self.live_chunks)))))
+                Ok(Frame::data(Bytes::from_owner(Chunk(Arc::clone(
+                    &self.live_chunks,
+                )))))
             }))
         }
     }

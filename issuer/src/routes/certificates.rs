@@ -123,7 +123,8 @@ async fn record_issuance(
         .await
         .map_err(|Unavailable| Refusal::Audit)?;
     let identity = approved.identity();
-    app.store.issued_names
+    app.store
+        .issued_names
         .add(identity.username(), identity.groups(), (app.clock)());
     Ok(receipt)
 }

@@ -89,7 +89,10 @@ async fn fetch_activity(address: SocketAddr, cluster: &Cluster, now: i64) -> Res
         api_server::anonymous_config(&format!("https://{address}"), cluster.replicas.ca.as_deref())?;
     config.tls_server_name = Some(cluster.replicas.server_name.clone());
     let request = Request::get(PATH)
-        .header(AUTH_HEADER, cluster.encode_with_mac(MacDomain::ReplicaRequest, &now))
+        .header(
+            AUTH_HEADER,
+            cluster.encode_with_mac(MacDomain::ReplicaRequest, &now),
+        )
         .body(Vec::new())?;
     Ok(timeout(REQUEST_TIMEOUT, api_server::client(&config)?.request(request)).await??)
 }

@@ -120,7 +120,10 @@ impl<'a> SudoHandler<'a> {
         // Check for a duplicate request and the daily limit before re-authentication as well as after it, so that the user does not log in
         // again only to be refused.
         let previous_requests = requests.list(Some(request.requester()), cluster).await?;
-        if let Some(duplicate) = previous_requests.iter().find(|previous| previous.terms() == request.terms()) {
+        if let Some(duplicate) = previous_requests
+            .iter()
+            .find(|previous| previous.terms() == request.terms())
+        {
             return self.to_api(duplicate);
         }
         if previous_requests
@@ -236,7 +239,8 @@ impl<'a> SudoHandler<'a> {
             .await?;
         role_requests.retain(|request| self.participant.can_view(request));
         role_requests.sort_by_key(|request| Reverse(request.requested_at()));
-        role_requests.iter()
+        role_requests
+            .iter()
             .take(MAX_LISTED_REQUESTS)
             .map(|request| self.to_api(request))
             .collect()

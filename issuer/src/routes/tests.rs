@@ -129,7 +129,11 @@ impl TestIssuer {
         };
         crate::commands::init::init(&options, NOW, &SystemRandom::new()).unwrap();
         let config_path = dir.path().join("issuer.yaml");
-        std::fs::write(&config_path, change(std::fs::read_to_string(&config_path).unwrap())).unwrap();
+        std::fs::write(
+            &config_path,
+            change(std::fs::read_to_string(&config_path).unwrap()),
+        )
+        .unwrap();
         let config = RuntimeConfig::load(&config_path, NOW).unwrap();
         let keys = JwksSources::with_keys(config.cluster.idps(), |issuer| {
             let idp = if issuer == ISSUER { &*IDP } else { &*OTHER_IDP };
@@ -187,7 +191,11 @@ impl TestIssuer {
             self.dir.path().join("issuer.yaml"),
             self.dir.path().join("changed.yaml"),
         );
-        std::fs::write(&changed_path, change(std::fs::read_to_string(original_path).unwrap())).unwrap();
+        std::fs::write(
+            &changed_path,
+            change(std::fs::read_to_string(original_path).unwrap()),
+        )
+        .unwrap();
         let mut active = ActiveConfig::clone(&self.app.config.load());
         active.cluster = Arc::new(RuntimeConfig::load(&changed_path, NOW).unwrap().cluster);
         self.app.config.store(Arc::new(active));

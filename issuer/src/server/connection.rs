@@ -226,7 +226,9 @@ impl Connection {
 /// Compares in constant time, because behind a proxy the cached token may be another user's.
 fn is_same_token(cached_token: Option<&str>, token: Option<&str>) -> bool {
     match (cached_token, token) {
-        (Some(cached_token), Some(token)) => verify_slices_are_equal(cached_token.as_bytes(), token.as_bytes()).is_ok(),
+        (Some(cached_token), Some(token)) => {
+            verify_slices_are_equal(cached_token.as_bytes(), token.as_bytes()).is_ok()
+        }
         (cached_token, token) => cached_token.is_none() && token.is_none(),
     }
 }

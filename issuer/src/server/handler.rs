@@ -28,7 +28,9 @@ use super::connection::{CancelHandle, Connection};
 use super::proxies::BodySlots;
 use super::stream_reset::StreamExecutor;
 use super::tls::{ClientCertificate, common_name};
-use super::{ClientName, Limits, ListenerConfig, SharedListenerConfig, RemoteAddr, proxy_protocol, wait_for_stop};
+use super::{
+    ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol, wait_for_stop,
+};
 
 /// Maximum total size of a request's headers. The largest header is a gateway token, which contains up to [`gatepass_api::limit::NAMES`]
 /// bytes of group names, encoded in base64.

@@ -52,11 +52,7 @@ async fn start_server(router: Router, limits: Limits, tls: Option<Arc<ServerConf
     let task = tokio::spawn(serve(listener, tls, router, limits, async {
         let _sent_or_dropped = stopped.await;
     }));
-    TestServer {
-        address,
-        stop,
-        task,
-    }
+    TestServer { address, stop, task }
 }
 
 fn hello_router() -> Router {
@@ -96,7 +92,8 @@ async fn enables_tcp_keepalive() {
     let mut client = TcpStream::connect(server.address).await.unwrap();
     client.write_all(GET.as_bytes()).await.unwrap();
     client.read_exact(&mut [0; 12]).await.unwrap();
-    let ports = [server.address, client.local_addr().unwrap()].map(|address| format!(":{:04X}", address.port()));
+    let ports =
+        [server.address, client.local_addr().unwrap()].map(|address| format!(":{:04X}", address.port()));
     // `/proc/net/tcp` shows a pending keepalive timer as type 02.
     let has_keepalive_timer = || {
         let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
@@ -147,10 +144,11 @@ async fn cancel_closes_upgraded_connection() {
 /// HTTP/2 lets a client start a hundred requests on one connection.
 #[tokio::test]
 async fn limits_http2_request_memory() {
-    let read_body = async |Extension(connection): Extension<Connection>| match connection.acquire_body_permit().await {
-        Some(_guard) => std::future::pending().await,
-        None => StatusCode::TOO_MANY_REQUESTS,
-    };
+    let read_body =
+        async |Extension(connection): Extension<Connection>| match connection.acquire_body_permit().await {
+            Some(_guard) => std::future::pending().await,
+            None => StatusCode::TOO_MANY_REQUESTS,
+        };
     let server = start_server(hello_router().route("/read", get(read_body)), limits(), None).await;
     let client = Client::builder(TokioExecutor::new())
         .http2_only(true)
@@ -175,7 +173,10 @@ async fn limits_http2_request_memory() {
         );
     }
     let next_response = tokio::time::timeout(Duration::from_millis(200), requests.join_next()).await;
-    assert!(next_response.is_err(), "one request should hold the body lock, and four should be queued");
+    assert!(
+        next_response.is_err(),
+        "one request should hold the body lock, and four should be queued"
+    );
 }
 
 #[tokio::test]
@@ -321,7 +322,10 @@ async fn shutdown_drains_accepted_connections() {
 
     server.stop.send(()).unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(!server.task.is_finished(), "the server stopped with a request in flight");
+    assert!(
+        !server.task.is_finished(),
+        "the server stopped with a request in flight"
+    );
     assert!(
         TcpStream::connect(server.address).await.is_err(),
         "new connections should be refused"
@@ -369,7 +373,10 @@ fn server_tls(min_version: TlsVersion) -> (Arc<ServerConfig>, RootCertStore) {
     server_tls_with_client_auth(ClientAuthMode::Disabled, min_version)
 }
 
-fn server_tls_with_client_auth(client_auth: ClientAuthMode, min_version: TlsVersion) -> (Arc<ServerConfig>, RootCertStore) {
+fn server_tls_with_client_auth(
+    client_auth: ClientAuthMode,
+    min_version: TlsVersion,
+) -> (Arc<ServerConfig>, RootCertStore) {
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()])
         .unwrap()
@@ -430,8 +437,9 @@ async fn gateway_handshake_checks_only_key_possession() {
     let mut certificate = rcgen::CertificateParams::new(["alice".to_owned()]).unwrap();
     certificate.not_after = rcgen::date_time_ymd(2001, 1, 1);
     let certificate = certificate.self_signed(&matching_key).unwrap();
-    let echo_key_id =
-        async |Extension(connection): Extension<Connection>| connection.key_id().unwrap_or("nothing").to_owned();
+    let echo_key_id = async |Extension(connection): Extension<Connection>| {
+        connection.key_id().unwrap_or("nothing").to_owned()
+    };
     let router = Router::new().route("/", get(echo_key_id));
     for version in [&version::TLS13, &version::TLS12] {
         let verifier = AnyClientVerifier::new([vec![0x30, 0]]);
@@ -458,12 +466,19 @@ async fn gateway_handshake_checks_only_key_possession() {
 
 #[tokio::test]
 async fn tls_reload_affects_only_new_connections() {
-    let ((old_tls, old_roots), (new_tls, new_roots)) = (server_tls(TlsVersion::V1_3), server_tls(TlsVersion::V1_3));
+    let ((old_tls, old_roots), (new_tls, new_roots)) =
+        (server_tls(TlsVersion::V1_3), server_tls(TlsVersion::V1_3));
     let tls = Arc::new(ArcSwap::new(ListenerConfig::without_proxies(old_tls)));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let never = std::future::pending();
-    tokio::spawn(serve(listener, Some(Arc::clone(&tls)), hello_router(), limits(), never));
+    tokio::spawn(serve(
+        listener,
+        Some(Arc::clone(&tls)),
+        hello_router(),
+        limits(),
+        never,
+    ));
     let mut old_connection = connect(address, old_roots.clone(), &version::TLS13)
         .await
         .unwrap();

@@ -74,7 +74,9 @@ impl ActivityTracker {
     }
 
     pub(crate) fn forget_idle(&self, open_paths: &OpenPaths, now: i64) {
-        lock(&self.sessions).retain(|session, activity| now - activity.last_seen < IDLE_TIMEOUT || open_paths.contains_key(session));
+        lock(&self.sessions).retain(|session, activity| {
+            now - activity.last_seen < IDLE_TIMEOUT || open_paths.contains_key(session)
+        });
     }
 
     /// Returns the sessions for which `is_authorized` is true, and the recent rejections.

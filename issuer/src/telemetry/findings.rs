@@ -58,7 +58,10 @@ fn log_finding(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now
     let groups = event.user.groups.iter();
     // Session markers contain a MAC, which must not be logged.
     let groups = groups.filter(|group| Marker::parse(group).is_none());
-    let groups: Vec<_> = groups.take(MAX_LIST_LEN).map(|group| sanitize_field(group)).collect();
+    let groups: Vec<_> = groups
+        .take(MAX_LIST_LEN)
+        .map(|group| sanitize_field(group))
+        .collect();
     let source_ips: Vec<_> = event
         .source_ips
         .iter()

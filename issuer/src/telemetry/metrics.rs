@@ -139,7 +139,8 @@ impl Metrics {
 
     /// Counts a request that the gateway rejected or failed to serve.
     pub fn gateway_rejection(&self, is_failure: bool) {
-        self.requests.increment(if is_failure { "failed" } else { "refused" });
+        self.requests
+            .increment(if is_failure { "failed" } else { "refused" });
     }
 
     /// Counts `total` received audit events, of which `unreadable` could not be parsed.
@@ -265,7 +266,10 @@ mod tests {
             let selectors: Vec<_> = metric_pattern.find_iter(manifest).collect();
             assert!(selectors.len() > 3);
             for selector in selectors {
-                assert!(text.lines().any(|line| line.starts_with(selector.as_str())), "{selector:?}");
+                assert!(
+                    text.lines().any(|line| line.starts_with(selector.as_str())),
+                    "{selector:?}"
+                );
             }
         }
     }

@@ -93,7 +93,11 @@ fn is_busy(error: &io::Error) -> bool {
         || (cfg!(windows) && error.raw_os_error() == Some(ERROR_PIPE_BUSY))
 }
 
-async fn call(agent: &Path, (request_type, expected_type): (u8, u8), content: &[u8]) -> Result<Vec<u8>, Error> {
+async fn call(
+    agent: &Path,
+    (request_type, expected_type): (u8, u8),
+    content: &[u8],
+) -> Result<Vec<u8>, Error> {
     let mut agent = connect(agent).await?;
     agent
         .write_all(&encode_strings(&[&[&[request_type], content].concat()]))
@@ -104,7 +108,9 @@ async fn call(agent: &Path, (request_type, expected_type): (u8, u8), content: &[
     }
     let (response_type, mut response) = (agent.read_u8().await?, vec![0; length - 1]);
     agent.read_exact(&mut response).await?;
-    (response_type == expected_type).then_some(response).ok_or(Error::Refused)
+    (response_type == expected_type)
+        .then_some(response)
+        .ok_or(Error::Refused)
 }
 
 fn read_keys(response: &[u8]) -> Option<Vec<Key>> {

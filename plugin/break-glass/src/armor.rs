@@ -110,7 +110,9 @@ impl Reader {
                     parsed = ParsedLine::Partial;
                 }
             } else if let Some(part) = self.find_base64(part) {
-                parsed = self.push_base64(part).map_or(ParsedLine::Partial, ParsedLine::Block);
+                parsed = self
+                    .push_base64(part)
+                    .map_or(ParsedLine::Partial, ParsedLine::Block);
             }
         }
         match parsed {
@@ -124,11 +126,18 @@ impl Reader {
     fn find_base64<'p>(&self, part: &'p str) -> Option<&'p str> {
         /// The number of base64 characters that must decode to ASCII. It is small enough that no chat program wraps a line within them.
         const PREFIX_LENGTH: usize = 24;
-        if self.pending_base64.as_ref().is_some_and(|base64| !base64.is_empty()) {
+        if self
+            .pending_base64
+            .as_ref()
+            .is_some_and(|base64| !base64.is_empty())
+        {
             return (!part.is_empty()).then_some(part);
         }
         let starts_word = |offset: &usize| *offset == 0 || part[..*offset].ends_with(' ');
-        let mut words = part.match_indices("eyJ").map(|(offset, _)| offset).filter(starts_word);
+        let mut words = part
+            .match_indices("eyJ")
+            .map(|(offset, _)| offset)
+            .filter(starts_word);
         let word = &part[words.next()?..];
         let json = BASE64.decode(word.get(..PREFIX_LENGTH)?.as_bytes()).ok()?;
         json.is_ascii().then_some(word)

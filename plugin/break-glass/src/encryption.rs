@@ -88,7 +88,10 @@ impl Key {
             .ok_or(RecipientError::Unknown)
     }
 
-    fn into_recipient(self, prompter: &Arc<dyn Prompter>) -> Result<Box<dyn age::Recipient>, age::EncryptError> {
+    fn into_recipient(
+        self,
+        prompter: &Arc<dyn Prompter>,
+    ) -> Result<Box<dyn age::Recipient>, age::EncryptError> {
         Ok(match self {
             Self::X25519(key) => Box::new(key),
             Self::Tag(key) => Box::new(key),
@@ -119,7 +122,9 @@ impl Recipients {
         match strings {
             [] => Err(RecipientError::Unknown),
             [only] if only.as_ref() == PASSPHRASE => Ok(Self(vec![PASSPHRASE.into()])),
-            keys if keys.iter().any(|text| text.as_ref() == PASSPHRASE) => Err(RecipientError::PassphraseWithKeys),
+            keys if keys.iter().any(|text| text.as_ref() == PASSPHRASE) => {
+                Err(RecipientError::PassphraseWithKeys)
+            }
             keys => {
                 let keys = keys.iter().map(|text| Ok(Key::parse(text.as_ref())?.to_string()));
                 Ok(Self(keys.collect::<Result<_, _>>()?))
@@ -202,9 +207,12 @@ pub fn read_identities(
     };
     let callbacks = PrompterCallbacks(Arc::clone(prompter));
     let reader = ArmoredReader::new(Cursor::new(file.to_vec()));
-    if let Ok(Some(key)) =
-        encrypted::Identity::from_buffer(reader, Some(name.into()), callbacks.clone(), Some(MAX_WORK_FACTOR))
-    {
+    if let Ok(Some(key)) = encrypted::Identity::from_buffer(
+        reader,
+        Some(name.into()),
+        callbacks.clone(),
+        Some(MAX_WORK_FACTOR),
+    ) {
         return Ok(vec![Box::new(key)]);
     }
     if let Ok(key) = age::ssh::Identity::from_buffer(file, Some(name.into())) {

@@ -105,16 +105,25 @@ fn run_dkg(
     let (mut keys, mut public_package) = (Vec::new(), None);
     for (own_id, secret) in round2_secrets {
         let round2_packages = received.remove(&own_id).unwrap_or_default();
-        let (key, public_keys) = dkg::part3(&secret, &packages_from_others(own_id, &round1_packages), &round2_packages)?;
+        let (key, public_keys) = dkg::part3(
+            &secret,
+            &packages_from_others(own_id, &round1_packages),
+            &round2_packages,
+        )?;
         keys.push(key);
         public_package = Some(public_keys);
     }
     Ok((keys, public_package.ok_or(FrostError::IncorrectNumberOfPackages)?))
 }
 
-fn packages_from_others<T: Clone>(own_id: Identifier, packages: &BTreeMap<Identifier, T>) -> BTreeMap<Identifier, T> {
+fn packages_from_others<T: Clone>(
+    own_id: Identifier,
+    packages: &BTreeMap<Identifier, T>,
+) -> BTreeMap<Identifier, T> {
     let others = packages.iter().filter(|(sender, _)| **sender != own_id);
-    others.map(|(sender, package)| (*sender, package.clone())).collect()
+    others
+        .map(|(sender, package)| (*sender, package.clone()))
+        .collect()
 }
 
 pub(crate) fn sign_with_keys(

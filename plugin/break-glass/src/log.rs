@@ -229,7 +229,11 @@ impl fmt::Display for Report {
 fn describe_event(event: &Event) -> String {
     match event {
         Event::Made { kit, cluster } => {
-            format!("kit {} was created for {}", short_hash(kit), Escaped::new(cluster))
+            format!(
+                "kit {} was created for {}",
+                short_hash(kit),
+                Escaped::new(cluster)
+            )
         }
         Event::Asked(request) => format!("requested {}", describe_request(request)),
         Event::Declined(request) => format!("a holder declined {}", describe_request(request)),

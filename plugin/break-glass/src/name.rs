@@ -104,7 +104,7 @@ impl fmt::Display for Reason {
 
 #[cfg(test)]
 mod tests {
-    use gatepass_escape::{is_plain, classify_chars};
+    use gatepass_escape::{classify_chars, is_plain};
 
     use super::*;
 
@@ -231,7 +231,10 @@ mod tests {
             let padded_reason = format!("IdP down {c} {c} {c} words abandon");
             assert!(Reason::try_from(padded_reason).is_err(), "{escaped}");
             assert!(Reason::try_from(format!("a{c}b")).is_err(), "{escaped}");
-            assert_eq!(Escaped::new(&format!("a{c}b")).to_string(), format!("a{escaped}b"));
+            assert_eq!(
+                Escaped::new(&format!("a{c}b")).to_string(),
+                format!("a{escaped}b")
+            );
         }
     }
 }

@@ -213,7 +213,9 @@ fn prompt_new_passphrase(prompter: &dyn Prompter, holder: &Name) -> Result<Secre
     let question = format!(
         "new passphrase for the share file of {holder} (at least {MIN_PASSPHRASE_LENGTH} characters)"
     );
-    let mut passphrase = prompter.prompt_secret(&question).ok_or(ShareError::NoPassphrase)?;
+    let mut passphrase = prompter
+        .prompt_secret(&question)
+        .ok_or(ShareError::NoPassphrase)?;
     let confirmation = prompter
         .prompt_secret("confirm the passphrase")
         .ok_or(ShareError::NoPassphrase)?;

@@ -212,7 +212,10 @@ fn drill_issues_no_certificate() {
 #[test]
 fn share_decrypts_only_with_its_holders_secret() {
     let [alice_identity, bob_identity] = [(); 2].map(|()| age::x25519::Identity::generate());
-    let (alice_key, bob_key) = (alice_identity.to_public().to_string(), bob_identity.to_public().to_string());
+    let (alice_key, bob_key) = (
+        alice_identity.to_public().to_string(),
+        bob_identity.to_public().to_string(),
+    );
     let holders: [(&str, &[&str]); 3] = [
         ("alice", &[&alice_key]),
         ("bob", &[&bob_key]),
@@ -245,8 +248,13 @@ fn share_decrypts_only_with_its_holders_secret() {
     let file = shares[2]
         .encrypt(&ScriptedPrompter::with_secrets(&[passphrase, passphrase]))
         .unwrap();
-    let decrypt =
-        |typed: &[&'static str]| Share::decrypt(&file, &alice_identity, ScriptedPrompter::with_secrets(typed).as_ref());
+    let decrypt = |typed: &[&'static str]| {
+        Share::decrypt(
+            &file,
+            &alice_identity,
+            ScriptedPrompter::with_secrets(typed).as_ref(),
+        )
+    };
     assert_eq!(decrypt(&[passphrase]).unwrap().holder(), &name("carol"));
     assert!(matches!(
         decrypt(&["plausible dogmatic"]),
@@ -305,7 +313,10 @@ fn rejects_invalid_keys_without_echoing_them() {
     ] {
         let error = Recipients::parse(&[invalid_key]).unwrap_err();
         assert_eq!(error, RecipientError::Unknown, "{invalid_key}");
-        assert!(invalid_key.is_empty() || !error.to_string().contains(invalid_key), "{error}");
+        assert!(
+            invalid_key.is_empty() || !error.to_string().contains(invalid_key),
+            "{error}"
+        );
     }
     assert_eq!(
         Recipients::parse(&["passphrase", "passphrase"]),
@@ -386,7 +397,10 @@ fn detects_forged_log_entries() {
     assert!(report(&log_line(signed_by("alice")), &kits).findings().is_empty());
     for (case, log) in [
         ("signatures under other names", log_line(swapped)),
-        ("another request", log_line(granted_event(other_request, credential))),
+        (
+            "another request",
+            log_line(granted_event(other_request, credential)),
+        ),
         (
             "another certificate",
             log_line(granted_event(request.clone(), Some("X509SHA256=00".into()))),
@@ -415,10 +429,20 @@ fn last_drills_include_only_this_kits_drills() {
         .to_json_line()
     };
     let drilled_holders = |log: &str| last_drills(log, &kit).into_keys().collect::<Vec<_>>();
-    let log_of_drills =
-        log_line(&kit, RequestKind::Drill {}, &shares[..2]) + &log_line(&kit, RequestKind::Drill {}, &shares[1..3]);
-    assert_eq!(drilled_holders(&log_of_drills), ["alice", "bob", "carol"].map(name));
-    assert!(drilled_holders(&log_line(&kit, certificate_request("IdP down", 3600), &shares[..2])).is_empty());
+    let log_of_drills = log_line(&kit, RequestKind::Drill {}, &shares[..2])
+        + &log_line(&kit, RequestKind::Drill {}, &shares[1..3]);
+    assert_eq!(
+        drilled_holders(&log_of_drills),
+        ["alice", "bob", "carol"].map(name)
+    );
+    assert!(
+        drilled_holders(&log_line(
+            &kit,
+            certificate_request("IdP down", 3600),
+            &shares[..2]
+        ))
+        .is_empty()
+    );
     let (other_kit, other_shares) = generate_kit(2);
     assert!(drilled_holders(&log_line(&other_kit, RequestKind::Drill {}, &other_shares[..2])).is_empty());
 }

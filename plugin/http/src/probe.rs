@@ -101,7 +101,9 @@ impl Probe {
         let received = parse_report(response).await?.ok_or(Error::Status(status))?;
         // The gateway accepts any certificate in the handshake, so a refusal comes from a proxy that verifies client certificates.
         let forwards_certificate = match self.with_certificate.get(&self.url).send().await {
-            Ok(response) => parse_report(response).await?.is_some_and(|report| report.client_certificate),
+            Ok(response) => parse_report(response)
+                .await?
+                .is_some_and(|report| report.client_certificate),
             Err(error) if error.is_timeout() => return Err(error.into()),
             Err(_) => false,
         };
@@ -113,7 +115,11 @@ impl Probe {
     }
 
     /// Returns the approximate size of the largest token that reaches the gateway, or `None` if even a token of `max_bytes` reaches it.
-    pub async fn token_limit(&self, proxy: &TerminatingProxy, max_bytes: usize) -> Result<Option<usize>, Error> {
+    pub async fn token_limit(
+        &self,
+        proxy: &TerminatingProxy,
+        max_bytes: usize,
+    ) -> Result<Option<usize>, Error> {
         if !proxy.forwards_authorization {
             return Ok(Some(0));
         }

@@ -57,13 +57,16 @@ impl<'a> Trust<'a> {
 
     pub(crate) fn verifier(self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
         let provider = Arc::new(default_provider());
-        let parse_pem = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let parse_pem =
+            |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
         Ok(
             match (
                 self.ca.map(parse_pem).transpose()?,
                 self.proxy_ca.map(parse_pem).transpose()?,
             ) {
-                (Some(server_cas), proxy_cas) => verifier([server_cas, proxy_cas.unwrap_or_default()].concat())?,
+                (Some(server_cas), proxy_cas) => {
+                    verifier([server_cas, proxy_cas.unwrap_or_default()].concat())?
+                }
                 (None, proxy_cas) => {
                     let system = match proxy_cas {
                         Some(proxy_cas) => SystemVerifier::new_with_extra_roots(proxy_cas, provider),

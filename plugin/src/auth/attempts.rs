@@ -133,14 +133,16 @@ impl Attempts {
     /// Whether prompting for a new login is pointless, because the issuer already rejected `session` immediately after its login.
     /// `login_after` is the time after which a login can succeed, according to the issuer's latest response.
     pub fn would_reject_login(&self, entry: &Entry<'_>, session: &Session, login_after: Option<i64>) -> bool {
-        self.last_attempt(entry).rejected_login.is_some_and(|rejected_login| {
-            // If the login was rejected only because it happened before `login_after`, a new login may succeed. That does not apply if the
-            // issuer has since moved `login_after` forward, because it may do so after every login.
-            let was_early = login_after.is_some() && login_after <= rejected_login.login_after;
-            rejected_login.login == session.fingerprint()
-                && !was_early
-                && self.is_within(REJECTED_LOGIN_MAX_AGE, rejected_login.at)
-        })
+        self.last_attempt(entry)
+            .rejected_login
+            .is_some_and(|rejected_login| {
+                // If the login was rejected only because it happened before `login_after`, a new login may succeed. That does not apply if the
+                // issuer has since moved `login_after` forward, because it may do so after every login.
+                let was_early = login_after.is_some() && login_after <= rejected_login.login_after;
+                rejected_login.login == session.fingerprint()
+                    && !was_early
+                    && self.is_within(REJECTED_LOGIN_MAX_AGE, rejected_login.at)
+            })
     }
 
     /// Whether another account has logged in since `stored` began.

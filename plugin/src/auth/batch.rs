@@ -73,7 +73,10 @@ impl Batch {
         let idp = &trusted.identity_provider;
         let cache_key = [&context.settings.profile, &idp.issuer, &idp.client_id].map(String::clone);
         let session_cell = Rc::clone(self.sessions.borrow_mut().entry(cache_key).or_default());
-        let session = match session_cell.get_or_init(|| self.load_session(context, trusted)).await {
+        let session = match session_cell
+            .get_or_init(|| self.load_session(context, trusted))
+            .await
+        {
             Ok(Renewal::Success(session)) if session.missing_scopes(&idp.scopes).is_some() => {
                 return Ok(None);
             }
@@ -102,7 +105,14 @@ impl Batch {
         let mut without_scopes = trusted.clone();
         without_scopes.identity_provider.scopes.clear();
         let clone_session = async |session: &Session| Ok(session.clone());
-        let loaded = exchange(context, &without_scopes, context.clock.now(), clone_session, |_| {}).await;
+        let loaded = exchange(
+            context,
+            &without_scopes,
+            context.clock.now(),
+            clone_session,
+            |_| {},
+        )
+        .await;
         if let Ok(Renewal::Success(session)) = &loaded {
             let login = session.fingerprint();
             let is_unrecorded = |issuer: &TrustedIssuer| {

@@ -88,7 +88,10 @@ mod tests {
         );
         let mut wrong_id = response(&key);
         wrong_id.credential_id.push('0');
-        assert_eq!(check(&wrong_id, &key).err(), Some(CertificateError::CredentialIdMismatch));
+        assert_eq!(
+            check(&wrong_id, &key).err(),
+            Some(CertificateError::CredentialIdMismatch)
+        );
         let mut malformed = response(&key);
         malformed.certificate = "junk".into();
         assert_eq!(check(&malformed, &key).err(), Some(CertificateError::Malformed));

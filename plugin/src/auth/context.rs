@@ -118,8 +118,9 @@ impl AuthContext<'_> {
         }
         let stored = Credential::read(&self.store.load(&self.credential_entry()).ok()??);
         #[cfg(unix)]
-        let stored = stored
-            .filter(|stored| forwarded_sockets::may_use_cached(forwarded_sockets::SOCKET_DIR.as_ref(), stored));
+        let stored = stored.filter(|stored| {
+            forwarded_sockets::may_use_cached(forwarded_sockets::SOCKET_DIR.as_ref(), stored)
+        });
         stored
     }
 

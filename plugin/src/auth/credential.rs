@@ -110,7 +110,9 @@ impl Credential {
         jitter: u16,
     ) -> Self {
         let issuer_now = now.saturating_add(offset).unix_timestamp();
-        let lifetime = not_after.saturating_sub(issuer_now).clamp(0, MAX_LIFETIME_SECONDS);
+        let lifetime = not_after
+            .saturating_sub(issuer_now)
+            .clamp(0, MAX_LIFETIME_SECONDS);
         let permille = RENEW_FROM_PERMILLE + i64::from(jitter) * RENEW_SPREAD_PERMILLE / i64::from(u16::MAX);
         let escaped = |text: &String| Escaped(text).to_string();
         Self {
@@ -153,7 +155,8 @@ impl Credential {
     /// Records the credential's login. `previous` is the previous credential with the same key.
     pub fn with_login(mut self, login: String, previous: Option<Self>) -> Self {
         self.login = login;
-        self.first_certificate = previous.map(|previous| previous.first_certificate.unwrap_or(previous.certificate));
+        self.first_certificate =
+            previous.map(|previous| previous.first_certificate.unwrap_or(previous.certificate));
         self
     }
 
@@ -397,7 +400,10 @@ pub(crate) mod tests {
     #[test]
     fn jitters_renewal_time() {
         assert_eq!(freshness_after(&credential(0, u16::MAX), 509), Freshness::Fresh);
-        assert_eq!(freshness_after(&credential(0, u16::MAX), 510), Freshness::RenewalDue);
+        assert_eq!(
+            freshness_after(&credential(0, u16::MAX), 510),
+            Freshness::RenewalDue
+        );
     }
 
     #[test]
@@ -441,7 +447,10 @@ pub(crate) mod tests {
     #[test]
     fn round_trips_through_storage_format() {
         let original = credential(5, 9);
-        assert_eq!(Credential::read(&original.write()).unwrap().not_after, original.not_after);
+        assert_eq!(
+            Credential::read(&original.write()).unwrap().not_after,
+            original.not_after
+        );
         assert!(Credential::read(b"{}").is_none());
     }
 }

@@ -20,7 +20,9 @@ pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
         let (name, path) = (entry.file_name(), entry.path());
         let name = name.to_string_lossy();
         let has_gatepass_name = name.starts_with("gatepass-") && name.ends_with(".sock");
-        let metadata = has_gatepass_name.then(|| fs::symlink_metadata(&path).ok()).flatten()?;
+        let metadata = has_gatepass_name
+            .then(|| fs::symlink_metadata(&path).ok())
+            .flatten()?;
         // Ignore other users' sockets, which could return credentials for the wrong account.
         let is_own_socket = metadata.uid() == geteuid().as_raw() && metadata.file_type().is_socket();
         is_own_socket.then_some((path, metadata))

@@ -166,8 +166,8 @@ pub async fn log_in(
         };
         let (tokens, browser) = get_tokens(&input).await?;
         let account = tokens.id_token.display_name.clone();
-        let lacks_refresh_token =
-            tokens.refresh_token.is_none() && idp_settings.scopes.iter().any(|scope| scope == "offline_access");
+        let lacks_refresh_token = tokens.refresh_token.is_none()
+            && idp_settings.scopes.iter().any(|scope| scope == "offline_access");
         let result = complete_login(context, &trusted, &commitment, tokens, reason.is_none()).await;
         if let Some(browser) = browser {
             browser::show_result(browser, result.as_ref().map(|_| (account.as_str(), &trusted))).await;
@@ -366,7 +366,10 @@ mod tests {
             let result = check_clocks(&trusted, issuer, idp, Duration::from_secs(180));
             result.err().map(|error| error.to_string()).unwrap_or_default()
         };
-        assert_eq!([skew_message(1000, 970, 0), skew_message(1000, 1210, 0)], ["", ""]);
+        assert_eq!(
+            [skew_message(1000, 970, 0), skew_message(1000, 1210, 0)],
+            ["", ""]
+        );
         let mut entra = pinned();
         entra.identity_provider.issuer = "https://login.microsoftonline.com/T/v2.0".into();
         let check_entra = |iat| check_clocks(&entra, 1000, iat, Duration::ZERO);

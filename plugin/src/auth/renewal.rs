@@ -332,9 +332,17 @@ pub fn build_credential(
     let response = issued.response;
     let invalid_response = |problem| IssuerError::InvalidResponse(context.issuer.clone(), problem);
     let offset = clock_offset(context.clock, &response.server_time).map_err(invalid_response)?;
-    let not_after = certificate::check(&response, key).map_err(|problem| invalid_response(problem.to_string()))?;
+    let not_after =
+        certificate::check(&response, key).map_err(|problem| invalid_response(problem.to_string()))?;
     let jitter = u16::from_be_bytes(random(&SystemRandom::new())?);
-    let mut credential = Credential::new(response, not_after, key.pem(), context.clock.now(), offset, jitter);
+    let mut credential = Credential::new(
+        response,
+        not_after,
+        key.pem(),
+        context.clock.now(),
+        offset,
+        jitter,
+    );
     credential.gateway = issued.gateway;
     credential.bearer_token = issued.bearer_token;
     let credential = credential.with_cluster_ca(context.cluster_ca, context.credential().as_ref());

@@ -52,7 +52,12 @@ pub(crate) fn warning(kit: &Kit, routes: &Routes, kit_path: Option<&Path>) -> Op
 }
 
 /// Explains why kubectl would not use this kit's emergency session with the given kubeconfig.
-pub(crate) fn problem(kit: &Kit, routes: &Routes, config: &Config, kit_path: Option<&Path>) -> Option<Problem> {
+pub(crate) fn problem(
+    kit: &Kit,
+    routes: &Routes,
+    config: &Config,
+    kit_path: Option<&Path>,
+) -> Option<Problem> {
     let payload = kit.payload();
     let has_context = |gateway: &str| {
         let mut contexts = config

@@ -35,7 +35,11 @@ pub fn append(path: &Path, line: &str) -> io::Result<()> {
         create_private_dir(dir).map_err(io::Error::other)?;
     }
     let mut log = open_regular(path, OpenOptions::new().read(true).append(true).create(true))?;
-    let separator = if has_partial_last_line(&mut log)? { "\n" } else { "" };
+    let separator = if has_partial_last_line(&mut log)? {
+        "\n"
+    } else {
+        ""
+    };
     log.write_all(format!("{separator}{line}").as_bytes())?;
     log.sync_all()
 }

@@ -119,7 +119,10 @@ async fn probe_within(
     };
     let result = tokio::time::timeout(timeout, probe).await;
     let result = result.map_err(|_| ProbeError::Timeout { url: escaped_url() })?;
-    result.map_err(|source| ProbeError::Unreachable { url: escaped_url(), source })
+    result.map_err(|source| ProbeError::Unreachable {
+        url: escaped_url(),
+        source,
+    })
 }
 
 /// Every release of the gateway refuses an anonymous request with a `Status` whose message starts with `Gatepass: `.

@@ -72,12 +72,19 @@ impl Routes {
             // If the kit names no issuer, include a gateway only if it accepts the kit's CA. Other gateways may be for other clusters.
             (!is_direct_mode && (kit_issuer.is_some() || route.verdict == Verdict::Accepts)).then_some(route)
         });
-        let (server_probe, gateways) = tokio::join!(probe::probe(&payload.server, ca), join_all(gateway_probes));
-        let server_route = match server_is_gateway || server_probe.as_ref().is_ok_and(|response| response.is_gateway) {
-            true => Route::gateway(&payload.server, &server_probe, &subject, kit_arg),
-            false => Route::api_server(&payload.server, &server_probe, &subject, kit_arg),
-        };
-        Self([server_route].into_iter().chain(gateways.into_iter().flatten()).collect())
+        let (server_probe, gateways) =
+            tokio::join!(probe::probe(&payload.server, ca), join_all(gateway_probes));
+        let server_route =
+            match server_is_gateway || server_probe.as_ref().is_ok_and(|response| response.is_gateway) {
+                true => Route::gateway(&payload.server, &server_probe, &subject, kit_arg),
+                false => Route::api_server(&payload.server, &server_probe, &subject, kit_arg),
+            };
+        Self(
+            [server_route]
+                .into_iter()
+                .chain(gateways.into_iter().flatten())
+                .collect(),
+        )
     }
 
     pub fn all(&self) -> &[Route] {
@@ -130,7 +137,12 @@ impl Route {
         if self.is_gateway { "gateway" } else { "API server" }
     }
 
-    fn api_server(url: &str, probe_result: &Result<ProbeResponse, ProbeError>, subject: &[u8], kit_arg: &str) -> Self {
+    fn api_server(
+        url: &str,
+        probe_result: &Result<ProbeResponse, ProbeError>,
+        subject: &[u8],
+        kit_arg: &str,
+    ) -> Self {
         let append_ca_remedy = format!(
             "append the output of `kubectl gatepass break-glass verify {kit_arg} --ca` to the API server's --client-ca-file"
         );
@@ -141,9 +153,10 @@ impl Route {
         };
         let verdict = match probe_result.as_ref().map(|response| response.trusts(subject)) {
             Ok(CaTrust::Yes) => Verdict::Accepts,
-            Ok(CaTrust::No) => {
-                Verdict::refuses("the API server does not accept the kit's certificates", append_ca_remedy)
-            }
+            Ok(CaTrust::No) => Verdict::refuses(
+                "the API server does not accept the kit's certificates",
+                append_ca_remedy,
+            ),
             Ok(CaTrust::Unknown(cause)) => unknown(cause, &append_ca_remedy),
             Err(error) if error.is_unexpected_ca() => Verdict::refuses(
                 "the server's certificate was not issued by the server CA that is recorded in the kit, so kubectl would reject it",
@@ -155,7 +168,12 @@ impl Route {
         Self::new(url, false, probe_result, verdict)
     }
 
-    fn gateway(url: &str, probe_result: &Result<ProbeResponse, ProbeError>, subject: &[u8], kit_arg: &str) -> Self {
+    fn gateway(
+        url: &str,
+        probe_result: &Result<ProbeResponse, ProbeError>,
+        subject: &[u8],
+        kit_arg: &str,
+    ) -> Self {
         let escaped_url = Escaped(url);
         let verdict = match probe_result.as_ref().map(|response| response.trusts(subject)) {
             Ok(CaTrust::Yes) => Verdict::Accepts,
@@ -194,7 +212,10 @@ impl Route {
         Self {
             url: url.to_owned(),
             is_gateway,
-            time: probe_result.as_ref().ok().and_then(|response| response.unverified_time),
+            time: probe_result
+                .as_ref()
+                .ok()
+                .and_then(|response| response.unverified_time),
             verdict,
         }
     }

@@ -39,10 +39,8 @@ impl CredentialRequest<'_> {
             Error::Oidc(error) => error.kind == ErrorKind::Outage,
             _ => has_no_issuer,
         };
-        let is_same_url = |a: Option<&str>, b: Option<&str>| {
-            a.zip(b)
-                .is_some_and(|(a, b)| kubeconfig::same_url(a, b))
-        };
+        let is_same_url =
+            |a: Option<&str>, b: Option<&str>| a.zip(b).is_some_and(|(a, b)| kubeconfig::same_url(a, b));
         let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
         let kits = is_outage
             .then(|| KitStore::new(self.paths).usable().ok())
@@ -69,7 +67,8 @@ impl CredentialRequest<'_> {
         normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
     ) -> Result<ExecCredential, Error> {
         self.clean_up(&sessions);
-        self.first_usable_credential(self.cluster_sessions(&sessions.open)).map_or_else(normal_credential, Ok)
+        self.first_usable_credential(self.cluster_sessions(&sessions.open))
+            .map_or_else(normal_credential, Ok)
     }
 
     /// Like `respond`, for a context that uses the gateway. If the gateway does not accept the session's kit, this returns the normal

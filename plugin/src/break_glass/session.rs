@@ -140,7 +140,9 @@ impl EmergencySession {
     /// The local time at which kubectl must request the credential again: after `now`, and before the certificate expires.
     pub fn expires(&self, now: OffsetDateTime) -> OffsetDateTime {
         let cache_seconds = match self.state(now) {
-            State::Open(remaining) => remaining.whole_seconds().saturating_sub(MIN_REMAINING_SECONDS / 2),
+            State::Open(remaining) => remaining
+                .whole_seconds()
+                .saturating_sub(MIN_REMAINING_SECONDS / 2),
             State::Expired | State::ClockSetBack => 0,
         };
         now.saturating_add(Duration::seconds(cache_seconds.min(MAX_CACHE_SECONDS)))

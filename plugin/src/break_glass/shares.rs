@@ -90,7 +90,10 @@ fn decrypt_with_any_key(
     keys.sort_by_key(|(_, key)| String::from_utf8_lossy(key).contains("AGE-PLUGIN-"));
     for (path, key) in keys {
         let keys = encryption::read_identities(&path.display().to_string(), &key, &prompter);
-        match keys.map_err(BreakGlassError::from).and_then(|keys| decrypt_with(&keys)) {
+        match keys
+            .map_err(BreakGlassError::from)
+            .and_then(|keys| decrypt_with(&keys))
+        {
             Ok(share) => return Ok(share),
             Err(error) => last_error = Some(error),
         }

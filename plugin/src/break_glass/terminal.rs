@@ -125,7 +125,11 @@ impl CeremonyTerminal {
     /// Prompts until the answer is yes or no, so that a typo does not abort a ceremony.
     pub fn prompt_yes_no(&self, question: &str) -> Result<bool, BreakGlassError> {
         loop {
-            match self.prompt_line(&format!("{question} [yes/no]"))?.to_lowercase().as_str() {
+            match self
+                .prompt_line(&format!("{question} [yes/no]"))?
+                .to_lowercase()
+                .as_str()
+            {
                 "yes" | "y" => return Ok(true),
                 "no" | "n" => return Ok(false),
                 _ => self.say("please type yes or no"),
@@ -176,7 +180,8 @@ impl Input {
         }
         let mut line = Vec::new();
         let mut limited = io::Read::take(self.lines.input(), MAX_LINE_LENGTH);
-        let bytes_read = io::BufRead::read_until(&mut limited, b'\n', &mut line).map_err(BreakGlassError::Input)?;
+        let bytes_read =
+            io::BufRead::read_until(&mut limited, b'\n', &mut line).map_err(BreakGlassError::Input)?;
         if bytes_read == 0 {
             return Err(BreakGlassError::InputEnded);
         }
@@ -245,7 +250,10 @@ impl Prompter for CeremonyTerminal {
         let config = rpassword::ConfigBuilder::new().build();
         let prompt = format!("{}: ", message(question));
         let secret = rpassword::prompt_password_with_config(prompt, config);
-        secret.ok().map(Zeroizing::new).filter(|secret| !secret.is_empty())
+        secret
+            .ok()
+            .map(Zeroizing::new)
+            .filter(|secret| !secret.is_empty())
     }
 }
 
@@ -270,7 +278,11 @@ mod tests {
 
     #[test]
     fn separates_answers_from_messages() {
-        let input = format!("{}hello\nbob, 03:12:\n{}yes\n", armored_message(), armored_message());
+        let input = format!(
+            "{}hello\nbob, 03:12:\n{}yes\n",
+            armored_message(),
+            armored_message()
+        );
         let terminal = terminal_with_input(&input);
         assert_eq!(terminal.prompt_line("?").unwrap(), "hello");
         terminal.read_message::<RoundTwo>().unwrap();
@@ -329,7 +341,11 @@ mod tests {
         let terminal = CeremonyTerminal::with_input(Box::new(TerminalInput::new(device)));
         // Paste a message followed by lines that look like answers, then an unterminated message that would consume all later input.
         let truncated = "-----BEGIN GATEPASS ROUND TWO-----\neyJ";
-        let pasted = format!("{}yes\n2026-11-22 03:00\n{}{truncated}\nyes", armored_message(), armored_message());
+        let pasted = format!(
+            "{}yes\n2026-11-22 03:00\n{}{truncated}\nyes",
+            armored_message(),
+            armored_message()
+        );
         keyboard.write_all(pasted.as_bytes()).unwrap();
         terminal.read_message::<RoundTwo>().unwrap();
         terminal.input().consume_pending(&terminal).unwrap();

@@ -318,7 +318,8 @@ mod tests {
             let params = rcgen::CertificateParams::default();
             params.self_signed(key).unwrap().pem()
         };
-        let [issuer_pem, other_pem, proxy_pem] = [(); 3].map(|()| self_signed_pem(&rcgen::KeyPair::generate().unwrap()));
+        let [issuer_pem, other_pem, proxy_pem] =
+            [(); 3].map(|()| self_signed_pem(&rcgen::KeyPair::generate().unwrap()));
         let settings = Settings {
             issuer: Some(IssuerUrl::parse("https://gate.example.com").unwrap()),
             issuer_ca: certificates_without(&issuer_pem, None),
@@ -347,7 +348,12 @@ mod tests {
                 Some(&bundle_with_proxy),
                 ServerKind::Gateway,
             ),
-            ("https://127.0.0.1:8443", None, Some(&issuer_pem), ServerKind::Unknown),
+            (
+                "https://127.0.0.1:8443",
+                None,
+                Some(&issuer_pem),
+                ServerKind::Unknown,
+            ),
             (
                 "https://127.0.0.1:6443",
                 Some("gate.example.com"),
@@ -361,8 +367,7 @@ mod tests {
                 ServerKind::Api,
             ),
         ] {
-            let cluster =
-                json!({"server": server, "tls-server-name": tls_server_name, "certificate-authority-data": ca});
+            let cluster = json!({"server": server, "tls-server-name": tls_server_name, "certificate-authority-data": ca});
             let text = json!({"apiVersion": VERSIONS[0], "spec": {"cluster": cluster}}).to_string();
             assert_eq!(parse_info(&text).server_kind(&settings), expected, "{cluster}");
         }

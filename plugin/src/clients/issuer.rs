@@ -19,7 +19,7 @@ use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::Instant;
 
 use crate::{
-    clients::ssh_agent::{AgentError, SshAgent, SigningTurn},
+    clients::ssh_agent::{AgentError, SigningTurn, SshAgent},
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     http::{self, HttpError, Route, Trust},
     keys::{KeyError, PrivateKey, random, sha256_base64url},
@@ -121,7 +121,9 @@ impl IssuerError {
                             login_after - now + 1
                         )
                     }
-                    Some(_) => format!("log in again: kubectl gatepass login. If that does not help, {next_step}"),
+                    Some(_) => {
+                        format!("log in again: kubectl gatepass login. If that does not help, {next_step}")
+                    }
                     None if *code == Code::Revoked => {
                         format!(
                             "{next_step}; logging in again will not help until the revocation is lifted or expires"
@@ -274,7 +276,10 @@ impl<'a> IssuerClient<'a> {
     }
 
     /// Requests a certificate. Also returns the issuer's clock minus the local clock.
-    pub async fn request_certificate(&self, call: &IssuerRequest<'_>) -> Result<(Issued, Duration), IssuerError> {
+    pub async fn request_certificate(
+        &self,
+        call: &IssuerRequest<'_>,
+    ) -> Result<(Issued, Duration), IssuerError> {
         let issued: Issued = self.parse_body(&self.post_with_proof(path::CERTIFICATES, call, 201).await?)?;
         let offset = clock_offset(self.clock, &issued.response.server_time)
             .map_err(|problem| self.invalid_response(problem))?;
@@ -292,7 +297,11 @@ impl<'a> IssuerClient<'a> {
     /// Waits a few seconds for a decision on the user's `sudo` request.
     pub async fn wait_for_sudo_decision(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
-        self.parse_body(&self.send(self.json_post_request(path::SUDO_WAIT, body.into()), 200).await?)
+        self.parse_body(
+            &self
+                .send(self.json_post_request(path::SUDO_WAIT, body.into()), 200)
+                .await?,
+        )
     }
 
     /// Ends the session at the issuer. Also succeeds if it has already expired or been revoked.
@@ -338,7 +347,8 @@ impl<'a> IssuerClient<'a> {
             turn.succeed();
             self.with_retries(async || {
                 self.send(
-                    self.json_post_request(path, body.clone()).header(PROOF_HEADER, &proof),
+                    self.json_post_request(path, body.clone())
+                        .header(PROOF_HEADER, &proof),
                     expected_status,
                 )
                 .await

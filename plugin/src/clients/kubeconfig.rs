@@ -105,7 +105,9 @@ struct Variable {
 }
 
 /// Deserializes a list, which kubectl prints as `null` if it is empty.
-fn nullable_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+fn nullable_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
@@ -148,7 +150,12 @@ impl Config {
 
     /// The names of the contexts that use this plugin with the given issuer and profile. `settings` supplies the defaults for
     /// contexts that omit them.
-    pub(crate) fn contexts_for_issuer(&self, issuer: &str, profile: &str, settings: &Settings) -> Vec<String> {
+    pub(crate) fn contexts_for_issuer(
+        &self,
+        issuer: &str,
+        profile: &str,
+        settings: &Settings,
+    ) -> Vec<String> {
         let is_match = |entry: &&NamedContext| {
             let default_issuer = settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
             self.user_and_cluster(&entry.context)
@@ -409,11 +416,13 @@ mod tests {
             let exec = json!({"command": "kubectl-gatepass", "args": args, "provideClusterInfo": true});
             config(exec, extension)
         };
-        let count_contexts = |config: &Config, issuer, profile| config.contexts_for_issuer(issuer, profile, &settings).len();
+        let count_contexts =
+            |config: &Config, issuer, profile| config.contexts_for_issuer(issuer, profile, &settings).len();
         let default_config = config(json!(["get-credential"]));
         assert_eq!(count_contexts(&default_config, "https://issuer", "default"), 1);
         assert_eq!(
-            count_contexts(&default_config, "https://issuer", "work") + count_contexts(&default_config, "https://other", "default"),
+            count_contexts(&default_config, "https://issuer", "work")
+                + count_contexts(&default_config, "https://other", "default"),
             0
         );
         for args in [

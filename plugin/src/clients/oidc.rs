@@ -165,7 +165,8 @@ impl Redirect {
     /// 3.1).
     pub fn parse(query: &str, state: &str) -> Option<Self> {
         let parameter = |parameter_name: &str| {
-            let mut values = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == parameter_name);
+            let mut values =
+                form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == parameter_name);
             match (values.next(), values.next()) {
                 (first, None) => Some(first.map(|(_, value)| value.into_owned())),
                 _ => None,
@@ -289,7 +290,8 @@ impl Provider {
             }
             _ => {}
         }
-        let to_login_error = |reason: String| self.login_error(&reason, &authorization.scopes, ErrorKind::Refused);
+        let to_login_error =
+            |reason: String| self.login_error(&reason, &authorization.scopes, ErrorKind::Refused);
         let code = redirect.outcome.map_err(to_login_error)?;
         let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
         let response = self

@@ -88,11 +88,17 @@ impl SigningTurn {
     /// Waits for earlier requests in the signing queue. `fingerprint` identifies the key in the agent, and is `None` for a key in the
     /// keyring. Returns immediately if it is `None`, or if called outside [`with_signing_queue`].
     pub async fn wait(fingerprint: Option<String>) -> Result<Self, AgentError> {
-        let queue = FAILED_KEYS.try_with(Arc::clone).ok().filter(|_| fingerprint.is_some());
+        let queue = FAILED_KEYS
+            .try_with(Arc::clone)
+            .ok()
+            .filter(|_| fingerprint.is_some());
         let mut failed_keys = queue.unwrap_or_default().lock_owned().await;
         let fingerprint = fingerprint.unwrap_or_default();
         match failed_keys.insert(fingerprint.clone()) {
-            true => Ok(Self { failed_keys, fingerprint }),
+            true => Ok(Self {
+                failed_keys,
+                fingerprint,
+            }),
             false => Err(AgentError::Skipped),
         }
     }

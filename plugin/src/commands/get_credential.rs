@@ -57,7 +57,8 @@ pub fn get_credential(
         let (recipient, settings) = resolve_recipient_and_settings(command, env, &info, file)?;
         Ok((info, recipient, settings))
     };
-    let (info, recipient, settings) = read_inputs().map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
+    let (info, recipient, settings) =
+        read_inputs().map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
     let entry = Entry::Credential {
         issuer: settings.issuer.as_ref().map_or("", IssuerUrl::as_str),
         profile: &settings.profile,

@@ -45,9 +45,9 @@ pub fn login(
         let old_session = load_session().map(|(session, _)| session);
         let _login_lock = lock_login(&ctx, &trusted, Some(args)).await?;
         // If another command logged in while this one waited for the lock, reuse that session instead of prompting again.
-        let has_concurrent_login = old_session
-            .as_ref()
-            .is_ok_and(|old_session| old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx, &trusted));
+        let has_concurrent_login = old_session.as_ref().is_ok_and(|old_session| {
+            old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx, &trusted)
+        });
         let credential = if has_concurrent_login
             && args.idp_ca.is_none()
             && let Ok(Renewal::Success(credential)) = renewal::renew(&ctx, &trusted, None).await
@@ -56,8 +56,7 @@ pub fn login(
         } else {
             log_in(&ctx, &trusted, args, None).await?
         };
-        let refresh_failed =
-            matches!(old_session, Ok(Some(old_session)) if old_session.cannot_refresh.as_deref() == Some(NO_ID_TOKEN));
+        let refresh_failed = matches!(old_session, Ok(Some(old_session)) if old_session.cannot_refresh.as_deref() == Some(NO_ID_TOKEN));
         let (session, backend) = load_session().unwrap_or_default();
         let can_renew = !refresh_failed && session.is_some_and(|session| session.can_refresh());
         Ok::<_, Error>((credential, can_renew, backend))
@@ -96,8 +95,11 @@ fn default_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
             let current_issuer = block_on(Config::current())?
                 .ok()
                 .and_then(|config| config.only_issuer());
-            let is_current =
-                |trusted: &&TrustedIssuer| current_issuer.as_deref().is_some_and(|url| same_url(url, &trusted.url));
+            let is_current = |trusted: &&TrustedIssuer| {
+                current_issuer
+                    .as_deref()
+                    .is_some_and(|url| same_url(url, &trusted.url))
+            };
             match candidates.iter().find(is_current) {
                 Some(trusted) => &trusted.url,
                 None => {

@@ -275,7 +275,10 @@ fn choose_sessions(
     let used_issuers = issuers
         .iter()
         .filter(|trusted| trusted.shown.contains_key(profile));
-    let sessions: BTreeSet<_> = used_issuers.clone().map(|trusted| session_name(trusted, profile)).collect();
+    let sessions: BTreeSet<_> = used_issuers
+        .clone()
+        .map(|trusted| session_name(trusted, profile))
+        .collect();
     if sessions.len() > 1 {
         return Err(Error::AmbiguousSession(
             used_issuers.map(|trusted| trusted.url.clone()).collect(),

@@ -136,7 +136,9 @@ pub fn revoke(
         .and_then(|warning| warning.split_once(": "))
     {
         let hint = match reason {
-            UNKNOWN_NAME => format!("\n  next: if the name is wrong, revoke the right one; then: {undo_command}"),
+            UNKNOWN_NAME => {
+                format!("\n  next: if the name is wrong, revoke the right one; then: {undo_command}")
+            }
             _ => String::new(),
         };
         ui.say(&format!("WARNING: {warning}{hint}"));
@@ -171,7 +173,10 @@ pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
     Ok(())
 }
 
-fn find_revocation_names(targets: &[Target], connection: &ConnectionArgs) -> Result<Vec<String>, RevocationError> {
+fn find_revocation_names(
+    targets: &[Target],
+    connection: &ConnectionArgs,
+) -> Result<Vec<String>, RevocationError> {
     let mut list = kubectl(connection, &["get", RESOURCE, "--output=json"]);
     let list = run_kubectl(list.stdout(Stdio::piped()))?;
     let list: Value = serde_json::from_slice(&list).unwrap_or_default();
@@ -210,7 +215,11 @@ pub fn targets(args: &RevocationTargetArgs) -> Result<Vec<Target>, RevocationErr
     Ok(target.into_iter().collect())
 }
 
-pub fn build_revocation(command: &RevokeArgs, target: &Target, now: OffsetDateTime) -> Result<Revocation, Error> {
+pub fn build_revocation(
+    command: &RevokeArgs,
+    target: &Target,
+    now: OffsetDateTime,
+) -> Result<Revocation, Error> {
     // Without `--for`, session and certificate revocations get no expiry time. The issuer already enforces the session's own expiry, and a
     // certificate may come from another CA and be valid for years.
     let lifetime = match target {

@@ -58,10 +58,12 @@ pub async fn setup(
     };
     let proposed_pins = proxy::propose_pins(ctx, issuer_ca, &login_args, old_pins.as_ref()).await;
     let (trusted, discovery) = proposed_pins.map_err(|error| match error {
-        Error::Issuer(IssuerError::Unreachable(url, source)) if source.is_unknown_ca() => match uses_pinned_ca {
-            true => SetupError::CaChanged(url).into(),
-            false => SetupError::UnknownCa(url).into(),
-        },
+        Error::Issuer(IssuerError::Unreachable(url, source)) if source.is_unknown_ca() => {
+            match uses_pinned_ca {
+                true => SetupError::CaChanged(url).into(),
+                false => SetupError::UnknownCa(url).into(),
+            }
+        }
         error => error,
     })?;
 
@@ -87,7 +89,8 @@ pub async fn setup(
         entries["current-context"] = name.as_str().into();
     }
     if let Some(kubelogin_context) = &command.from_kubelogin {
-        entries["contexts"][0]["context"]["namespace"] = kubeconfig.context(kubelogin_context)?["namespace"].clone();
+        entries["contexts"][0]["context"]["namespace"] =
+            kubeconfig.context(kubelogin_context)?["namespace"].clone();
     }
     kubeconfig.merge(&entries);
     let kuberc = kuberc_with_plugin(env, &program)?;
@@ -109,13 +112,17 @@ pub async fn setup(
                 "WARNING: the issuer's CA differs from the one that you trusted before; {CAUTION}"
             ));
         }
-        if old_pins.identity_provider.certificate_authority != trusted.identity_provider.certificate_authority {
+        if old_pins.identity_provider.certificate_authority != trusted.identity_provider.certificate_authority
+        {
             ctx.say(&format!(
                 "WARNING: the identity provider's CA differs from the one that you trusted before; {CAUTION}"
             ));
         }
     }
-    let paths: Vec<_> = changed_files.iter().map(|file| escape::path(&file.path)).collect();
+    let paths: Vec<_> = changed_files
+        .iter()
+        .map(|file| escape::path(&file.path))
+        .collect();
     ctx.say(&format!(
         "kubeconfig entry\n  context            {name}\n  API server         {}\n  credentials        from {program}\n  \
          files to write     {}",

@@ -59,7 +59,10 @@ async fn send(writer: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) 
 
 async fn receive<T: DeserializeOwned>(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<T> {
     let mut line = Vec::new();
-    reader.take(MAX_MESSAGE_BYTES).read_until(b'\n', &mut line).await?;
+    reader
+        .take(MAX_MESSAGE_BYTES)
+        .read_until(b'\n', &mut line)
+        .await?;
     Ok(serde_json::from_slice(&line)?)
 }
 

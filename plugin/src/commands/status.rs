@@ -268,7 +268,7 @@ mod tests {
         break_glass::{
             health,
             kits::KitStore,
-            session::tests::{NOW, certificate_and_key, paths_and_stores, open_session, session_for},
+            session::tests::{NOW, certificate_and_key, open_session, paths_and_stores, session_for},
         },
         cli::TargetArgs,
         config::settings::{ConfigFile, Environment},

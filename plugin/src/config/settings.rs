@@ -233,7 +233,9 @@ impl Settings {
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
         if let Some(name) = env.0.keys().find(|name| {
-            name.starts_with("GATEPASS_") && !KUBECONFIG_VARIABLES.contains(&name.as_str()) && !is_service_variable(name)
+            name.starts_with("GATEPASS_")
+                && !KUBECONFIG_VARIABLES.contains(&name.as_str())
+                && !is_service_variable(name)
         }) {
             return Err(SettingsError::NotAllowed {
                 place: "the environment (which a kubeconfig can control)",

@@ -92,7 +92,8 @@ impl TrustedIssuer {
     /// Removes the fingerprints of sessions that were logged out. Other fingerprints are kept, because another machine or the desktop
     /// keyring may still hold a newer session.
     pub fn forget_logins(&mut self, profile: &str, logged_out: &[String]) {
-        self.logins.retain(|fingerprint| !logged_out.contains(fingerprint));
+        self.logins
+            .retain(|fingerprint| !logged_out.contains(fingerprint));
         if let Some(last_used) = self.shown.get_mut(profile)
             && (logged_out.is_empty() || logged_out.contains(last_used))
         {
@@ -204,7 +205,11 @@ pub fn check_pins<'i>(
         now: Escaped(now).to_string(),
     };
     if pinned.cluster_id != info.cluster_id {
-        return Err(pin_changed("the cluster ID", &pinned.cluster_id, &info.cluster_id));
+        return Err(pin_changed(
+            "the cluster ID",
+            &pinned.cluster_id,
+            &info.cluster_id,
+        ));
     }
     let idp = &pinned.identity_provider;
     let offered = &info.identity_providers;
@@ -223,7 +228,11 @@ pub fn check_pins<'i>(
     match matching_idp.binding {
         Binding::Required => Ok(matching_idp),
         Binding::Off if matching_idp.flows == [Flow::Workload] => Ok(matching_idp),
-        _ => Err(pin_changed("binding ID tokens to a key", "required", "not required")),
+        _ => Err(pin_changed(
+            "binding ID tokens to a key",
+            "required",
+            "not required",
+        )),
     }
 }
 

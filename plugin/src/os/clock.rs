@@ -39,7 +39,11 @@ pub async fn sleep(clock: &dyn Clock, duration: Duration) {
 
 /// Describes a clock offset, as in `90 s behind`. `offset` is the described clock minus the reference clock.
 pub fn describe_offset(offset: Duration) -> String {
-    let direction = if offset.is_positive() { "ahead of" } else { "behind" };
+    let direction = if offset.is_positive() {
+        "ahead of"
+    } else {
+        "behind"
+    };
     format!("{} s {direction}", offset.whole_seconds().unsigned_abs())
 }
 

@@ -16,7 +16,8 @@ pub async fn for_each_cluster<'a, C, T>(clusters: &'a [C], task: impl AsyncFn(&'
     let mut results = Vec::with_capacity(clusters.len());
     let is_terminal = io::stderr().is_terminal();
     // The cursor returns to the start of the line, so that any other message overwrites this one.
-    let show_progress = |text: &str| is_terminal.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()));
+    let show_progress =
+        |text: &str| is_terminal.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()));
     loop {
         show_progress(&format!(
             "Contacting clusters: {} of {}",

@@ -125,8 +125,7 @@ mod tests {
         file.update(|numbers| numbers.insert(1)).unwrap();
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();
         assert!(
-            file
-                .read()
+            file.read()
                 .unwrap_err()
                 .to_string()
                 .contains("writable by other users")

@@ -65,7 +65,10 @@ impl<B: Backend> Encrypted<B> {
         // Lock, because if two processes each created a key, one of their sessions could not be decrypted. If locking is unavailable,
         // accept that risk.
         let _guard = self.lock_key();
-        let mut keys = self.key_backends.iter().map(|backend| self.get_or_create_key_in(&**backend));
+        let mut keys = self
+            .key_backends
+            .iter()
+            .map(|backend| self.get_or_create_key_in(&**backend));
         let first = keys.next().expect("there is at least one key backend");
         first.or_else(|error| keys.find_map(Result::ok).ok_or(error))
     }
@@ -96,7 +99,8 @@ impl<B: Backend> Encrypted<B> {
     }
 
     fn encrypt(&self, name: &str, secret: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.get_or_create_key()?).map_err(|error| self.store_error(error))?;
+        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.get_or_create_key()?)
+            .map_err(|error| self.store_error(error))?;
         // Reserve space for the tag and nonce, because a growing vector leaves a copy of the secret in memory.
         let mut ciphertext = Vec::with_capacity(secret.len() + AES_256_GCM.tag_len() + NONCE_LEN);
         ciphertext.extend(secret);

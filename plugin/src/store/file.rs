@@ -100,7 +100,10 @@ impl Backend for Files {
             let (key, _) = parse(&content)?;
             (self.path(key) == path).then(|| key.to_owned())
         };
-        Ok(files.flatten().filter_map(|file| read_key(&file.path())).collect())
+        Ok(files
+            .flatten()
+            .filter_map(|file| read_key(&file.path()))
+            .collect())
     }
 }
 
@@ -152,7 +155,8 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
 /// the file system's clock may differ from the system clock.
 fn delete_stale_temp_files(dir: &Path, just_written: &File) {
     const MAX_AGE: Duration = Duration::from_secs(60);
-    let modified_at = |metadata: io::Result<fs::Metadata>| metadata.and_then(|metadata| metadata.modified()).ok();
+    let modified_at =
+        |metadata: io::Result<fs::Metadata>| metadata.and_then(|metadata| metadata.modified()).ok();
     let now = modified_at(just_written.metadata());
     for file in fs::read_dir(dir).into_iter().flatten().flatten() {
         let is_temporary = file.file_name().to_string_lossy().starts_with(TEMP_PREFIX);

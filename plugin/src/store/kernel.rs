@@ -40,8 +40,8 @@ impl Backend for UserKeyring {
             let user_ring = user_keyring()?;
             let thread_ring = KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?;
             let key = thread_ring.add_key(&description(key), secret)?;
-            let linked =
-                set_timeout_and_permissions(key, attributes.expires_in).and_then(|()| user_ring.link_key(key));
+            let linked = set_timeout_and_permissions(key, attributes.expires_in)
+                .and_then(|()| user_ring.link_key(key));
             let unlinked = thread_ring.unlink_key(key);
             linked.and(unlinked)
         };

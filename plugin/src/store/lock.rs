@@ -126,7 +126,8 @@ impl Locks {
                 Err(TryLockError::Error(error)) => Err(error),
             }
         };
-        let attempt = try_lock_in(&self.dir).or_else(|error| try_lock_in(&fallback_for(&self.dir, true).ok_or(error)?));
+        let attempt =
+            try_lock_in(&self.dir).or_else(|error| try_lock_in(&fallback_for(&self.dir, true).ok_or(error)?));
         attempt.unwrap_or_else(|error| {
             tracing::info!(%error, "file locking is unavailable; continuing without a lock");
             Ok(LockGuard(None))

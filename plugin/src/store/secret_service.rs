@@ -147,7 +147,9 @@ impl From<&ServiceError> for StoreError {
             ServiceError::Prompt => Self::NeedsPrompt,
             ServiceError::NoResult => Self::NoCollection,
             ServiceError::Unavailable => Self::NoService,
-            ServiceError::Dbus(error) => from_dbus_name(error.name().unwrap_or_default(), || error.to_string()),
+            ServiceError::Dbus(error) => {
+                from_dbus_name(error.name().unwrap_or_default(), || error.to_string())
+            }
             other => store_error(other.to_string()),
         }
     }

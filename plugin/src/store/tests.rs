@@ -155,7 +155,10 @@ fn sessions_use_kernel_only_without_desktop() {
             store.sessions().map_or(0, |names| names.len()),
             kernel.stored_secrets().len()
         );
-        assert_eq!(store.load(&SESSION).is_ok_and(|found| found.is_some()), falls_back);
+        assert_eq!(
+            store.load(&SESSION).is_ok_and(|found| found.is_some()),
+            falls_back
+        );
         assert_eq!(
             store.delete(&SESSION),
             if falls_back { Ok(true) } else { Err(error) }
@@ -244,7 +247,9 @@ fn concurrent_first_saves_lose_no_secret() {
 fn first_save_creates_lock_in_state_directory() {
     let home = tempfile::tempdir().unwrap();
     let backend = Encrypted::new(&home.path().join("missing"), FakeBackend::default(), is_session);
-    backend.set("session:a", b"secret", &Attributes::default()).unwrap();
+    backend
+        .set("session:a", b"secret", &Attributes::default())
+        .unwrap();
     assert!(backend.lock_file.exists());
 }
 
@@ -283,7 +288,11 @@ fn reads_entries_of_first_release() {
     // Encrypted with the key `[7; 32]`.
     let ciphertext = "79a19a156e7ab026198b7146dfe5d0454745667007fa8ca925000102030405060708090a0b";
     let ciphertext = data_encoding::HEXLOWER.decode(ciphertext.as_bytes()).unwrap();
-    let (home, volatile, desktop) = (tempfile::tempdir().unwrap(), FakeBackend::default(), FakeBackend::default());
+    let (home, volatile, desktop) = (
+        tempfile::tempdir().unwrap(),
+        FakeBackend::default(),
+        FakeBackend::default(),
+    );
     let attributes = Attributes::default();
     volatile.set(&session, &ciphertext, &attributes).unwrap();
     volatile.set(&credential, b"a credential", &attributes).unwrap();
@@ -293,8 +302,14 @@ fn reads_entries_of_first_release() {
         (desktop, b"on the desktop"),
     ] {
         let keyring = Encrypted::new(home.path(), volatile.clone(), is_session);
-        keyring.key_backends[0].set("session-key", &[7; 32], &attributes).unwrap();
-        let store = Store::with_backends(Path::new(STATE_DIR), Some(Arc::new(desktop)), vec![Arc::new(keyring)]);
+        keyring.key_backends[0]
+            .set("session-key", &[7; 32], &attributes)
+            .unwrap();
+        let store = Store::with_backends(
+            Path::new(STATE_DIR),
+            Some(Arc::new(desktop)),
+            vec![Arc::new(keyring)],
+        );
         let session = Entry::Session {
             idp: "https://idp.example.com",
             client_id: "gatepass",
@@ -319,13 +334,19 @@ fn session_delete_reports_unreachable_desktop() {
 #[test]
 fn reports_kernel_result_without_desktop() {
     let denied = StoreError::Denied { store: KERNEL };
-    let store = store_with(FakeBackend::failing(denied.clone()), &FakeBackend::failing(StoreError::NoBus));
+    let store = store_with(
+        FakeBackend::failing(denied.clone()),
+        &FakeBackend::failing(StoreError::NoBus),
+    );
     for entry in [SESSION, CREDENTIAL] {
         assert_eq!(store.save(&entry, b"s", None).unwrap_err(), denied);
     }
     let store = store_with(FakeBackend::default(), &FakeBackend::failing(StoreError::NoBus));
     store.save(&CREDENTIAL, b"c", None).unwrap();
-    assert!(store.delete(&CREDENTIAL).unwrap(), "a credential can be deleted without a desktop keyring");
+    assert!(
+        store.delete(&CREDENTIAL).unwrap(),
+        "a credential can be deleted without a desktop keyring"
+    );
 }
 
 #[test]

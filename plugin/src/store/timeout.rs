@@ -33,7 +33,10 @@ impl Timeout {
         call: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let mut last_timeout = self.last_timeout.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, error)) = last_timeout.as_ref().filter(|(timed_out_at, _)| timed_out_at.elapsed() < FAIL_FAST_PERIOD) {
+        if let Some((_, error)) = last_timeout
+            .as_ref()
+            .filter(|(timed_out_at, _)| timed_out_at.elapsed() < FAIL_FAST_PERIOD)
+        {
             return Err(error.clone());
         }
         let (sender, receiver) = mpsc::sync_channel(1);
@@ -100,7 +103,8 @@ mod tests {
 
     #[test]
     fn reports_panic_as_error() {
-        let result = Timeout::new(Duration::from_secs(5)).run(|| -> Result<(), _> { panic!("deliberate panic") });
+        let result =
+            Timeout::new(Duration::from_secs(5)).run(|| -> Result<(), _> { panic!("deliberate panic") });
         assert!(matches!(result, Err(StoreError::Failed { .. })));
     }
 }

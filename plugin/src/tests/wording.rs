@@ -91,7 +91,10 @@ fn login_errors() {
 fn issuer_error_codes() {
     let unknown_code = Code::Other("from-a-newer-issuer".into());
     assert_snapshot!(render(
-        Code::ALL.iter().chain([&unknown_code]).map(|code| refusal(code, None))
+        Code::ALL
+            .iter()
+            .chain([&unknown_code])
+            .map(|code| refusal(code, None))
     ));
 }
 

@@ -78,7 +78,10 @@ mod tests {
         let value = serde_json::json!({"reason": "a\u{9b}2J\u{202e}\u{e0001}\u{7f}ü\n"});
         let escaped = json(&serde_json::to_string_pretty(&value).unwrap());
         assert!(is_plain(&escaped.replace('\n', "")), "{escaped}");
-        assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), value);
+        assert_eq!(
+            serde_json::from_str::<serde_json::Value>(&escaped).unwrap(),
+            value
+        );
     }
 
     #[test]

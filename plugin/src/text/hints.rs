@@ -69,23 +69,34 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
             "the identity provider omitted the nonce from the ID token, so the token cannot be tied to this machine's key",
             CONTACT_PLATFORM_TEAM,
         ),
-        Code::BindingMismatch | Code::LoginTokenInvalid => ("the issuer does not accept this session", LOG_IN_AGAIN),
+        Code::BindingMismatch | Code::LoginTokenInvalid => {
+            ("the issuer does not accept this session", LOG_IN_AGAIN)
+        }
         Code::TokenNotYetValid | Code::LoginTimeInvalid => (
             "the issuer's clock differs from the identity provider's",
             CONTACT_PLATFORM_TEAM,
         ),
         Code::SessionEnded => ("the session has ended", LOG_IN_AGAIN),
-        Code::ClaimRuleFailed => ("the cluster does not accept the ID token's claims", CONTACT_PLATFORM_TEAM),
+        Code::ClaimRuleFailed => (
+            "the cluster does not accept the ID token's claims",
+            CONTACT_PLATFORM_TEAM,
+        ),
         Code::NoRule => (
             "no rule in the issuer's configuration grants this account access",
             "ask your platform team for access",
         ),
-        Code::ForbiddenName => ("the cluster does not allow this username or group", CONTACT_PLATFORM_TEAM),
+        Code::ForbiddenName => (
+            "the cluster does not allow this username or group",
+            CONTACT_PLATFORM_TEAM,
+        ),
         Code::NotPermitted => (
             "the issuer's configuration does not permit this request",
             "request more limited access, or ask your platform team for permission",
         ),
-        Code::StepUpRequired => ("the cluster requires a stronger or more recent login", LOG_IN_AGAIN),
+        Code::StepUpRequired => (
+            "the cluster requires a stronger or more recent login",
+            LOG_IN_AGAIN,
+        ),
         Code::Revoked => ("access was revoked", "ask your platform team"),
         Code::TooLarge => (
             "the ID token is too large: it probably lists too many groups",
@@ -96,7 +107,10 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         | Code::SignerUnavailable
         | Code::AuditUnavailable
         | Code::IdpUnavailable
-        | Code::RevocationViewStale => ("the issuer is temporarily unable to issue credentials", RETRY_LATER),
+        | Code::RevocationViewStale => (
+            "the issuer is temporarily unable to issue credentials",
+            RETRY_LATER,
+        ),
         // `Code` is non-exhaustive: a newer issuer may send unknown codes. The full error message includes the code.
         _ => ("the issuer refused the request", UPDATE),
     }

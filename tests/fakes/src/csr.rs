@@ -34,7 +34,11 @@ pub fn csr_der(key: &KeyPair) -> Vec<u8> {
     params
         .distinguished_name
         .push(DnType::OrganizationName, "system:masters");
-    params.serialize_request(key).expect("the key can sign the request").der().to_vec()
+    params
+        .serialize_request(key)
+        .expect("the key can sign the request")
+        .der()
+        .to_vec()
 }
 
 /// Encodes `der` as a PEM `CERTIFICATE REQUEST`.

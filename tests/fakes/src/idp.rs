@@ -98,7 +98,8 @@ impl SigningKey {
         match self {
             Self::Rsa(key) => {
                 let public = key.public_key();
-                let b64_uint = |bytes: &[u8]| b64(&bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
+                let b64_uint =
+                    |bytes: &[u8]| b64(&bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
                 let (n, e) = rsa_components(public.as_ref());
                 json!({"kty": "RSA", "n": b64_uint(&n), "e": b64_uint(&e)})
             }

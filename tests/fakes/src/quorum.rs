@@ -45,7 +45,14 @@ impl Quorum {
             key: BASE64.encode(key),
         };
         let request_time = not_after - 3600 + BACKDATE_SECONDS;
-        let ceremony = Ceremony::begin(&self.kit, parse_name("alice"), request_time, request, &self.shares, &mut OsRng);
+        let ceremony = Ceremony::begin(
+            &self.kit,
+            parse_name("alice"),
+            request_time,
+            request,
+            &self.shares,
+            &mut OsRng,
+        );
         let outcome = ceremony.and_then(Ceremony::finish).expect("both holders sign");
         outcome.certificate.expect("a certificate was requested")
     }

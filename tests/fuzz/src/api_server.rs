@@ -16,7 +16,8 @@ fn users() -> [(String, Value, Value); 5] {
         .request_certificate(&FIXTURE.body(&FIXTURE.token))
         .expect("a valid request");
     let (name, groups) = (alice.identity().username(), alice.identity().groups());
-    let certificate_groups = json!([groups, &[alice.marker().into(), "system:authenticated".into()]].concat());
+    let certificate_groups =
+        json!([groups, &[alice.marker().into(), "system:authenticated".into()]].concat());
     let credential_id_extra = json!({EXTRA_CREDENTIAL_ID: [format!("X509SHA256={}", "0".repeat(64))]});
     [
         (name.into(), certificate_groups, credential_id_extra.clone()),
@@ -26,8 +27,16 @@ fn users() -> [(String, Value, Value); 5] {
             json!({EXTRA_SESSION: [alice.marker()]}),
         ),
         ("mallory".into(), Value::Null, credential_id_extra.clone()),
-        ("system:node:a".into(), json!(["system:nodes"]), credential_id_extra.clone()),
-        ("break-glass:bob".into(), json!([BREAK_GLASS_GROUP]), credential_id_extra),
+        (
+            "system:node:a".into(),
+            json!(["system:nodes"]),
+            credential_id_extra.clone(),
+        ),
+        (
+            "break-glass:bob".into(),
+            json!([BREAK_GLASS_GROUP]),
+            credential_id_extra,
+        ),
     ]
 }
 
@@ -44,8 +53,7 @@ pub(crate) const REVIEWS: Target = Target {
             return;
         };
         let (subject, cluster) = (review.user_info(), &FIXTURE.cluster);
-        let check_access =
-            |view: &_| authorize::decide(&subject, &cluster.id, &cluster.hmac_keys, view, NOW);
+        let check_access = |view: &_| authorize::decide(&subject, &cluster.id, &cluster.hmac_keys, view, NOW);
         match FIXTURE
             .revocations
             .query(NOW, check_access)

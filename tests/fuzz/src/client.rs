@@ -40,7 +40,8 @@ pub(crate) const KUBECONFIGS: Target = Target {
     seeds: || {
         let cluster =
             json!({"server": "https://api.test", "proxy-url": "socks5://a", "config": {"issuer": URL}});
-        let exec_info = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
+        let exec_info =
+            json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
         let utf16 = KUBECONFIG.encode_utf16().flat_map(u16::to_le_bytes).collect();
         vec![KUBECONFIG.into(), utf16, exec_info.to_string().into()]
     },
@@ -61,11 +62,7 @@ pub(crate) const KUBECONFIGS: Target = Target {
         // Empty documents may be dropped.
         documents.retain(|document| !document.is_null());
         if let Ok(yaml) = document::to_yaml(&documents) {
-            assert_eq!(
-                document::yaml_documents(&yaml).ok(),
-                Some(documents),
-                "{yaml}"
-            );
+            assert_eq!(document::yaml_documents(&yaml).ok(), Some(documents), "{yaml}");
         }
     },
 };
@@ -121,7 +118,10 @@ pub(crate) const AGENT_RESPONSES: Target = Target {
             ssh_string_list(&[key_type, b"nistp256", &[4; 65]]),
             ssh_string(b"card"),
         ];
-        let signature = [vec![14], ssh_string_list(&[key_type, &ssh_string_list(&[&[1; 32], &[2; 31]])[4..]])];
+        let signature = [
+            vec![14],
+            ssh_string_list(&[key_type, &ssh_string_list(&[&[1; 32], &[2; 31]])[4..]]),
+        ];
         vec![ssh_string(&keys.concat()), ssh_string(&signature.concat())]
     },
     run: |input| {

@@ -26,7 +26,10 @@ pub(crate) const TOKENS: Target = Target {
         let (mut workload, mut logout) = (claims("NONCE"), claims(""));
         workload["aud"] = json!(["jobs/NONCE"]);
         logout["events"] = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
-        logout["jti"] = logout.as_object_mut().and_then(|members| members.remove("nonce")).into();
+        logout["jti"] = logout
+            .as_object_mut()
+            .and_then(|members| members.remove("nonce"))
+            .into();
         let header = json!({"alg": "ES256", "kid": "p256", "typ": "JWT"});
         let inputs = [claims("NONCE"), workload, logout].map(|claims| format!("{header}\n{claims}"));
         to_seeds(inputs.into_iter().chain([fakes::unsigned(&header, &claims(""))]))
@@ -136,7 +139,9 @@ pub(crate) const REQUESTS: Target = Target {
             Ok(approved) => {
                 assert_eq!(approved.identity().username(), "alice@example.test");
                 assert!((NOW..=NOW + LIFETIME_SECONDS).contains(&approved.validity().not_after));
-                approved.delegation().inspect(|scope| assert_terminal_safe(&scope.by));
+                approved
+                    .delegation()
+                    .inspect(|scope| assert_terminal_safe(&scope.by));
             }
             Err(refusal) => assert_terminal_safe(&refusal.to_string()),
         }

@@ -59,7 +59,12 @@ static DELEGATED_CREDENTIAL: LazyLock<GatewayCredential> = LazyLock::new(|| {
 /// A gateway token, or a certificate in DER.
 pub(crate) const CREDENTIALS: Target = Target {
     name: "gateway-credentials",
-    seeds: || vec![GENUINE_CREDENTIALS.0.clone().into(), GENUINE_CREDENTIALS.1.clone()],
+    seeds: || {
+        vec![
+            GENUINE_CREDENTIALS.0.clone().into(),
+            GENUINE_CREDENTIALS.1.clone(),
+        ]
+    },
     run: |input| {
         let text = String::from_utf8_lossy(input);
         if FIXTURE.cluster.authenticate_token(&text).is_ok() {
@@ -105,7 +110,9 @@ pub(crate) const URLS: Target = Target {
             {
                 continue;
             }
-            assert!(["get", "list", "watch"].contains(&attribute("verb").trim_start_matches("impersonate-on::")));
+            assert!(
+                ["get", "list", "watch"].contains(&attribute("verb").trim_start_matches("impersonate-on::"))
+            );
             assert!(attribute("resource") != "secrets");
             assert!(["", "log", "status", "scale"].contains(&attribute("subresource")));
             assert!(scope.namespaces.is_empty() || attribute("namespace") == "shop");

@@ -37,5 +37,9 @@ fn decode(stream: &[u8], read_size: usize) -> Decoded {
             bytes.extend(data.iter().map(|byte| (channel, *byte)));
         })
     });
-    (bytes, status.code(), result.map(|()| decoder.min_bytes_to_frame_end()))
+    (
+        bytes,
+        status.code(),
+        result.map(|()| decoder.min_bytes_to_frame_end()),
+    )
 }

@@ -98,7 +98,11 @@ fn row(entry: &Entry<'_>, entries: &[Entry<'_>]) -> [String; 4] {
         "{name} needs a comment in values.yaml"
     );
     if !keys_without_row.is_empty() {
-        let label = if keys_with_row.is_empty() { "Keys" } else { "Other keys" };
+        let label = if keys_with_row.is_empty() {
+            "Keys"
+        } else {
+            "Other keys"
+        };
         description += &format!(" {label}: {}.", code_list(keys_without_row));
     }
     if let Some(example) = entry

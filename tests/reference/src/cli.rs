@@ -45,7 +45,11 @@ fn add_command(page: &mut String, command: &Command, heading: &str) {
         *page += &table(["Command", "Description"], rows);
     }
     let is_listed = |arg: &&Arg| !arg.is_hide_set() && !["help", "version"].contains(&arg.get_id().as_str());
-    let rows: Vec<_> = command.get_arguments().filter(is_listed).map(argument_row).collect();
+    let rows: Vec<_> = command
+        .get_arguments()
+        .filter(is_listed)
+        .map(argument_row)
+        .collect();
     if !rows.is_empty() {
         *page += &table(["Argument", "Default", "Description"], rows);
     }

@@ -48,7 +48,8 @@ pub(crate) fn prose(text: &str) -> String {
             return part.to_owned();
         }
         let escaped = part.replace('<', "&lt;").replace('*', r"\*").replace('~', r"\~");
-        DOCS_PATH.replace_all(&escaped, "[${0}](../../${0})")
+        DOCS_PATH
+            .replace_all(&escaped, "[${0}](../../${0})")
             .replace("(../../docs/", "(../")
     });
     let text = parts.collect::<Vec<_>>().join("`");

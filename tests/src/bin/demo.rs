@@ -33,7 +33,9 @@ fn demo() -> Result<(), Box<dyn Error>> {
     let mut setup = alice.command("kubectl");
     setup.args(setup_command.split(' ').skip(1));
     let prompt_responses = [("Trust this issuer", Input::Line("yes"))];
-    let setup_result = Terminal::start(&setup).answer_prompts(&prompt_responses).expect_ok();
+    let setup_result = Terminal::start(&setup)
+        .answer_prompts(&prompt_responses)
+        .expect_ok();
     print_indented(&setup_result.output)?;
 
     print_step(
@@ -55,7 +57,8 @@ fn demo() -> Result<(), Box<dyn Error>> {
     print_line(format!(
         "   $ kubectl gatepass revoke --user alice --block --reason '{REASON}'"
     ))?;
-    let administrator = Operator::with_kubeconfig(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
+    let administrator =
+        Operator::with_kubeconfig(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
     let start = Instant::now();
     let revoke_output = administrator.run(&["revoke", "--user", "alice", "--block", "--reason", REASON]);
     until("the watch has ended", || watch.exit_status());

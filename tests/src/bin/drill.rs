@@ -8,7 +8,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, SHARE_FILE, YES, enter_verification_words, log_file, path_arg};
+use e2e::break_glass::quorum::{
+    OPEN_ARGS, Quorum, SHARE_FILE, YES, enter_verification_words, log_file, path_arg,
+};
 use e2e::client::machine::{Context, Machine};
 use e2e::demo::{DemoEnv, print_indented, print_line, print_step, require_success, run};
 use e2e::issuer::findings::findings;

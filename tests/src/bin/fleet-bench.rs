@@ -153,7 +153,10 @@ fn start_latency_proxy(upstream: String) -> u16 {
                 client.set_nodelay(true).and(server.set_nodelay(true))?;
                 let ((from_client, to_client), (from_server, to_server)) =
                     (client.into_split(), server.into_split());
-                tokio::try_join!(relay_with_delay(from_client, to_server), relay_with_delay(from_server, to_client))
+                tokio::try_join!(
+                    relay_with_delay(from_client, to_server),
+                    relay_with_delay(from_server, to_client)
+                )
             });
         }
     });

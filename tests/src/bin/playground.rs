@@ -17,7 +17,13 @@ fn main() -> ExitCode {
         let demo_env = DemoEnv::start(&dir, "playground")?;
         let setup_command = demo_env.issuer.setup_command();
         let admin_kubeconfig = demo_env.cluster.admin_kubeconfig();
-        run_interactive(&dir.join("you"), &demo_env.idp, &setup_command, &[], &admin_kubeconfig)?;
+        run_interactive(
+            &dir.join("you"),
+            &demo_env.idp,
+            &setup_command,
+            &[],
+            &admin_kubeconfig,
+        )?;
         drop(demo_env);
         print_line("Nothing is left running.")?;
         Ok(())

@@ -106,7 +106,9 @@ impl PipedProcess {
         let end = unread.find(END)?;
         let end = end + unread[end..].find('\n')? + 1;
         let message = unread[..end].trim_start().to_owned();
-        let (first_line, rest) = message.split_once('\n').expect("a message has at least two lines");
+        let (first_line, rest) = message
+            .split_once('\n')
+            .expect("a message has at least two lines");
         let body = rest.split(END).next().expect("text before END");
         let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=\n".contains(c);
         assert!(

@@ -54,7 +54,8 @@ impl Quorum {
     pub fn with_participants(dir: &Path, participants: Vec<Participant>) -> Self {
         let creator = Participant::new(dir, "creator", KeyKind::X25519);
         let ca_file = creator.file("server-ca.crt");
-        fs::write(&ca_file, TestCa::new("unreachable API server").pem()).expect("the home directory is writable");
+        fs::write(&ca_file, TestCa::new("unreachable API server").pem())
+            .expect("the home directory is writable");
         let server_args = [
             "--cluster",
             "prod",
@@ -123,7 +124,10 @@ impl Quorum {
     }
 
     pub fn participant(&self, name: &str) -> &Participant {
-        let found = self.participants.iter().find(|participant| participant.name == name);
+        let found = self
+            .participants
+            .iter()
+            .find(|participant| participant.name == name);
         found.unwrap_or_else(|| panic!("{name} is not in this quorum"))
     }
 
@@ -185,7 +189,9 @@ impl Issuer {
         let count_before = reload_count();
         self.edit(|config| config["breakGlass"] = kits.clone());
         self.send_sighup();
-        until("the issuer has reloaded", || (reload_count() > count_before).then_some(()));
+        until("the issuer has reloaded", || {
+            (reload_count() > count_before).then_some(())
+        });
     }
 }
 
@@ -206,7 +212,9 @@ pub const OPEN_ARGS: [&str; 3] = ["open", "--reason", "IdP down, ticket 4711"];
 /// Installs a kit for a user who may need emergency access.
 pub fn install_kit(participant: &Participant, kit: &Path) {
     let kit = participant.receive(kit);
-    participant.run(&["verify", &path_arg(&kit), "--keep"]).expect_ok();
+    participant
+        .run(&["verify", &path_arg(&kit), "--keep"])
+        .expect_ok();
 }
 
 /// Returns the only file in the home directory whose name has this suffix.
@@ -220,7 +228,10 @@ pub fn find_file(participant: &Participant, suffix: &str) -> PathBuf {
 
 /// Returns the path of the participant's break-glass log.
 pub fn log_file(participant: &Participant) -> PathBuf {
-    participant.machine.dir.join("state/gatepass/break-glass/log.jsonl")
+    participant
+        .machine
+        .dir
+        .join("state/gatepass/break-glass/log.jsonl")
 }
 
 /// Returns the open emergency sessions on the participant's machine.

@@ -63,7 +63,13 @@ impl Machine {
     }
 
     /// Like `new`, with a choice of browser and an optional fake clock.
-    pub fn with_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser, clock: Option<&Clock>) -> Self {
+    pub fn with_browser(
+        dir: &Path,
+        user: &str,
+        idp: &Provider,
+        browser: Browser,
+        clock: Option<&Clock>,
+    ) -> Self {
         Self::with_keyring(dir, user, idp, browser, clock, Keyring::Unlocked)
     }
 
@@ -215,9 +221,11 @@ impl Machine {
 
     /// Writes the kubeconfig; the first context is the current one.
     pub fn write_contexts(&self, contexts: &[Context<'_>]) {
-        let clusters = contexts
-            .iter()
-            .map(|context| context.cluster.entry(context.name, &context.issuer.url, &context.issuer.serving_ca));
+        let clusters = contexts.iter().map(|context| {
+            context
+                .cluster
+                .entry(context.name, &context.issuer.url, &context.issuer.serving_ca)
+        });
         self.write_kubeconfig(&kubeconfig(clusters.collect()));
     }
 
@@ -252,7 +260,11 @@ impl Machine {
 
     fn which(&self, name: &str) -> PathBuf {
         let installed_path = self.dir.join("bin").join(name);
-        if installed_path.exists() { installed_path } else { program(name) }
+        if installed_path.exists() {
+            installed_path
+        } else {
+            program(name)
+        }
     }
 
     /// Runs kubectl in a terminal.
@@ -303,7 +315,12 @@ impl Machine {
             .run(&mut self.get_credential_command_at_gateway(issuer))
             .expect_ok()
             .json();
-        let status_field = |name: &str| exec_credential["status"][name].as_str().expect("a string").to_owned();
+        let status_field = |name: &str| {
+            exec_credential["status"][name]
+                .as_str()
+                .expect("a string")
+                .to_owned()
+        };
         let identity = Identity {
             certificate: status_field("clientCertificateData"),
             key: status_field("clientKeyData"),
@@ -438,7 +455,8 @@ impl Machine {
             .collect();
         // An unlinked key stays listed until the kernel garbage-collects it.
         let machine_keys = self.kernel_keys().into_iter();
-        machine_keys.filter_map(|(id, _)| u32::from_str_radix(id.strip_prefix("0x")?, 16).ok())
+        machine_keys
+            .filter_map(|(id, _)| u32::from_str_radix(id.strip_prefix("0x")?, 16).ok())
             .filter(|id| linked_ids.contains(id))
             .count()
     }
@@ -559,7 +577,11 @@ fn exec_info(command: &Command) -> &str {
 /// Returns the tmpfs directory that the plugin uses when it cannot write to the home directory or the kernel keyring.
 fn tmpfs_dir() -> PathBuf {
     let login_uid = fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
-    format!("/dev/shm/gatepass-{}-{login_uid}", rustix::process::getuid().as_raw()).into()
+    format!(
+        "/dev/shm/gatepass-{}-{login_uid}",
+        rustix::process::getuid().as_raw()
+    )
+    .into()
 }
 
 /// The service name under which the plugin stores its entries in every keyring.

@@ -120,11 +120,16 @@ impl UserEnv {
     ) -> io::Result<()> {
         let source_command = format!(". {}", quote(&self.dir.join("env")));
         print_line("\nReady. In another terminal, run:\n")?;
-        [&source_command, setup_command, "kubectl auth whoami", "kubectl get pods"]
-            .iter()
-            .chain(extra_commands)
-            .chain(&["kubectl gatepass status", "kubectl gatepass logout"])
-            .try_for_each(|line| print_line(format!("   $ {line}")))?;
+        [
+            &source_command,
+            setup_command,
+            "kubectl auth whoami",
+            "kubectl get pods",
+        ]
+        .iter()
+        .chain(extra_commands)
+        .chain(&["kubectl gatepass status", "kubectl gatepass logout"])
+        .try_for_each(|line| print_line(format!("   $ {line}")))?;
         print_line(format!(
             "\nThe first command adds kubectl and the plugin to that terminal's PATH. Your own settings are not changed.\n\
              The identity provider knows user alice with password alice-pw, and user bob with password bob-pw.\n\n\

@@ -41,7 +41,10 @@ impl CiPlatform {
         let job_claims = Arc::new(Mutex::new(json!({})));
         let (signer, shared_job_claims, key_set) = (Arc::clone(&idp), Arc::clone(&job_claims), jwks(&idp));
         let router = Router::new().fallback(move |request: Request| {
-            let job_claims = shared_job_claims.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let job_claims = shared_job_claims
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone();
             let (status, body) = respond(&signer, &key_set, &job_claims, &request);
             let response = Response::builder()
                 .status(status)
@@ -60,7 +63,11 @@ impl CiPlatform {
             ca_file,
             pin_file,
         };
-        Self { provider, idp, job_claims }
+        Self {
+            provider,
+            idp,
+            job_claims,
+        }
     }
 
     /// Sets the job claims for later requests to the token endpoint.
@@ -128,7 +135,10 @@ fn respond(idp: &fakes::Idp, key_set: &Value, job_claims: &Value, request: &Requ
             let query = request.uri().query().unwrap_or_default();
             let mut query = form_urlencoded::parse(query.as_bytes());
             let (_, audience) = query.find(|(name, _)| name == "audience").expect("an audience");
-            (200, json!({"count": 1, "value": sign_token(idp, &audience, job_claims)}))
+            (
+                200,
+                json!({"count": 1, "value": sign_token(idp, &audience, job_claims)}),
+            )
         }
         _ => (404, Value::Null),
     }

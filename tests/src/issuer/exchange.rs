@@ -56,7 +56,8 @@ impl ManualLogin {
             ("code_challenge", &challenge),
             ("code_challenge_method", "S256"),
         ];
-        let authorization_url = Url::parse_with_params(&format!("{}/auth", idp.issuer), query).expect("a URL");
+        let authorization_url =
+            Url::parse_with_params(&format!("{}/auth", idp.issuer), query).expect("a URL");
         let out = Command::new(program("python3"))
             .arg(asset("idp/browser-http.py"))
             .args(["--user", user, "--ca"])
@@ -102,9 +103,12 @@ impl ManualLogin {
 
     /// Builds a valid request to `issuer` for a new credential.
     pub fn request(&self, issuer: &Issuer) -> Request {
-        let mut claims =
-            self.keys
-                .proof_claims(&certificates_url(&issuer.url), &issuer.cluster_id, b"", unix_time());
+        let mut claims = self.keys.proof_claims(
+            &certificates_url(&issuer.url),
+            &issuer.cluster_id,
+            b"",
+            unix_time(),
+        );
         claims["body"].take();
         Request {
             claims,
@@ -117,7 +121,10 @@ impl ManualLogin {
         let key = KeyPair::generate().expect("key generation succeeds");
         let csr = CertificateParams::default().serialize_request(&key);
         let csr = csr.and_then(|csr| csr.pem()).expect("the CSR can be encoded");
-        let (proof, body) = self.request(issuer).with_member("csr", csr).signed(&self.keys.key);
+        let (proof, body) = self
+            .request(issuer)
+            .with_member("csr", csr)
+            .signed(&self.keys.key);
         let response = post(&issuer.http, upstream, Some(&proof), body);
         match response.body["certificate"].as_str() {
             Some(certificate) => Ok(Identity {

@@ -113,7 +113,9 @@ async fn forward(
     if let Some(rewriter) = rewriter {
         let line = format!("{} {}", head.method, head.uri.path());
         match rewriter(&line, upstream_response.status, upstream_response.json()) {
-            Some((status, body)) => (upstream_response.status, upstream_response.body) = (status, body.to_string().into_bytes()),
+            Some((status, body)) => {
+                (upstream_response.status, upstream_response.body) = (status, body.to_string().into_bytes())
+            }
             None => std::future::pending().await,
         }
     }

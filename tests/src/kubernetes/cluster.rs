@@ -69,7 +69,14 @@ impl Cluster {
     pub fn another_api_server(&self, dir: &Path, webhook_dir: &Path) -> Self {
         let bundle = self.client_cas.lock().expect("the mutex is not poisoned").clone();
         let admin_ca = TestCa::new("more test administrators");
-        Self::start_api_server(dir, None, self.etcd_url.clone(), admin_ca, &bundle, Some(webhook_dir))
+        Self::start_api_server(
+            dir,
+            None,
+            self.etcd_url.clone(),
+            admin_ca,
+            &bundle,
+            Some(webhook_dir),
+        )
     }
 
     /// Starts another API server for the same cluster that authenticates ID tokens itself. `jwt` becomes the `jwt` list of its
@@ -152,7 +159,8 @@ impl Cluster {
         let admin = admin_ca.client("test-admin", "system:masters");
         admin.write(dir, "admin");
         let (private_key, public_key) = pki::key_pair();
-        std::fs::write(dir.join("service-accounts.key"), private_key).expect("the test directory is writable");
+        std::fs::write(dir.join("service-accounts.key"), private_key)
+            .expect("the test directory is writable");
         std::fs::write(dir.join("service-accounts.pub"), public_key).expect("the test directory is writable");
         let client_cas = format!("{}{client_cas}", admin_ca.pem());
         write_atomically(&dir.join("client-ca.crt"), &client_cas);
@@ -438,7 +446,10 @@ fn spawn_api_server(dir: &Path, port: u16, etcd_url: &str, webhook_dir: Option<&
             .lines(),
     );
     if dir.join(AUTHENTICATION_FILE).exists() {
-        apiserver.arg(format!("--authentication-config={}", path_of(AUTHENTICATION_FILE)));
+        apiserver.arg(format!(
+            "--authentication-config={}",
+            path_of(AUTHENTICATION_FILE)
+        ));
     }
     match webhook_dir {
         None => apiserver.arg("--authorization-mode=RBAC"),

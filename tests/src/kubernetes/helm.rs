@@ -68,7 +68,11 @@ impl<'a> Release<'a> {
 
     /// Returns the environment variables that let a shell run Helm and kubectl as the administrator.
     pub fn environment(&self) -> [(&'static str, String); 2] {
-        let bin_dir = node_program("helm").parent().expect("a directory").display().to_string();
+        let bin_dir = node_program("helm")
+            .parent()
+            .expect("a directory")
+            .display()
+            .to_string();
         [
             ("PATH", format!("{bin_dir}:/usr/bin:/bin")),
             ("KUBECONFIG", self.node.admin_kubeconfig().display().to_string()),

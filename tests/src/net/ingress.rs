@@ -180,7 +180,10 @@ impl Ingress {
         let (ca, port) = (TestCa::new("public CA"), free_port());
         let public_identity = ca.server();
         public_identity.write(dir, "public");
-        write_atomically(&dir.join("public.pem"), &(public_identity.certificate + &public_identity.key));
+        write_atomically(
+            &dir.join("public.pem"),
+            &(public_identity.certificate + &public_identity.key),
+        );
         write_atomically(&dir.join("backend-ca.crt"), backend_ca);
         let ports = Ports { port, upstream };
         let mut command = match config.product {

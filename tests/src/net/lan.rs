@@ -30,7 +30,10 @@ pub struct Host {
 
 /// Starts one host per name. The first also acts as the network switch.
 pub fn start_hosts<const N: usize>(dir: &Path, names: [&str; N]) -> [Host; N] {
-    let addresses: Vec<_> = (1..).take(N).map(|last_octet| Ipv4Addr::new(192, 0, 2, last_octet)).collect();
+    let addresses: Vec<_> = (1..)
+        .take(N)
+        .map(|last_octet| Ipv4Addr::new(192, 0, 2, last_octet))
+        .collect();
     let entries = addresses.iter().zip(names);
     let etc_hosts: String = entries
         .map(|(address, name)| format!("{address} {name}\n"))
@@ -61,8 +64,16 @@ impl Host {
         fs::create_dir_all(dir).expect("the test directory is writable");
         fs::write(dir.join("hosts"), etc_hosts).expect("the test directory is writable");
         let mut boot = Command::new(program("unshare"));
-        boot.args(["--net", "--mount", "--propagation", "private", "sh", "-euc", BOOT_SCRIPT])
-            .arg(dir);
+        boot.args([
+            "--net",
+            "--mount",
+            "--propagation",
+            "private",
+            "sh",
+            "-euc",
+            BOOT_SCRIPT,
+        ])
+        .arg(dir);
         let namespaces = ManagedProcess::spawn(
             "a virtual host",
             &boot,

@@ -44,8 +44,14 @@ impl Proxy {
 
 async fn relay(mut client: TcpStream, targets: Arc<Mutex<Vec<String>>>) -> io::Result<()> {
     let (target, success_reply) = match client.read_u8().await? {
-        5 => (read_socks_target(&mut client).await?, &b"\x05\0\0\x01\0\0\0\0\0\0"[..]),
-        _ => (read_connect_target(&mut client).await?, &b"HTTP/1.1 200 OK\r\n\r\n"[..]),
+        5 => (
+            read_socks_target(&mut client).await?,
+            &b"\x05\0\0\x01\0\0\0\0\0\0"[..],
+        ),
+        _ => (
+            read_connect_target(&mut client).await?,
+            &b"HTTP/1.1 200 OK\r\n\r\n"[..],
+        ),
     };
     let port = target
         .rsplit(':')

@@ -93,7 +93,9 @@ impl Pkcs11Token {
 
     fn command(&self, script: &str) -> Command {
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &format!("cd \"$0\"; {script}")]).arg(&self.dir);
+        shell
+            .args(["-ec", &format!("cd \"$0\"; {script}")])
+            .arg(&self.dir);
         shell.envs([
             ("MODULE", self.module.clone()),
             ("PIN", PIN.into()),

@@ -26,7 +26,10 @@ pub fn count_occurrences(pid: u32, needles: &[Vec<u8>]) -> Vec<usize> {
             continue;
         }
         for (total, needle) in counts.iter_mut().zip(needles) {
-            *total += bytes.windows(needle.len()).filter(|window| window == needle).count();
+            *total += bytes
+                .windows(needle.len())
+                .filter(|window| window == needle)
+                .count();
         }
     }
     counts

@@ -54,7 +54,10 @@ pub fn run_isolated(dir: &Path) -> bool {
     let mut child = ManagedProcess::spawn("the isolated test", &command, &log, None, StopSignal::Term);
     let status = within(
         Duration::from_secs(300),
-        &format!("the isolated run of {test_name} has exited (see {})", log.display()),
+        &format!(
+            "the isolated run of {test_name} has exited (see {})",
+            log.display()
+        ),
         || child.exit_status(),
     );
     let output = fs::read_to_string(&log).expect("the file was just written");

@@ -45,7 +45,10 @@ impl OutputBuffer {
 
     /// Returns the output after the read position.
     pub(crate) fn unread(&self) -> String {
-        self.contents().get(self.position..).unwrap_or_default().to_owned()
+        self.contents()
+            .get(self.position..)
+            .unwrap_or_default()
+            .to_owned()
     }
 
     /// Advances past the earliest occurrence of any of `patterns`. Returns that pattern's index and the output before it.

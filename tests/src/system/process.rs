@@ -122,7 +122,8 @@ impl ManagedProcess {
     /// Returns the CPU time that the program's running threads have used, in user and kernel mode.
     pub fn cpu_time(&self) -> Duration {
         // The total in `stat` would also count threads that have exited, but only in steps of 10 ms.
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.program_pid())).expect("the program runs");
+        let threads =
+            std::fs::read_dir(format!("/proc/{}/task", self.program_pid())).expect("the program runs");
         let times = threads.flatten().filter_map(|thread| {
             let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
             statistics

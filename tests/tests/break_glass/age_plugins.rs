@@ -50,10 +50,7 @@ fn post_quantum_share_decrypts_once_plugin_is_installed() {
     ]);
     let init = init.answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat());
     assert!(
-        !init.status.success()
-            && init
-                .output
-                .contains("Could not find 'age-plugin-pq' on the PATH"),
+        !init.status.success() && init.output.contains("Could not find 'age-plugin-pq' on the PATH"),
         "{}",
         init.output
     );
@@ -86,7 +83,10 @@ fn tolerates_failing_or_hostile_plugin() {
     let alice = quorum.participant("alice");
     install_fake(&alice.machine, "exit 1");
     let mut ceremony = start_open(&quorum, "bob");
-    for script in ["echo nonsense", &format!("refuse '{}'", stanza_body(HOSTILE_TEXT))] {
+    for script in [
+        "echo nonsense",
+        &format!("refuse '{}'", stanza_body(HOSTILE_TEXT)),
+    ] {
         ceremony.wait_for("private key that decrypts ");
         install_fake(&alice.machine, script);
         ceremony.type_line("key.txt");

@@ -115,7 +115,11 @@ fn audits_every_request_as_the_certificate_user() {
     let records = until("all requests are recorded", || {
         Some(issuer.audit()).filter(|records| records.len() == 3)
     });
-    for (path, status) in [(path, json!(201)), (SECRETS_PATH, json!(200)), ("/api", Value::Null)] {
+    for (path, status) in [
+        (path, json!(201)),
+        (SECRETS_PATH, json!(200)),
+        ("/api", Value::Null),
+    ] {
         let record = records
             .iter()
             .find(|record| record["path"] == path)
@@ -207,7 +211,8 @@ fn only_its_credential_id_revokes_a_certificate() {
     assert_eq!(watch.status(), 200);
     let user_revocation = json!({"target": {"user": "break-glass:alice"}, "blockIssuance": true});
     cluster.revoke("break-glass-user", &user_revocation);
-    let credential_revocation = json!({"target": {"credentialId": stolen_client.credential_id}, "reason": "key copied"});
+    let credential_revocation =
+        json!({"target": {"credentialId": stolen_client.credential_id}, "reason": "key copied"});
     cluster.revoke("break-glass-credential", &credential_revocation);
     // The issuer receives revocations in order, so both are in effect once the second one closes the watch.
     wait_until_closed(watch);
@@ -223,8 +228,7 @@ fn only_its_credential_id_revokes_a_certificate() {
 fn audit_sink_failure_does_not_block_requests() {
     let dir = DIRS.dir("full-disk");
     let idp = Idp::start(&dir.join("idp"));
-    let setup =
-        IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp).for_cluster(DIRS.shared_cluster());
+    let setup = IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp).for_cluster(DIRS.shared_cluster());
     setup.enable_gateway();
     let dev_full = File::options()
         .write(true)
@@ -263,7 +267,9 @@ fn init_does_not_widen_an_existing_binding() {
 #[ignore = "extended: needs Helm"]
 fn chart_configures_kit_with_its_binding() {
     let dir = DIRS.dir("chart");
-    let kit = Quorum::new("https://gatepass.example.com", None).kit.file_contents();
+    let kit = Quorum::new("https://gatepass.example.com", None)
+        .kit
+        .file_contents();
     fs::write(dir.join("prod.kit"), &kit).expect("the directory is writable");
     fs::write(
         dir.join("alice.share"),

@@ -81,7 +81,8 @@ fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf>
             .copied()
             .filter(|byte| !byte.is_ascii_whitespace())
             .collect();
-        let contains = |bytes: &[u8], needle: &[u8]| bytes.windows(needle.len()).any(|window| window == needle);
+        let contains =
+            |bytes: &[u8], needle: &[u8]| bytes.windows(needle.len()).any(|window| window == needle);
         needles
             .iter()
             .any(|needle| contains(&bytes, needle) || contains(&without_whitespace, needle))
@@ -134,7 +135,10 @@ fn ca_key_never_appears_in_files_or_memory() {
 
     // Local ceremony: one process has a quorum of shares, but still not the key.
     let share_args = quorum.share_args(&["alice", "bob"]);
-    let open_args: Vec<_> = OPEN_ARGS.into_iter().chain(share_args.iter().map(String::as_str)).collect();
+    let open_args: Vec<_> = OPEN_ARGS
+        .into_iter()
+        .chain(share_args.iter().map(String::as_str))
+        .collect();
     let mut requester = quorum.participant("alice").start_piped(&open_args);
     requester.wait_for("bob: do you agree");
     assert_key_absent("local open", requester.pid(), &key, &[alice_share, bob_share]);
@@ -144,7 +148,10 @@ fn ca_key_never_appears_in_files_or_memory() {
     // Search every file that any participant's process wrote.
     let written_files = list_files(&dir);
     assert!(written_files.len() > 15, "{written_files:?}");
-    assert_eq!(files_containing(&written_files, &encodings(&key)), BTreeSet::new());
+    assert_eq!(
+        files_containing(&written_files, &encodings(&key)),
+        BTreeSet::new()
+    );
     for share in &shares {
         let scalar = share.key().signing_share().serialize();
         assert_eq!(
@@ -157,7 +164,8 @@ fn ca_key_never_appears_in_files_or_memory() {
     let planted_file = dir.join("planted");
     let base64 = BASE64.encode(&[b"{\"key\":", &*key, b"}"].concat());
     let (first_line, second_line) = base64.split_at(25);
-    fs::write(&planted_file, format!("{first_line}\n{second_line}\n")).expect("the test directory is writable");
+    fs::write(&planted_file, format!("{first_line}\n{second_line}\n"))
+        .expect("the test directory is writable");
     assert_eq!(
         files_containing(&list_files(&dir), &encodings(&key)),
         BTreeSet::from([planted_file.clone()])

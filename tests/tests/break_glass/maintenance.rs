@@ -173,7 +173,13 @@ fn emergency_session_is_audited_after_issuer_outage() {
     assert_eq!(attacker.get("/api/v1/nodes").status, 200);
     let operator = Operator::new(&world);
     operator
-        .run(&["revoke", "--credential-id", &credential_id, "--reason", "key copied"])
+        .run(&[
+            "revoke",
+            "--credential-id",
+            &credential_id,
+            "--reason",
+            "key copied",
+        ])
         .expect_ok();
     let (elapsed, response) = attacker.wait_for_status(403, Instant::now());
     assert_no_long_delay("the first denial", elapsed);
@@ -197,7 +203,8 @@ fn reports_fifos_with_hostile_names_safely() {
     ] {
         let mut builder = fs::DirBuilder::new();
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.recursive(true)
+        builder
+            .recursive(true)
             .create(dir)
             .expect("the test directory is writable");
         alice

@@ -39,7 +39,9 @@ fn assert_access(participant: &Participant) {
     );
     let cluster_roles = participant.kubectl_in_emergency_session(&["get", "clusterroles", "-o", "name"]);
     assert!(
-        cluster_roles.stdout.contains("clusterrole.rbac.authorization.k8s.io/admin"),
+        cluster_roles
+            .stdout
+            .contains("clusterrole.rbac.authorization.k8s.io/admin"),
         "{}",
         cluster_roles.stdout
     );
@@ -98,7 +100,10 @@ fn local_quorum_grants_access_until_expiry_or_close() {
             Input::Secret("correct horse battery"),
         ),
     ];
-    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
+    let open_result = alice
+        .start_in_terminal(&open_args)
+        .answer_prompts(&responses)
+        .expect_ok();
     for expected in [
         "why          \"IdP down, ticket 4711\"",
         "gives        user break-glass:alice, group gatepass:break-glass",
@@ -106,10 +111,22 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         "bob: do you agree",
         "you are break-glass:alice until ",
     ] {
-        assert!(open_result.output.contains(expected), "{expected}: {}", open_result.output);
+        assert!(
+            open_result.output.contains(expected),
+            "{expected}: {}",
+            open_result.output
+        );
     }
-    assert!(!open_result.output.contains("BEGIN GATEPASS"), "{}", open_result.output);
-    assert!(!open_result.output.contains(NO_CONTEXT_WARNING), "{}", open_result.output);
+    assert!(
+        !open_result.output.contains("BEGIN GATEPASS"),
+        "{}",
+        open_result.output
+    );
+    assert!(
+        !open_result.output.contains(NO_CONTEXT_WARNING),
+        "{}",
+        open_result.output
+    );
     assert_access(&alice);
     assert!(contains_private_key(&alice.machine.dir.join("state")));
     let close_result = alice.run(&["close"]).expect_ok();
@@ -129,7 +146,10 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     let mut kubelogin_kubeconfig = original_kubeconfig.clone();
     kubelogin_kubeconfig["users"][0]["user"]["exec"]["command"] = json!("kubelogin");
     alice.machine.write_kubeconfig(&kubelogin_kubeconfig);
-    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
+    let open_result = alice
+        .start_in_terminal(&open_args)
+        .answer_prompts(&responses)
+        .expect_ok();
     let (_, next_step) = open_result
         .output
         .split_once(NO_CONTEXT_WARNING)
@@ -145,10 +165,14 @@ fn local_quorum_grants_access_until_expiry_or_close() {
 
     // A second emergency session replaces the first, and the output shows the first session's credential ID.
     let first_id = emergency_sessions(&alice)[0]["credentialId"].clone();
-    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
+    let open_result = alice
+        .start_in_terminal(&open_args)
+        .answer_prompts(&responses)
+        .expect_ok();
     let replace_prompt = "to replace it? [yes/no]";
     assert!(
-        open_result.output.contains(replace_prompt) && open_result.output.contains(first_id.as_str().expect("a string")),
+        open_result.output.contains(replace_prompt)
+            && open_result.output.contains(first_id.as_str().expect("a string")),
         "{}",
         open_result.output
     );
@@ -162,7 +186,10 @@ fn local_quorum_grants_access_until_expiry_or_close() {
 
     // Validity follows the API server's clock, not the client's.
     clock.set(-2 * HOUR);
-    let open_result = alice.start_in_terminal(&open_args).answer_prompts(&responses).expect_ok();
+    let open_result = alice
+        .start_in_terminal(&open_args)
+        .answer_prompts(&responses)
+        .expect_ok();
     assert!(
         open_result.output.contains("Using the API server's clock"),
         "{}",
@@ -194,8 +221,8 @@ impl Prompter for NoPrompts {
 /// Decrypts a holder's share file with the holder's key.
 pub(crate) fn decrypt_share(participant: &Participant) -> Share {
     let prompter = Arc::new(NoPrompts) as Arc<dyn Prompter>;
-    let keys =
-        read_identities("key", participant.key_file_contents().as_bytes(), &prompter).expect("the harness made the key");
+    let keys = read_identities("key", participant.key_file_contents().as_bytes(), &prompter)
+        .expect("the harness made the key");
     let file = fs::read_to_string(participant.file(SHARE_FILE)).expect("the share file exists");
     Share::decrypt(&file, &keys, prompter.as_ref()).expect("the share is encrypted to that key")
 }
@@ -288,8 +315,11 @@ fn last_remote_holder_needs_one_round_trip() {
     // A forged log claims that Carol signed.
     let log = fs::read_to_string(log_file(bob)).expect("Bob's log exists");
     let forged_log = alice.file("forged.log");
-    fs::write(&forged_log, log.replace(r#""holder":"bob""#, r#""holder":"carol""#))
-        .expect("the home directory is writable");
+    fs::write(
+        &forged_log,
+        log.replace(r#""holder":"bob""#, r#""holder":"carol""#),
+    )
+    .expect("the home directory is writable");
     let forged_report = alice.run(&["report", &path_arg(&forged_log)]).expect_refused(&[]);
     assert!(
         forged_report.stdout.starts_with("NEEDS INVESTIGATION: "),

@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
 use e2e::break_glass::quorum::{
-    OPEN_ARGS, PASSPHRASE, Quorum, SHARE_FILE, YES, emergency_sessions, enter_verification_words, find_file, log_file,
-    path_arg, tamper_with, verification_words,
+    OPEN_ARGS, PASSPHRASE, Quorum, SHARE_FILE, YES, emergency_sessions, enter_verification_words, find_file,
+    log_file, path_arg, tamper_with, verification_words,
 };
 use e2e::client::machine::Machine;
 use e2e::system::clock::Clock;
@@ -413,7 +413,9 @@ fn long_reason_cannot_imitate_another_row() {
             .position(|line| line.ends_with("nothing\""))
             .expect("the reason's last line is shown");
         assert!(
-            reason_lines[1..=last_index].iter().all(|line| line.starts_with(&" ".repeat(15))),
+            reason_lines[1..=last_index]
+                .iter()
+                .all(|line| line.starts_with(&" ".repeat(15))),
             "{rows}"
         );
         // Every line fits in 80 columns, so terminal wrapping cannot make part of the reason look like a new row.

@@ -147,7 +147,10 @@ fn k9s_switches_clusters_without_another_login() {
     for (name, expected_issued) in [("here", (1, 0)), ("there", (1, 1))] {
         k9s.type_command(&format!("ctx {name}"));
         k9s.wait_for_text(&[&format!("Context: {name}"), "K8s Rev: v1"]);
-        assert_eq!((world.issuer.issued_count(), other_issuer.issued_count()), expected_issued);
+        assert_eq!(
+            (world.issuer.issued_count(), other_issuer.issued_count()),
+            expected_issued
+        );
     }
     k9s.type_command("ns");
     let screen = k9s.wait_for_text(&["namespaces(all)", "kube-system"]);

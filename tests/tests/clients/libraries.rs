@@ -113,7 +113,9 @@ fn a_bearer_token_goes_only_to_the_gateway() {
             "\"interactive\":false",
             &format!("\"cluster\":{}", json!({"server": server})),
         );
-        credential_status(user.run(get_credential_command(&world, &user).env("KUBERNETES_EXEC_INFO", exec_info)))
+        credential_status(
+            user.run(get_credential_command(&world, &user).env("KUBERNETES_EXEC_INFO", exec_info)),
+        )
     };
     let credential = credential_for(&world.issuer.url);
     assert!(credential["token"].is_string() && credential["clientKeyData"].is_null());

@@ -41,7 +41,12 @@ fn one_setup_command_makes_kubectl_work() {
     container.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
     let mount_script = "echo 'current-context: \"\"' >outside; touch \"$KUBECONFIG\"; mount --bind outside \"$KUBECONFIG\"; exec kubectl \"$@\"";
     alice
-        .run(container.args([mount_script, "sh"]).args(setup_args).arg(&hash_flag))
+        .run(
+            container
+                .args([mount_script, "sh"])
+                .args(setup_args)
+                .arg(&hash_flag),
+        )
         .expect_ok();
     fs::rename(alice.dir.join("home/outside"), alice.dir.join("kubeconfig"))
         .expect("the test owns the files");
@@ -112,7 +117,8 @@ fn migration_from_kubelogin_keeps_old_context() {
         .expect("a second context");
     let user = alice.kubectl(&["--context", new_context, "auth", "whoami", "-o", "json"]);
     assert_eq!(user.expect_ok().json()["status"]["userInfo"]["username"], "alice");
-    let migrated: Value = serde_json::from_str(&kubectl_config(&["view", "--raw", "-o", "json"])).expect("JSON");
+    let migrated: Value =
+        serde_json::from_str(&kubectl_config(&["view", "--raw", "-o", "json"])).expect("JSON");
     for section in ["clusters", "contexts", "users"] {
         let mut entries = migrated[section].as_array().expect("a list").iter();
         let entry = entries.find(|entry| entry["name"] == original[section][0]["name"]);

@@ -61,10 +61,14 @@ impl<'a> Bastion<'a> {
         fs::create_dir_all(etc.join("ssh")).expect("the test directory is writable");
         let base_config =
             "HostKey /etc/ssh/host\nAuthorizedKeysFile /etc/ssh/alice.pub\nPasswordAuthentication no\n";
-        fs::write(etc.join("ssh/sshd_config"), format!("{base_config}{sshd_config}\n"))
-            .expect("the test directory is writable");
+        fs::write(
+            etc.join("ssh/sshd_config"),
+            format!("{base_config}{sshd_config}\n"),
+        )
+        .expect("the test directory is writable");
         let mut setup = Command::new("sh");
-        setup.args(["-euc", HOST_SETUP_SCRIPT])
+        setup
+            .args(["-euc", HOST_SETUP_SCRIPT])
             .arg(control_plane("kubectl"))
             .arg(binary("kubectl-gatepass"));
         client
@@ -123,15 +127,7 @@ impl<'a> Bastion<'a> {
     fn run_as(&self, uid: u32, script: &str) -> CommandOutput {
         let uid = uid.to_string();
         let mut command = Command::new(program("setpriv"));
-        command.args([
-            "--reuid",
-            &uid,
-            "--regid",
-            &uid,
-            "--clear-groups",
-            "env",
-            "-i",
-        ]);
+        command.args(["--reuid", &uid, "--regid", &uid, "--clear-groups", "env", "-i"]);
         command.args([
             "PATH=/usr/local/bin:/usr/bin:/bin",
             "HOME=/tmp/attacker",
@@ -215,7 +211,8 @@ fn denied_cluster_stays_denied_until_asked_again() {
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("refused-bastion", &alice, "");
     let connect = |options: &[&str], response| {
-        Terminal::start(&bastion.ssh(options, &[WHOAMI])).answer_prompts(&[("[yes/no]", Input::Line(response))])
+        Terminal::start(&bastion.ssh(options, &[WHOAMI]))
+            .answer_prompts(&[("[yes/no]", Input::Line(response))])
     };
     let result = connect(&[], "no");
     let denial = "you have not allowed this host to use the cluster of";
@@ -227,7 +224,11 @@ fn denied_cluster_stays_denied_until_asked_again() {
     alice
         .run(&mut bastion.ssh(&[], &[WHOAMI]))
         .expect_refused(&[denial]);
-    assert_eq!(world.issuer.issued_count(), 1, "only the client has a certificate");
+    assert_eq!(
+        world.issuer.issued_count(),
+        1,
+        "only the client has a certificate"
+    );
     connect(&["--ask"], "yes").expect_ok();
 }
 
@@ -348,7 +349,9 @@ fn remote_root_gains_no_lasting_access() {
         .run_as(bastion.alice_uid, &format!("HOME=/tmp/later; {get_credential}"))
         .expect_refused(&["is not trusted on this machine"]);
     assert_eq!(world.issuer.issued_count(), issued_before);
-    bastion.run_as(bastion.alice_uid, "! ls /tmp/gatepass-*").expect_ok();
+    bastion
+        .run_as(bastion.alice_uid, "! ls /tmp/gatepass-*")
+        .expect_ok();
 
     let session = &alice.stored_sessions()[0];
     let key = session["key"].as_str().expect("a string").to_owned();
@@ -500,7 +503,11 @@ fn rejects_socket_accessible_to_others() {
         "{}",
         result.output
     );
-    assert_eq!(world.issuer.issued_count(), 1, "only the client has a certificate");
+    assert_eq!(
+        world.issuer.issued_count(),
+        1,
+        "only the client has a certificate"
+    );
 }
 
 #[test]
@@ -537,9 +544,15 @@ fn gateway_keeps_first_certificate_after_renewal() {
     let script = format!("{WHOAMI}; kubectl get secrets");
     let read_only_output = alice.run(&mut bastion.ssh(&["--read"], &[&script]));
     let is_delegated = |run: &CommandOutput| run.stderr.contains("this access was lent to alice@bastion");
-    assert!(read_only_output.stdout.contains("I am alice") && is_delegated(&read_only_output), "{read_only_output:?}");
+    assert!(
+        read_only_output.stdout.contains("I am alice") && is_delegated(&read_only_output),
+        "{read_only_output:?}"
+    );
     let full_access_output = alice.run(&mut bastion.ssh(&[], &[&script]));
-    assert!(full_access_output.stdout.contains("I am alice") && !is_delegated(&full_access_output), "{full_access_output:?}");
+    assert!(
+        full_access_output.stdout.contains("I am alice") && !is_delegated(&full_access_output),
+        "{full_access_output:?}"
+    );
 }
 
 #[test]

@@ -57,7 +57,10 @@ fn non_kubectl_tools_authenticate() {
         write_atomically(&provider_file, &provider.to_string());
         assert_works(
             &alice,
-            alice.command("env").arg(node_program("terraform")).arg(&provider_file),
+            alice
+                .command("env")
+                .arg(node_program("terraform"))
+                .arg(&provider_file),
             "alice",
         );
     }
@@ -110,7 +113,13 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
         expected
     );
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &socks_proxy)], &no_changes),
+        proxy_targets(
+            &proxy,
+            &world,
+            &alice,
+            &[("HTTPS_PROXY", &socks_proxy)],
+            &no_changes
+        ),
         expected
     );
     assert_eq!(

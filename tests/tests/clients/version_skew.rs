@@ -12,7 +12,7 @@ use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::json;
 
-use crate::clients::libraries::{admin_machine, set_up, install_issuer_kubeconfig};
+use crate::clients::libraries::{admin_machine, install_issuer_kubeconfig, set_up};
 
 static DIRS: TestDirs = TestDirs::new("version_skew");
 
@@ -89,7 +89,10 @@ fn old_kubeconfig_survives_rolling_upgrade() {
 #[test]
 #[ignore = "extended: needs git history and client libraries"]
 fn new_kubeconfig_works_with_old_replicas() {
-    for (release, name) in [(FIRST_RELEASE, "rollback-first"), (PREVIOUS_RELEASE, "rollback-previous")] {
+    for (release, name) in [
+        (FIRST_RELEASE, "rollback-first"),
+        (PREVIOUS_RELEASE, "rollback-previous"),
+    ] {
         let mut world = World::behind_gateway(&DIRS, name);
         let user = admin_machine(&world, name);
         set_up(&user, &world.issuer.url);

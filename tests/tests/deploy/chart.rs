@@ -27,11 +27,7 @@ fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
         .current_dir(root())
         .output()
         .expect("helm runs");
-    assert!(
-        output.status.success(),
-        "{args}: {}",
-        combined_output(&output)
-    );
+    assert!(output.status.success(), "{args}: {}", combined_output(&output));
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -48,7 +44,11 @@ fn render(kind: &str, args: &str) -> Value {
 fn is_constrained(role: &Value) -> bool {
     let rules = role["rules"].as_array().expect("rules");
     let has_verb = |verb: &str| rules.iter().any(|rule| rule["verbs"] == json!([verb]));
-    assert_ne!(has_verb("impersonate"), has_verb("impersonate:user-info"), "{role}");
+    assert_ne!(
+        has_verb("impersonate"),
+        has_verb("impersonate:user-info"),
+        "{role}"
+    );
     has_verb("impersonate:user-info")
 }
 
@@ -77,7 +77,11 @@ impl Fixture {
     /// Installs the chart, and prepares an issuer that uses its service account.
     fn install(&self, args: &str) -> IssuerSetup {
         let admin_kubeconfig = self.cluster.admin_kubeconfig();
-        helm(&admin_kubeconfig, "install", &format!("--create-namespace {args}"));
+        helm(
+            &admin_kubeconfig,
+            "install",
+            &format!("--create-namespace {args}"),
+        );
         let token = self
             .cluster
             .admin_ok(&["create", "token", "gatepass", "--namespace=chart"]);
@@ -163,15 +167,13 @@ fn check_suggests_override_if_feature_gate_is_off() {
 
     helm(&admin_kubeconfig, "upgrade", helm_flag);
     let mut init = Command::new(binary("gatepass-issuer"));
-    init.args(["init", "--gateway", init_flag, "--kubeconfig"]).arg(admin_kubeconfig);
+    init.args(["init", "--gateway", init_flag, "--kubeconfig"])
+        .arg(admin_kubeconfig);
     let output = init.arg("--dir").arg(fixture.dir.join("again")).output();
     let output = output.expect("gatepass-issuer runs");
     assert!(output.status.success(), "{}", combined_output(&output));
     for setup in [chart_setup, init_setup] {
-        wait_for_check_line(
-            &setup,
-            &["WARNING  gateway", "ConstrainedImpersonation is off"],
-        );
+        wait_for_check_line(&setup, &["WARNING  gateway", "ConstrainedImpersonation is off"]);
         fixture.assert_user_access(setup);
     }
 }
@@ -179,13 +181,17 @@ fn check_suggests_override_if_feature_gate_is_off() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn template_selects_impersonation_mode() {
-    let api_versions_flag = |name| format!("--api-versions=admissionregistration.k8s.io/v1/{name}AdmissionPolicy");
+    let api_versions_flag =
+        |name| format!("--api-versions=admissionregistration.k8s.io/v1/{name}AdmissionPolicy");
     let (validating_api, mutating_api) = (api_versions_flag("Validating"), api_versions_flag("Mutating"));
     for (args, expected) in [
         ("--kube-version=1.36.1-gke.1".to_owned(), true),
         ("--kube-version=1.35.0".to_owned(), false),
         // Argo CD passes the cluster's API resources with `--api-versions`.
-        (format!("--kube-version=1.36.0 {validating_api} {mutating_api}"), true),
+        (
+            format!("--kube-version=1.36.0 {validating_api} {mutating_api}"),
+            true,
+        ),
         (format!("--kube-version=1.36.0 {validating_api}"), false),
         (
             format!("--kube-version=1.36.0 {validating_api} --set=constrainedImpersonation=true"),
@@ -196,11 +202,7 @@ fn template_selects_impersonation_mode() {
             false,
         ),
     ] {
-        assert_eq!(
-            is_constrained(&render("ClusterRole", &args)),
-            expected,
-            "{args}"
-        );
+        assert_eq!(is_constrained(&render("ClusterRole", &args)), expected, "{args}");
     }
 }
 
@@ -257,11 +259,21 @@ fn documented_upgrade_replaces_one_signer_with_another() {
     let admin_kubeconfig = cluster.admin_kubeconfig();
     let vault =
         "--set=signer.vault.url=https://vault,signer.vault.key=k,signer.vault.version=1,signer.vault.role=r";
-    helm(&admin_kubeconfig, "install", &format!("--create-namespace {vault}"));
+    helm(
+        &admin_kubeconfig,
+        "install",
+        &format!("--create-namespace {vault}"),
+    );
     let documented_command = &code_blocks("docs/keys.md", "sh")[1];
-    let reuse_flag = documented_command.split(' ').find(|word| word.ends_with("reuse-values"));
+    let reuse_flag = documented_command
+        .split(' ')
+        .find(|word| word.ends_with("reuse-values"));
     let aws = "--set=signer.vault=null,signer.aws.key=arn";
-    helm(&admin_kubeconfig, "upgrade", &format!("{} {aws}", reuse_flag.expect("a flag")));
+    helm(
+        &admin_kubeconfig,
+        "upgrade",
+        &format!("{} {aws}", reuse_flag.expect("a flag")),
+    );
     let config = cluster.admin_ok(&["get", "configmap", "gatepass", "--namespace=chart", "-oyaml"]);
     assert!(config.contains("aws:") && !config.contains("vault:"), "{config}");
 }
@@ -309,7 +321,9 @@ fn template_omits_disabled_bearer_tokens() {
         ("always", json!({"bearerTokens": "always"})),
     ] {
         let config_map = render("ConfigMap", &format!("--set=gateway.bearerTokens={mode}"));
-        let config = config_map["data"]["issuer.yaml"].as_str().expect("the configuration");
+        let config = config_map["data"]["issuer.yaml"]
+            .as_str()
+            .expect("the configuration");
         let config: Value = serde_saphyr::from_str(config).expect("YAML");
         assert_eq!(config["gateway"], expected, "{mode}");
     }

@@ -169,7 +169,9 @@ impl<'a> ControlPlane<'a> {
         };
         plane.restart(&plane.flags.clone());
         // The aggregated role `view` has no rules without the controllers. Start them last, because they wait only 10 s for the API server.
-        plane.other_processes.push(start("kube-controller-manager", &controller_args));
+        plane
+            .other_processes
+            .push(start("kube-controller-manager", &controller_args));
         plane.run_block(&format!(
             "{} --kubeconfig=/etc/kubernetes/admin.conf wait clusterrole/view --for='jsonpath={{.rules[0].verbs[0]}}' --timeout=120s >/dev/null",
             control_plane("kubectl").display()
@@ -266,7 +268,9 @@ impl Walkthrough<'_> {
                 return String::new();
             }
             // The command in revocation.md names no host, and is run by an administrator.
-            first_line if first_line == "# as a cluster administrator" || first_line.starts_with("kubectl ") => {
+            first_line
+                if first_line == "# as a cluster administrator" || first_line.starts_with("kubectl ") =>
+            {
                 (&self.issuer, Some("admin.kubeconfig"))
             }
             "# on each laptop" => (&self.alice, None),
@@ -285,8 +289,7 @@ impl Walkthrough<'_> {
             .find(|word| word.starts_with("sha256:"));
         let text = text.replace("sha256:…", hash.unwrap_or("sha256:…"));
         let result = user_host.run_block(&text, kubeconfig);
-        self.transcript
-            .push_str(&format!("\n{text}\n{}", result.output));
+        self.transcript.push_str(&format!("\n{text}\n{}", result.output));
         fs::write(&self.transcript_file, &self.transcript).expect("the test directory is writable");
         result.expect_ok().output
     }
@@ -310,7 +313,8 @@ fn documented_steps_work_from_install_to_removal() {
     }
     let (control_plane, admin_kubeconfig) = ControlPlane::new(api_server);
     let issuer = UserHost::new(issuer, None);
-    fs::write(issuer.host.dir.join("home/admin.kubeconfig"), admin_kubeconfig).expect("the test directory is writable");
+    fs::write(issuer.host.dir.join("home/admin.kubeconfig"), admin_kubeconfig)
+        .expect("the test directory is writable");
     // The hosts have no SSH, so `scp` is a stub.
     let control_plane_root = api_server.path("").display().to_string();
     issuer.install_command("scp", &format!("cp -Rp \"$2\" \"{control_plane_root}${{3#*:}}\""));

@@ -61,7 +61,11 @@ pub(crate) fn set_up_user(release: &Release<'_>, name: &'static str, check_outpu
         TcpStream::connect((node_address(), release.port)).ok()
     });
     let machine = Machine::new(&DIRS.dir(name), name, release.idp);
-    let arguments: Vec<_> = setup_command(check_output).split(' ').skip(1).chain(["--yes"]).collect();
+    let arguments: Vec<_> = setup_command(check_output)
+        .split(' ')
+        .skip(1)
+        .chain(["--yes"])
+        .collect();
     machine.kubectl(&arguments).expect_ok();
     machine
 }
@@ -70,7 +74,8 @@ pub(crate) fn set_up_user(release: &Release<'_>, name: &'static str, check_outpu
 #[ignore = "extended: needs a node and Helm"]
 fn quick_start_gives_users_access() {
     let release = prepare("gatepass", 30_440);
-    let [install_command, bind_command, check_command] = &documented_commands("docs/quick-start.md", "Install with Helm");
+    let [install_command, bind_command, check_command] =
+        &documented_commands("docs/quick-start.md", "Install with Helm");
     let notes = release.shell(&format!("{install_command} {}", release.values()));
     let last_line = notes.trim_end().lines().last().map(str::trim);
     assert_eq!(
@@ -248,14 +253,20 @@ fn renders_optional_objects_only_on_request() {
     let release = prepare("operators", 30_448);
     let with_defaults = release.helm("template", "");
     let cert_manager_values = "tls.issuerRef.kind=ClusterIssuer,tls.issuerRef.name=letsencrypt";
-    let with_options = release.helm("template", &format!("--set monitoring=true,{cert_manager_values}"));
+    let with_options = release.helm(
+        "template",
+        &format!("--set monitoring=true,{cert_manager_values}"),
+    );
     for line in [
         "\nkind: Certificate\n",
         "\nkind: PodMonitor\n",
         "\nkind: PrometheusRule\n",
         "\n  name: gatepass-dashboard\n",
     ] {
-        assert!(!with_defaults.contains(line) && with_options.contains(line), "{line}");
+        assert!(
+            !with_defaults.contains(line) && with_options.contains(line),
+            "{line}"
+        );
     }
 }
 
@@ -323,7 +334,10 @@ fn service_account_has_least_privilege() {
     };
     let allowed_flags = "--as=alice --as-uid=7 --as-group=readers --as-user-extra=authentication.kubernetes.io/credential-id=x \
                   --as-user-extra=gatepass.dev/session=x --as-user-extra=gatepass.dev/impersonator=x";
-    assert_eq!(get_pods(allowed_flags), "No resources found in kube-public namespace.\n");
+    assert_eq!(
+        get_pods(allowed_flags),
+        "No resources found in kube-public namespace.\n"
+    );
     for denied_flags in [
         "",
         "--as=alice",
@@ -360,7 +374,11 @@ fn service_account_has_least_privilege() {
     let revoker_rules = release.get("clusterrole account:gatepass-revoker")["rules"].take();
     let verbs = ["get", "list", "watch", "create", "delete"];
     let rule = json!({"apiGroups": ["gatepass.dev"], "resources": ["revocations"], "verbs": verbs});
-    assert_eq!(revoker_rules, json!([rule]), "the revoker role grants nothing else");
+    assert_eq!(
+        revoker_rules,
+        json!([rule]),
+        "the revoker role grants nothing else"
+    );
 }
 
 #[test]
@@ -418,15 +436,18 @@ fn pods_are_confined() {
     release.shell("kubectl wait --for=condition=Ready pod/deploy-bystander --timeout=60s");
     let exec_in_attacker =
         |command: &str| release.try_shell(&format!("kubectl --namespace pods exec attacker -- {command}"));
-    let exec_in_bystander = |command: &str| release.try_shell(&format!("kubectl exec deploy-bystander -- {command}"));
+    let exec_in_bystander =
+        |command: &str| release.try_shell(&format!("kubectl exec deploy-bystander -- {command}"));
     // The node's packet filter lags slightly behind every pod change.
-    let assert_connectivity = |exec: &dyn Fn(&str) -> Output, host: &str, port: u16, expected: bool, condition: &str| {
-        until(condition, || {
-            let probe = exec(&format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'"));
-            (probe.stdout == if expected { b"0\n" } else { b"1\n" }).then_some(())
-        });
-    };
-    let assert_reachable = |exec, host: &str, port, condition| assert_connectivity(exec, host, port, true, condition);
+    let assert_connectivity =
+        |exec: &dyn Fn(&str) -> Output, host: &str, port: u16, expected: bool, condition: &str| {
+            until(condition, || {
+                let probe = exec(&format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'"));
+                (probe.stdout == if expected { b"0\n" } else { b"1\n" }).then_some(())
+            });
+        };
+    let assert_reachable =
+        |exec, host: &str, port, condition| assert_connectivity(exec, host, port, true, condition);
 
     let listener = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
     let port = listener.local_addr().expect("the listener is bound").port();
@@ -443,7 +464,12 @@ fn pods_are_confined() {
         false,
         "the attacker's pod cannot reach the server on the host",
     );
-    assert_reachable(&exec_in_attacker, &host_ip, 443, "the identity provider is reachable");
+    assert_reachable(
+        &exec_in_attacker,
+        &host_ip,
+        443,
+        "the identity provider is reachable",
+    );
     for (port, condition) in [
         (53, "a name server outside the cluster is reachable"),
         (5353, "OpenShift's name servers are reachable"),
@@ -474,16 +500,18 @@ fn pods_are_confined() {
         8443,
         "a pod with the issuer's labels reaches the issuer",
     );
-    assert_connectivity(&exec_in_bystander, &issuer_ip, 8081, false, "metrics are not public");
+    assert_connectivity(
+        &exec_in_bystander,
+        &issuer_ip,
+        8081,
+        false,
+        "metrics are not public",
+    );
 
     let output = combined_output(&exec_in_attacker("touch /bin/new"));
     assert!(output.contains("Read-only file system"), "{output}");
-    let output =
-        combined_output(&release.try_shell("kubectl --namespace pods run lesser --image=busybox:1"));
-    assert!(
-        output.contains("violates PodSecurity \"restricted:"),
-        "{output}"
-    );
+    let output = combined_output(&release.try_shell("kubectl --namespace pods run lesser --image=busybox:1"));
+    assert!(output.contains("violates PodSecurity \"restricted:"), "{output}");
 }
 
 /// Policies that imitate OpenShift: they give each pod a UID and an `fsGroup` from the namespace's range, and reject other UIDs.
@@ -532,8 +560,13 @@ fn pods_use_ids_assigned_by_openshift() {
     }
     let manifest_file = DIRS.dir("openshift").join("rendered.yaml").display().to_string();
     let apply = |extra_args: &str| {
-        release.helm("template", &format!("--include-crds {extra_args} >{manifest_file}"));
-        release.kubectl(&format!("apply --server-side --force-conflicts -f {manifest_file}"));
+        release.helm(
+            "template",
+            &format!("--include-crds {extra_args} >{manifest_file}"),
+        );
+        release.kubectl(&format!(
+            "apply --server-side --force-conflicts -f {manifest_file}"
+        ));
     };
     let run_pod = r#"run wrong --image=none --dry-run=server --overrides='{"spec": {"securityContext": {"runAsUser": 1}}}'"#;
     until("the policies take effect", || {

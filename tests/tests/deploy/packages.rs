@@ -92,7 +92,10 @@ fn release_packages_install() {
 
     let kubectl = control_plane("kubectl");
     let kubectl_dir = kubectl.parent().expect("a directory").display();
-    let path = format!("{}/bin:{kubectl_dir}:/usr/sbin:/usr/bin:/sbin:/bin", dir.display());
+    let path = format!(
+        "{}/bin:{kubectl_dir}:/usr/sbin:/usr/bin:/sbin:/bin",
+        dir.display()
+    );
     let mut bash = Command::new("bash");
     bash.args(["-euxo", "pipefail", "-c", SCRIPT]).current_dir(&dir);
     bash.env("PATH", path).env("REPOSITORY", address);

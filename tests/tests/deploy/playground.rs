@@ -87,7 +87,10 @@ impl Playground {
         let mut parents = vec![self.script.id()];
         let all_processes = processes();
         while let Some(parent) = parents.pop() {
-            for process in all_processes.iter().filter(|process| process.parent_pid == parent) {
+            for process in all_processes
+                .iter()
+                .filter(|process| process.parent_pid == parent)
+            {
                 parents.push(process.pid);
                 descendants.insert((process.pid, process.start_time.clone()), process.name.clone());
             }
@@ -224,5 +227,7 @@ fn printed_commands_work_until_ctrl_c() {
         .collect();
     assert!(running_servers.is_empty(), "still running: {running_servers:?}");
     // The shells that supervise the processes may take a moment longer to exit.
-    until("all processes have exited", || survivors().is_empty().then_some(()));
+    until("all processes have exited", || {
+        survivors().is_empty().then_some(())
+    });
 }

@@ -55,14 +55,16 @@ fn recording_values_reach_the_issuer() {
         ("minio.storage.svc", true),
         ("s3.example.com", false),
     ] {
-        let mut values = chart_values(json!({"storage": format!("s3://shells?endpoint=https://{host}:9000")}));
+        let mut values =
+            chart_values(json!({"storage": format!("s3://shells?endpoint=https://{host}:9000")}));
         values["idp"] = json!({"proxy": "http://proxy.example.com:3128"});
         let env = Rendered::new(&values).pod()["containers"][0]["env"].to_string();
         assert_eq!(env.contains(host), bypasses_proxy, "{env}");
     }
 
     expect_rejected(&chart_values(json!({})), "either storage or existingClaim");
-    let values_with_private_key = json!({"recording": {"storage": "gs://shells", "recipients": ["AGE-SECRET-KEY-1"]}});
+    let values_with_private_key =
+        json!({"recording": {"storage": "gs://shells", "recipients": ["AGE-SECRET-KEY-1"]}});
     expect_rejected(&values_with_private_key, "recording.recipients");
 }
 
@@ -92,7 +94,8 @@ fn network_policy_allows_only_the_storage_in_use() {
         ),
         (json!({"existingClaim": "shells"}), [false; 4]),
     ] {
-        let egress = Rendered::new(&chart_values(recording)).get("NetworkPolicy")["spec"]["egress"].to_string();
+        let egress =
+            Rendered::new(&chart_values(recording)).get("NetworkPolicy")["spec"]["egress"].to_string();
         assert_eq!(rules.map(|rule| egress.contains(rule)), expected, "{egress}");
     }
 }

@@ -17,7 +17,8 @@ use super::values::Rendered;
 static DIRS: TestDirs = TestDirs::new("release");
 
 const PREVIOUS_RELEASE: &str = "850432c";
-const CHECK_COMMAND: &str = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
+const CHECK_COMMAND: &str =
+    "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
 /// Extracts the chart of a commit into `dir`, and returns its path.
 fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
@@ -59,8 +60,13 @@ fn earlier_values_render_the_same_release() {
 #[ignore = "extended: needs a node, Helm and git history"]
 fn upgrade_from_previous_chart_has_no_downtime() {
     let release = prepare("upgrade", 30_470);
-    let old_chart = extract_chart(PREVIOUS_RELEASE, &DIRS.dir("upgrade")).display().to_string();
-    let (old_image, old_issuer) = ("gatepass-issuer:previous", released(PREVIOUS_RELEASE, "gatepass-issuer"));
+    let old_chart = extract_chart(PREVIOUS_RELEASE, &DIRS.dir("upgrade"))
+        .display()
+        .to_string();
+    let (old_image, old_issuer) = (
+        "gatepass-issuer:previous",
+        released(PREVIOUS_RELEASE, "gatepass-issuer"),
+    );
     release
         .node
         .load_issuer_as(old_image, &old_issuer, &release.idp.ca_file);
@@ -77,7 +83,11 @@ fn upgrade_from_previous_chart_has_no_downtime() {
     let setup_command = &check_output[check_output
         .find("kubectl gatepass setup")
         .expect("`check` prints the setup command")..];
-    let uma = set_up_user(&release, "uma", &format!("Each user runs this once:\n  {setup_command}"));
+    let uma = set_up_user(
+        &release,
+        "uma",
+        &format!("Each user runs this once:\n  {setup_command}"),
+    );
     until("the binding takes effect", || {
         uma.kubectl(&["get", "pods"]).ok.then_some(())
     });
@@ -178,7 +188,10 @@ fn published_chart_installs_its_image() {
         .unzip();
     let values = json!({"replicas": 1, "extraVolumes": volumes, "extraVolumeMounts": mounts});
     fs::write(dir.join("values.yaml"), values.to_string()).expect("the test directory is writable");
-    let chart = format!("oci://{} --version {version} --plain-http", output_value("chart="));
+    let chart = format!(
+        "oci://{} --version {version} --plain-http",
+        output_value("chart=")
+    );
     let values = release.values().replace(&format!("image={ISSUER_IMAGE},"), "");
     let notes = run(&format!(
         "helm install gatepass {chart} --namespace published --wait --values values.yaml {values}"

@@ -41,7 +41,8 @@ fn gateway_route() -> Value {
 fn rejects_routes_that_cannot_work() {
     let (route, proxies) = (gateway_route(), json!({"trustedProxies": [POD_NETWORK]}));
     let (ca, kit) = (TestCa::new("CA"), json!([{"kit": "BEGIN GATEPASS KIT"}]));
-    let proxy_protocol_annotation = json!({"service.beta.kubernetes.io/aws-load-balancer-proxy-protocol": "*"});
+    let proxy_protocol_annotation =
+        json!({"service.beta.kubernetes.io/aws-load-balancer-proxy-protocol": "*"});
     let with_secret = |class, passthrough| {
         let mut ingress = ingress(class, passthrough);
         ingress["tlsSecret"] = "tls".into();
@@ -106,7 +107,10 @@ fn rejects_routes_that_cannot_work() {
             with_terminating_proxy(json!({"ingress": {"enabled": true, "controller": "other"}})),
             "annotations",
         ),
-        (with_terminating_proxy(with_secret("alb", false)), "certificate-arn"),
+        (
+            with_terminating_proxy(with_secret("alb", false)),
+            "certificate-arn",
+        ),
         (with_secret("nginx", true), "tls.secret"),
         (json!({"ingress": ingress("alb", true)}), "NLB"),
         (json!({"tlsRoute": {"enabled": true}}), "tlsRoute.parentRefs"),
@@ -367,9 +371,14 @@ fn traefik_serves_each_kind_of_route() {
         release.node.apply(&object);
     }
     // Routes need a host name, so forward a port on localhost to Traefik.
-    let link = Link::to_address(format!("{}:{TRAEFIK_PORT}", node_address()).parse().expect("an address"));
+    let link = Link::to_address(
+        format!("{}:{TRAEFIK_PORT}", node_address())
+            .parse()
+            .expect("an address"),
+    );
     let url = format!("https://localhost:{}", link.port);
-    let (ingress_providers, gateway_providers) = (["kubernetesIngress", "kubernetesCRD"], ["kubernetesGateway"]);
+    let (ingress_providers, gateway_providers) =
+        (["kubernetesIngress", "kubernetesCRD"], ["kubernetesGateway"]);
     let expect_route = |providers: &[&str], user, address: &str| {
         let _traefik = start_traefik(&release, &dir, providers);
         expect_access(&release, user, address);

@@ -251,8 +251,7 @@ fn network_policy_can_be_narrowed_or_disabled() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn pods_outlast_deregistration_of_aws_ip_targets() {
-    let nlb =
-        |target_type| json!({"annotations": {"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": target_type}});
+    let nlb = |target_type| json!({"annotations": {"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": target_type}});
     for (values, seconds) in [
         (json!({"service": nlb("instance")}), 5),
         (json!({"service": nlb("ip")}), 180),

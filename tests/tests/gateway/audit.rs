@@ -40,7 +40,9 @@ fn documented_queries_find_requests_and_revokers() {
             .into_iter()
             .find(|block| block.contains(keyword));
         let mut shell = Command::new("sh");
-        shell.args(["-euc", &script.expect(keyword)]).env("REQUEST_ID", id);
+        shell
+            .args(["-euc", &script.expect(keyword)])
+            .env("REQUEST_ID", id);
         let out = shell.current_dir(world.issuer.dir()).output().expect("sh runs");
         assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
         let values = serde_json::Deserializer::from_slice(&out.stdout).into_iter();

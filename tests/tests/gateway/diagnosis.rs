@@ -26,7 +26,8 @@ static DIRS: TestDirs = TestDirs::new("diagnosis");
 /// Asserts that one line has this prefix and contains all of these fragments.
 #[track_caller]
 fn assert_line(output: &str, prefix: &str, fragments: &[&str]) {
-    let matches = |line: &str| line.starts_with(prefix) && fragments.iter().all(|fragment| line.contains(fragment));
+    let matches =
+        |line: &str| line.starts_with(prefix) && fragments.iter().all(|fragment| line.contains(fragment));
     assert!(
         output.lines().any(matches),
         "no {prefix:?} with {fragments:?} in:\n{output}"
@@ -116,7 +117,10 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     alice.configure(|config| config["proxyCertificateAuthority"] = json!(proxy_ca));
     let bearer_token_advice = ["\"mitmproxy\"", "gateway.bearerTokens: always", "exemption"];
     let warning = via_mitmproxy(&setup).expect_ok().stderr;
-    assert!(bearer_token_advice.iter().all(|word| warning.contains(word)), "{warning}");
+    assert!(
+        bearer_token_advice.iter().all(|word| warning.contains(word)),
+        "{warning}"
+    );
     via_mitmproxy("get pods").expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
     let doctor = via_mitmproxy("gatepass doctor").expect_refused(&[]).stdout;
     assert_line(&doctor, "FAILED   gateway", &bearer_token_advice);
@@ -201,7 +205,11 @@ fn diagnoses_misconfigured_nginx() {
     let setup: Vec<_> = setup.split(' ').skip(1).collect();
     assert!(bob.kubectl(&setup).expect_ok().stderr.contains(upgrade_advice[1]));
     bob.kubectl(&["auth", "whoami"]).expect_refused(&limit_advice);
-    assert_line(&bob.gatepass(&["doctor"]).stdout, "FAILED   gateway", &limit_advice);
+    assert_line(
+        &bob.gatepass(&["doctor"]).stdout,
+        "FAILED   gateway",
+        &limit_advice,
+    );
 
     let carol = admin_machine(&world, "operator");
     run_setup(&carol, &world.issuer.setup_command());

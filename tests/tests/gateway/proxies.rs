@@ -91,7 +91,10 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
         });
         (status, record["remote"].as_str().expect("an address").to_owned())
     };
-    assert_eq!(probe_with_trusted_proxy("127.0.0.1"), (401, "203.0.113.66:0".into()));
+    assert_eq!(
+        probe_with_trusted_proxy("127.0.0.1"),
+        (401, "203.0.113.66:0".into())
+    );
     let (status, remote) = probe_with_trusted_proxy("192.0.2.1");
     assert_eq!((status, &remote[..10]), (403, "127.0.0.1:"));
     assert_eq!(
@@ -135,7 +138,10 @@ fn connections_to(port: u16) -> usize {
         fs::read_to_string("/proc/net/tcp").expect("Linux has /proc/net/tcp"),
         format!(":{port:04X} 01 "),
     );
-    table.lines().filter(|line| line.contains(&port_and_state)).count()
+    table
+        .lines()
+        .filter(|line| line.contains(&port_and_state))
+        .count()
 }
 
 /// Two users alternate on the proxy's connections. Then one user stops reading a watch and is revoked, while the other keeps watching.
@@ -168,7 +174,8 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
         assert_eq!(response.expect("a response").status, 200);
     };
     world.cluster.admin_ok(&["create", "configmap", name]);
-    let watch_url = format!("{url}{CONFIG_MAPS}?watch=true&resourceVersion=0&fieldSelector=metadata.name={name}");
+    let watch_url =
+        format!("{url}{CONFIG_MAPS}?watch=true&resourceVersion=0&fieldSelector=metadata.name={name}");
     let [mut unread_watch, mut other_watch] = tokens
         .each_ref()
         .map(|token| http.open(&watch_url, &[("authorization", token)]));

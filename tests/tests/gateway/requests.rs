@@ -57,13 +57,16 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
         (&json!("alice"), vec!["dev", "ops", "system:authenticated"])
     );
     // Connections go to the replicas round-robin, but kubectl opens several, so all watches may land on one replica.
-    let each_replica_has_watch = || open_requests(&replica.metrics()) > 0 && open_requests(&world.issuer.metrics()) > 0;
+    let each_replica_has_watch =
+        || open_requests(&replica.metrics()) > 0 && open_requests(&world.issuer.metrics()) > 0;
     let mut watches = Vec::new();
     for _ in 0..5 {
         if !each_replica_has_watch() {
             watches.extend((0..4).map(|_| alice.start_kubectl(&["get", "pods", "--watch"])));
             // Compare with the total number of watches, because an earlier value of the gauge may include discovery and list requests.
-            until("the watches are open", || (open_count() == watches.len()).then_some(()));
+            until("the watches are open", || {
+                (open_count() == watches.len()).then_some(())
+            });
         }
     }
     assert!(each_replica_has_watch());
@@ -250,7 +253,9 @@ fn large_lists_or_slow_clients_block_no_one() {
         Vec::new(),
     );
     let first_page = first_page.expect("a response").json();
-    let version = first_page["metadata"]["resourceVersion"].as_str().expect("a version");
+    let version = first_page["metadata"]["resourceVersion"]
+        .as_str()
+        .expect("a version");
     let snapshot_path = format!("{PODS}?resourceVersion={version}&resourceVersionMatch=Exact");
     for accept in [
         ("accept", "application/json"),
@@ -363,7 +368,8 @@ fn stale_revocation_list_blocks_new_requests() {
         format!("{}{PODS}", world.issuer.url),
         [("authorization", &*token)],
     );
-    let responds_with = |status| (http.send("GET", &pods_url, &headers, Vec::new()).ok()?.status == status).then_some(());
+    let responds_with =
+        |status| (http.send("GET", &pods_url, &headers, Vec::new()).ok()?.status == status).then_some(());
     let set_issuer_verbs = |verbs: &[&str]| {
         let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
         let patch = format!("--patch={patch}");

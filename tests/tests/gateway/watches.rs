@@ -178,7 +178,12 @@ fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
         let low_7_bits = |number: usize| u8::try_from(number % 128).expect("seven bits fit in u8");
         let length = match text.len().checked_sub(127) {
             None => vec![low_7_bits(text.len())],
-            Some(rest) => vec![127, 128 + low_7_bits(rest), 128 + low_7_bits(rest >> 7), low_7_bits(rest >> 14)],
+            Some(rest) => vec![
+                127,
+                128 + low_7_bits(rest),
+                128 + low_7_bits(rest >> 7),
+                low_7_bits(rest >> 14),
+            ],
         };
         [&length, text].concat()
     };
@@ -223,7 +228,8 @@ fn malformed_request_does_not_close_other_watches() {
         // This header must be last, because the gateway removes it and moves the last header into its place.
         ("authorization", token.as_bytes()),
     ]);
-    bobs_stream.write_all(&request)
+    bobs_stream
+        .write_all(&request)
         .and_then(|()| bobs_stream.flush())
         .expect("the request is sent");
     until("the request was forwarded", || {

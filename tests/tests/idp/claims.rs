@@ -145,7 +145,11 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
             json!({"nbf": now + 300}),
             BothReject(Code::TokenNotYetValid),
         ),
-        ("plain", json!({"iat": now - 900}), OnlyIssuerRejects(Code::TokenNotFresh)),
+        (
+            "plain",
+            json!({"iat": now - 900}),
+            OnlyIssuerRejects(Code::TokenNotFresh),
+        ),
         (
             "email",
             json!({"email": "a@example.com"}),

@@ -222,7 +222,10 @@ fn expression_results_match_apiserver() {
             let token = platform.token("gatepass", &claims);
             let token_file = dir.join("token");
             std::fs::write(&token_file, &token).expect("the test directory is writable");
-            let (from_issuer, stderr) = whois(&config_file.display().to_string(), &token_file.display().to_string());
+            let (from_issuer, stderr) = whois(
+                &config_file.display().to_string(),
+                &token_file.display().to_string(),
+            );
             let from_api_server = api_server_user(&token);
             if from_issuer == from_api_server {
                 accepted_by_both += usize::from(from_issuer.is_some());

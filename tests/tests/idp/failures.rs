@@ -66,7 +66,12 @@ fn frozen_provider_is_reported_once_per_command() {
     world.idp.thaw();
     pods.clone()
         .expect_refused(&[&world.idp.issuer, "the request timed out", "next: try again"]);
-    assert_eq!(message_count(&pods), 1, "the error is printed once: {}", pods.stderr);
+    assert_eq!(
+        message_count(&pods),
+        1,
+        "the error is printed once: {}",
+        pods.stderr
+    );
     assert_gets_credential(&alice, &world.issuer, 1, "the session survives the outage");
     assert_eq!(world.idp.stats().logins(), 1);
 }
@@ -204,7 +209,11 @@ fn only_oauth_errors_discard_refresh_token() {
             .set(&json!({"fail": {"/token": {"status": status, "body": body}}, "failTimes": {"/token": 1}}));
         let run = alice.get_credential(&world.issuer).expect_ok();
         browser_launches += 1;
-        assert_eq!(alice.opened_urls().len(), browser_launches, "{status} {body}: one login");
+        assert_eq!(
+            alice.opened_urls().len(),
+            browser_launches,
+            "{status} {body}: one login"
+        );
         assert!(
             run.stderr.contains("at the identity provider has ended") && !run.stderr.contains('\u{1b}'),
             "{status} {body}: the reason for the login is printed, with control characters escaped: {}",
@@ -316,7 +325,10 @@ fn rejects_metadata_with_wrong_issuer_or_http() {
     let http_url = world.idp.issuer.replace("https", "http");
     for (patch, expected) in [
         (json!({"issuer": "https://evil.example"}), "unexpected issuer"),
-        (json!({"token_endpoint": format!("{http_url}/token")}), "not https"),
+        (
+            json!({"token_endpoint": format!("{http_url}/token")}),
+            "not https",
+        ),
         (
             json!({"authorization_endpoint": format!("{http_url}/auth")}),
             "not https",
@@ -393,7 +405,12 @@ fn warns_once_if_refresh_returns_no_id_token() {
     // Past 80% of the maximum token age and 85% of the certificate's lifetime, a refresh is due. It returns no ID token.
     set_clock(&world, -HOUR + 515);
     let first = alice.get_credential(&world.issuer).expect_ok();
-    assert_eq!((warning_count(&first), world.issuer.issued_count()), (1, 2), "{}", first.stderr);
+    assert_eq!(
+        (warning_count(&first), world.issuer.issued_count()),
+        (1, 2),
+        "{}",
+        first.stderr
+    );
     // The ID token is now too old for the issuer, but the certificate is valid until the token expires in half a minute. No login starts
     // while a valid credential exists.
     set_clock(&world, -HOUR + 692);
@@ -427,7 +444,12 @@ fn single_grant_provider_causes_no_login_loop() {
     second_machine.get_credential(&world.issuer).expect_ok();
     set_clock(&world, -2 * HOUR);
     // The first machine's refresh token is invalid. Its new login invalidates the second machine's token.
-    assert_gets_credential(&first_machine, &world.issuer, 2, "the first machine logs in again once");
+    assert_gets_credential(
+        &first_machine,
+        &world.issuer,
+        2,
+        "the first machine logs in again once",
+    );
     set_clock(&world, -HOUR);
     assert_gets_credential(
         &first_machine,
@@ -436,6 +458,11 @@ fn single_grant_provider_causes_no_login_loop() {
         "the first machine's new refresh token is valid",
     );
     assert_eq!(second_machine.opened_urls().len(), 1);
-    assert_gets_credential(&second_machine, &world.issuer, 2, "the second machine logs in again once");
+    assert_gets_credential(
+        &second_machine,
+        &world.issuer,
+        2,
+        "the second machine logs in again once",
+    );
     assert_eq!(world.idp.stats().logins(), 4);
 }

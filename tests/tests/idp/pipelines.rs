@@ -25,7 +25,9 @@ pub(super) fn documented_yaml(keyword: &str) -> String {
     let blocks = page.split("```yaml\n").skip(1);
     let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
     let block = blocks.find(|block| block.contains(keyword));
-    block.unwrap_or_else(|| panic!("no block has {keyword}")).to_owned()
+    block
+        .unwrap_or_else(|| panic!("no block has {keyword}"))
+        .to_owned()
 }
 
 pub(super) fn parse_yaml(text: &str) -> Value {
@@ -276,7 +278,8 @@ fn documented_cronjob_works_only_for_its_account() {
     let runner = fixture.runner("cronjob");
     let file = runner.dir.join("token");
     let run_job = |name: &str| {
-        std::fs::write(&file, service_account_token(name, &fixture.issuer.url)).expect("the file is writable");
+        std::fs::write(&file, service_account_token(name, &fixture.issuer.url))
+            .expect("the file is writable");
         let variables = [("GATEPASS_ID_TOKEN_FILE", file.display().to_string())];
         run(&runner, &script, &variables)
     };
@@ -369,7 +372,9 @@ fn github_token_must_be_bound_to_the_key() {
         .send(token, new_session())
         .expect_refused(&Code::BindingMismatch);
     let token = fixture.github.token(&fixture.issuer.url, &github_claims());
-    fixture.send(token, new_session()).expect_refused(&Code::BindingMissing);
+    fixture
+        .send(token, new_session())
+        .expect_refused(&Code::BindingMissing);
     // Even where unbound tokens are accepted, a token bound to another key is rejected.
     let token = fixture
         .gitlab
@@ -405,7 +410,10 @@ fn rejects_untrusted_or_expired_job_tokens() {
         github_claims(),
         &json!({"repository": "example/other"}),
     ));
-    assert_eq!(other_repository.expect_issued()["username"], "github:example/other");
+    assert_eq!(
+        other_repository.expect_issued()["username"],
+        "github:example/other"
+    );
     let expired = json!({"iat": unix_time() - 400, "exp": unix_time() - 100});
     fixture
         .send_bound(&merge_claims(github_claims(), &expired))
@@ -416,7 +424,9 @@ fn rejects_untrusted_or_expired_job_tokens() {
         "https://gatepass.example.com/x",
     ] {
         let token = fixture.github.token(audience, &github_claims());
-        fixture.send(token, new_session()).expect_refused(&Code::WrongAudience);
+        fixture
+            .send(token, new_session())
+            .expect_refused(&Code::WrongAudience);
     }
 }
 
@@ -447,12 +457,14 @@ fn rejected_job_does_not_leak_tokens() {
     assert!(!refused.expect_refused(&["JWT"]).stderr.contains("s3cr3t"));
 
     let attacker = LoadBalancer::start(1);
-    let mut kubeconfig =
-        parse_yaml(&std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("`setup` wrote the kubeconfig"));
+    let mut kubeconfig = parse_yaml(
+        &std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("`setup` wrote the kubeconfig"),
+    );
     let url = format!("https://127.0.0.1:{}/idtoken?api-version=2.0", attacker.port);
     kubeconfig["users"][0]["user"]["exec"]["env"] =
         json!([{"name": "ACTIONS_ID_TOKEN_REQUEST_URL", "value": url}]);
     runner.write_kubeconfig(&kubeconfig);
-    run(&runner, WHOAMI, &fixture.github.variables()).expect_refused(&["ID token does not match any provider"]);
+    run(&runner, WHOAMI, &fixture.github.variables())
+        .expect_refused(&["ID token does not match any provider"]);
     assert_eq!(attacker.connections(), 0);
 }

@@ -45,7 +45,8 @@ fn check_as_gateway(dir: &Path, kubeconfig: &Path) -> String {
 /// Asserts that one line of `output` starts with `prefix` and contains all `phrases`.
 #[track_caller]
 fn assert_line(output: &str, prefix: &str, phrases: &[&str]) {
-    let is_match = |line: &str| line.starts_with(prefix) && phrases.iter().all(|phrase| line.contains(phrase));
+    let is_match =
+        |line: &str| line.starts_with(prefix) && phrases.iter().all(|phrase| line.contains(phrase));
     assert!(
         output.lines().any(is_match),
         "no {prefix:?} with {phrases:?} in:\n{output}"

@@ -37,7 +37,11 @@ fn detects_suspicious_certificates_at_first_use() {
         ("alice", &["dev"][..], &[foreign][..]),
         ("alice", &["dev", "accounting"], &[foreign, bad_group]),
         ("mallory", &["dev"], &[foreign, bad_user]),
-        ("system:serviceaccount:kube-system:default", &[], &[foreign, bad_user]),
+        (
+            "system:serviceaccount:kube-system:default",
+            &[],
+            &[foreign, bad_user],
+        ),
         // An audit policy that excluded requests from these system groups would miss the next two certificates.
         ("alice", &["system:serviceaccounts"], &[foreign, bad_group]),
         ("alice", &["system:nodes"], &[foreign, bad_group]),
@@ -50,7 +54,11 @@ fn detects_suspicious_certificates_at_first_use() {
         // Alice's session marker, with another username or with other groups.
         ("bob", &["dev", session_marker], &[foreign]),
         ("alice", &["ops", session_marker], &[foreign]),
-        ("alice", &["system:masters", session_marker], &[foreign, bad_group]),
+        (
+            "alice",
+            &["system:masters", session_marker],
+            &[foreign, bad_group],
+        ),
         (
             "break-glass:carol",
             &["gatepass:break-glass"],
@@ -61,9 +69,10 @@ fn detects_suspicious_certificates_at_first_use() {
         let id = credential_id(&identity);
         let client = CertClient::new(identity, cluster);
         client.list_pods();
-        until(&format!("{username} {groups:?} causes the expected findings"), || {
-            (findings_for(issuer, &id) == expected).then_some(())
-        });
+        until(
+            &format!("{username} {groups:?} causes the expected findings"),
+            || (findings_for(issuer, &id) == expected).then_some(()),
+        );
         // A finding is reported once, however often the certificate is used.
         client.list_pods();
     }
@@ -155,8 +164,14 @@ fn webhooks_accept_only_apiserver_clients() {
     }
     // All other clients are rejected during the TLS handshake.
     let tls_alert = |identity| alert(&ca, identity, &issuer.webhooks_address());
-    assert_eq!(tls_alert(Some(&signed_by_cluster_ca)), Some(AlertDescription::UnknownCA));
-    assert_eq!(tls_alert(Some(&alice.identity)), Some(AlertDescription::UnknownCA));
+    assert_eq!(
+        tls_alert(Some(&signed_by_cluster_ca)),
+        Some(AlertDescription::UnknownCA)
+    );
+    assert_eq!(
+        tls_alert(Some(&alice.identity)),
+        Some(AlertDescription::UnknownCA)
+    );
     assert_eq!(tls_alert(None), Some(AlertDescription::CertificateRequired));
 }
 

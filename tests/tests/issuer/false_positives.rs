@@ -23,7 +23,9 @@ fn audit_event_count(issuer: &Issuer) -> u64 {
 
 /// Starts the real kube-controller-manager, with a certificate like the one kubeadm issues.
 fn start_controller_manager(world: &World) -> ManagedProcess {
-    let identity = world.cluster.issue_certificate("system:kube-controller-manager", &[]);
+    let identity = world
+        .cluster
+        .issue_certificate("system:kube-controller-manager", &[]);
     let mut command = Command::new(control_plane("kube-controller-manager"));
     command
         .arg(format!(
@@ -51,7 +53,8 @@ fn ordinary_traffic_causes_no_findings() {
     let (cluster, issuer) = (&world.cluster, &world.issuer);
     cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, cluster);
-    let client_for = |name: &str, groups: &[&str]| CertClient::new(cluster.issue_certificate(name, groups), cluster);
+    let client_for =
+        |name: &str, groups: &[&str]| CertClient::new(cluster.issue_certificate(name, groups), cluster);
     let requests = [
         (alice, "/api/v1/namespaces/default/pods"),
         (client_for("system:kube-scheduler", &[]), "/api/v1/pods"),

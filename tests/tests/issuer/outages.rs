@@ -98,7 +98,11 @@ impl UserPool {
                     restart(issuer);
                 }
                 for thread in threads {
-                    let credential = thread.join().expect("the thread does not panic").expect_ok().json();
+                    let credential = thread
+                        .join()
+                        .expect("the thread does not panic")
+                        .expect_ok()
+                        .json();
                     assert!(
                         credential["status"]["clientCertificateData"].is_string(),
                         "{credential}"
@@ -129,7 +133,10 @@ fn rolling_restart_loses_no_requests() {
         "expected at least 60 certificates, got {issued}; see {}",
         pool.world.dir.display()
     );
-    assert!(second_replica.issued_count() > 0, "the second replica also issued certificates");
+    assert!(
+        second_replica.issued_count() > 0,
+        "the second replica also issued certificates"
+    );
 }
 
 #[test]
@@ -209,7 +216,9 @@ fn issues_nothing_while_audit_sink_is_blocked() {
     });
     assert_eq!(alice.opened_urls().len(), 1, "no new login was needed");
     let credential = run.json();
-    let certificate = credential["status"]["clientCertificateData"].as_str().expect("PEM");
+    let certificate = credential["status"]["clientCertificateData"]
+        .as_str()
+        .expect("PEM");
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("a certificate");
     let id = HEXLOWER.encode(digest(&SHA256, &der).as_ref());
     let lines = audit_output.lock().expect("the mutex is not poisoned").clone();

@@ -27,7 +27,8 @@ static DIRS: TestDirs = TestDirs::new("reload");
 fn replace_file(dir: &Path, name: &str, text: &str) {
     let temporary = dir.join(format!("{name}.new"));
     std::fs::write(&temporary, text).expect("the test directory is writable");
-    std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(0o600)).expect("the test owns the file");
+    std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(0o600))
+        .expect("the test owns the file");
     std::fs::rename(&temporary, dir.join(name)).expect("a file can be renamed within its directory");
 }
 
@@ -210,7 +211,10 @@ fn invalid_config_is_reported_but_not_applied() {
 fn reload_changes_providers_but_keeps_cached_keys() {
     let World { idp, issuer, dir, .. } = World::new(&DIRS, "providers");
     let other_idp = Idp::start(&dir.join("other"));
-    let (alice, other_alice) = (ManualLogin::new(&idp, "alice"), ManualLogin::new(&other_idp, "alice"));
+    let (alice, other_alice) = (
+        ManualLogin::new(&idp, "alice"),
+        ManualLogin::new(&other_idp, "alice"),
+    );
     let exchange = |login: &ManualLogin| login.request(&issuer).send(&login.keys.key, &issuer);
     exchange(&alice).expect_issued();
     exchange(&other_alice).expect_refused(&Code::UnknownIdp);
@@ -245,7 +249,12 @@ fn reload_changes_providers_but_keeps_cached_keys() {
 fn session_marker_tag(key: &str, issued: &Value, cluster_id: &str, marker_parts: &[&str]) -> String {
     let key = BASE64.decode(key.trim().as_bytes()).expect("base64");
     let text = |name: &str| issued[name].as_str().expect("a string");
-    let mut fields = vec!["gatepass/marker/v1", cluster_id, text("username"), text("session")];
+    let mut fields = vec![
+        "gatepass/marker/v1",
+        cluster_id,
+        text("username"),
+        text("session"),
+    ];
     fields.extend(&marker_parts[3..5]);
     let mut groups: Vec<_> = issued["groups"].as_array().expect("a list").iter().collect();
     groups.sort_by_key(|group| group.as_str());

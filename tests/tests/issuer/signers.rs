@@ -90,7 +90,11 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
 #[ignore = "extended: needs external signers"]
 fn hsm_signer_recovers_from_faults() {
     let hsm = Pkcs11Token::softhsm(&DIRS.dir("hsm"));
-    assert_recovers_from_faults(&world_with_signer("with-hsm", &hsm), &hsm, "the issuer's SSH agent");
+    assert_recovers_from_faults(
+        &world_with_signer("with-hsm", &hsm),
+        &hsm,
+        "the issuer's SSH agent",
+    );
 }
 
 #[test]

@@ -60,7 +60,10 @@ fn landing_page_shows_setup_command_without_hash() {
     };
     let page = open(&world.issuer.url, "page");
     let setup_command = format!("kubectl gatepass setup {}", world.issuer.url);
-    assert!(page.contains(&setup_command) && page.contains("Download it"), "{page}");
+    assert!(
+        page.contains(&setup_command) && page.contains("Download it"),
+        "{page}"
+    );
     // Start this replica last, because the load balancer may then route the issuer's URL to it.
     let private_ca_replica = world.issuer.replica_with("private", |config| {
         config["listen"]["tls"]["authority"] = "serving-ca.crt".into();

@@ -26,7 +26,13 @@ fn skewed_machine(world: &World, browser: Browser, offset: i64) -> (Machine, Clo
     let dir = world.dir.join("alice");
     std::fs::create_dir_all(&dir).expect("the scratch directory is writable");
     let clock = Clock::new(&dir, offset);
-    let alice = world.configure_machine(Machine::with_browser(&dir, "alice", &world.idp, browser, Some(&clock)));
+    let alice = world.configure_machine(Machine::with_browser(
+        &dir,
+        "alice",
+        &world.idp,
+        browser,
+        Some(&clock),
+    ));
     alice.configure(|config| config["log"] = json!("warn"));
     (alice, clock)
 }

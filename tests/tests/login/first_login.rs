@@ -62,7 +62,9 @@ fn first_command_logs_in_with_mapped_identity() {
         .expect("a list")
         .iter()
         .filter_map(Value::as_str);
-    let session_markers: Vec<_> = all_groups.filter(|group| group.starts_with("gatepass:")).collect();
+    let session_markers: Vec<_> = all_groups
+        .filter(|group| group.starts_with("gatepass:"))
+        .collect();
     assert_eq!(session_markers.len(), 1, "{session_markers:?}");
     let marker_parts: Vec<_> = session_markers[0].split(':').collect();
     assert_eq!(marker_parts.len(), 6, "{marker_parts:?}");
@@ -79,7 +81,10 @@ fn first_command_logs_in_with_mapped_identity() {
         json!({"authentication.kubernetes.io/credential-id": [format!("X509SHA256={fingerprint}")]})
     );
     let status = alice.gatepass(&["status", "-o", "json"]).expect_ok().stdout;
-    assert!(status.contains(&format!("\"X509SHA256={fingerprint}\"")), "{status}");
+    assert!(
+        status.contains(&format!("\"X509SHA256={fingerprint}\"")),
+        "{status}"
+    );
     let record = world.issuer.audit().pop().expect("an audit record");
     assert_eq!(
         record["credentialId"],

@@ -276,9 +276,7 @@ fn device_flow_rejects_denied_or_unsafe_login() {
         json!({"verification_uri": "https://other.example.com/device"}),
         json!({"verification_uri_complete": complete_uri}),
     ] {
-        world
-            .idp
-            .set(&json!({"patch": {"device_authorization": patch}}));
+        world.idp.set(&json!({"patch": {"device_authorization": patch}}));
         let rejected = start_login(&world, &alice).finish();
         assert!(
             rejected.output.contains("not an https URL on its own host")

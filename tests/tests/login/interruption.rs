@@ -323,7 +323,11 @@ fn kill_during_renewals(name: &'static str, store: &str, rotate_refresh_tokens: 
         kill(child);
         let next_started_at = Instant::now();
         alice.get_credential(&world.issuer).expect_ok();
-        assert!(next_started_at.elapsed() < EXIT_TIMEOUT, "{:?}", next_started_at.elapsed());
+        assert!(
+            next_started_at.elapsed() < EXIT_TIMEOUT,
+            "{:?}",
+            next_started_at.elapsed()
+        );
         // The new credential is cached, so the next call does not contact the issuer.
         let connections = world.issuer.connections();
         alice.get_credential(&world.issuer).expect_ok();
@@ -352,7 +356,10 @@ fn sigkill_during_renewal_keeps_session() {
 #[test]
 fn sigkill_during_token_rotation_costs_at_most_one_login() {
     let browser_launches = kill_during_renewals("killed-rotating", "keyring", true);
-    assert!(browser_launches <= 13, "each kill causes at most one login: {browser_launches}");
+    assert!(
+        browser_launches <= 13,
+        "each kill causes at most one login: {browser_launches}"
+    );
 }
 
 #[test]

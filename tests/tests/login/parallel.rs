@@ -36,7 +36,10 @@ fn concurrent_cold_starts_share_one_login() {
     let alice = world.machine("alice");
     assert_one_credential(&run_fifty_whoami(&alice));
     assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
-    assert_eq!((world.idp.stats().refreshes(), world.issuer.issued_count()), (0, 1));
+    assert_eq!(
+        (world.idp.stats().refreshes(), world.issuer.issued_count()),
+        (0, 1)
+    );
 }
 
 #[test]
@@ -92,12 +95,7 @@ fn concurrent_renewals_share_one_refresh() {
         .map(|kubectl| kubectl.finish(&alice).expect_ok())
         .collect();
     for index in 0..contexts.len() {
-        let context_runs: Vec<_> = runs
-            .iter()
-            .skip(index)
-            .step_by(contexts.len())
-            .cloned()
-            .collect();
+        let context_runs: Vec<_> = runs.iter().skip(index).step_by(contexts.len()).cloned().collect();
         assert_eq!(context_runs.len(), 10);
         assert_one_credential(&context_runs);
     }
@@ -107,7 +105,10 @@ fn concurrent_renewals_share_one_refresh() {
         1,
         "all processes share one refresh"
     );
-    let issued_counts: Vec<_> = contexts.iter().map(|context| context.issuer.issued_count()).collect();
+    let issued_counts: Vec<_> = contexts
+        .iter()
+        .map(|context| context.issuer.issued_count())
+        .collect();
     assert_eq!(issued_counts, [2; 5], "each issuer issued one new certificate");
 
     // The provider rotates refresh tokens, so this refresh succeeds only if the plugin stored the latest token and never reused an old one.
@@ -120,7 +121,10 @@ fn concurrent_renewals_share_one_refresh() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn concurrent_renewals_share_one_card_prompt() {
     let world = World::new(&DIRS, "card");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
+    let (alice, card) = (
+        world.machine("alice"),
+        Pkcs11Token::softhsm(&world.dir.join("card")),
+    );
     card.use_as_session_key(&alice);
     assert_one_credential(&run_fifty_whoami(&alice));
     assert_eq!(card.sign_request_count(), 1);

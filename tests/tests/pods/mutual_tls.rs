@@ -69,7 +69,8 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
     };
     let first_server_cert = server_cert().expect("a certificate");
     assert!(
-        first_server_cert.contains("DNS:web.shop.svc, URI:spiffe://") && first_server_cert.contains("/ns/shop/sa/web"),
+        first_server_cert.contains("DNS:web.shop.svc, URI:spiffe://")
+            && first_server_cert.contains("/ns/shop/sa/web"),
         "{first_server_cert}"
     );
     let client_cert = || {

@@ -32,7 +32,8 @@ fn chart_reaches_webhook_through_network_policy() {
     // The pod becomes ready although the Secret does not exist yet.
     let (release, _) = install("notified", 30_478, &format!("--wait --values {dir}/values.yaml"));
     let (values, url) = (release.values(), receiver.url());
-    let render_with_url = format!("helm template deploy/chart {values} --set-string 'notifications.secret={url}'");
+    let render_with_url =
+        format!("helm template deploy/chart {values} --set-string 'notifications.secret={url}'");
     let error = combined_output(&release.try_shell(&render_with_url));
     assert!(
         error.contains("must be the name of a Secret") && !error.contains(URL_SECRET),
@@ -41,7 +42,10 @@ fn chart_reaches_webhook_through_network_policy() {
     receiver.start();
     let check = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml || true";
     let check_output = release.kubectl(check);
-    assert!(check_output.contains("FAILED   notifications.urlFile"), "{check_output}");
+    assert!(
+        check_output.contains("FAILED   notifications.urlFile"),
+        "{check_output}"
+    );
 
     let create_secret = code_blocks("docs/notifications.md", "sh")
         .pop()

@@ -220,7 +220,9 @@ fn replay_matches_client_output() {
         .env("LANG", "C.UTF-8");
     let asciinema_output = Terminal::start(&asciinema).finish().expect_ok().output;
     assert!(
-        asciinema_output.replace('\r', "").contains(&replay.replace('\r', "")),
+        asciinema_output
+            .replace('\r', "")
+            .contains(&replay.replace('\r', "")),
         "{asciinema_output}"
     );
 
@@ -408,12 +410,16 @@ fn storage_failure_closes_shells_only_in_required_mode() {
         let labels = ["required", "best-effort"].map(|mode| format!("{fault}-{mode}"));
         let (mut required_shell, _) = open_shell(&rene, auditor, &labels[0]);
         let (mut best_effort_shell, _) = open_shell(&bert, auditor, &labels[1]);
-        let failures_before = [failure_count(&required_replica, "closed"), failure_count(&best_effort_replica, "continued")];
+        let failures_before = [
+            failure_count(&required_replica, "closed"),
+            failure_count(&best_effort_replica, "continued"),
+        ];
         inject();
         assert_shell_responds(&mut required_shell, "during");
         assert_shell_responds(&mut best_effort_shell, "during");
         until("both replicas report the failure", || {
-            (failure_count(&required_replica, "closed") > failures_before[0] && failure_count(&best_effort_replica, "continued") > failures_before[1])
+            (failure_count(&required_replica, "closed") > failures_before[0]
+                && failure_count(&best_effort_replica, "continued") > failures_before[1])
                 .then_some(())
         });
         let output = required_shell.finish().output;

@@ -51,7 +51,8 @@ fn container_with_delegated_credential_can_only_read() {
         },
     }));
     release.kubectl("wait --for=condition=Ready pod/agent --timeout=120s");
-    let run_in_agent = |script: &str| release.kubectl(&format!("exec agent -- sh -c '{script}' 2>&1 || true"));
+    let run_in_agent =
+        |script: &str| release.kubectl(&format!("exec agent -- sh -c '{script}' 2>&1 || true"));
 
     let readable_data = run_in_agent(
         "cat /proc/*/environ; find / -path /proc -prune -o -path /sys -prune -o -path /bin -prune -o -type f -print | xargs cat",

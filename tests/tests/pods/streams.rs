@@ -174,7 +174,8 @@ impl Scenario<'_> {
                 "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: settings}}, data: {{a: '{value}'}}}}"
             )
         };
-        let write_settings = |value| std::fs::write(file, settings(value)).expect("the home directory is writable");
+        let write_settings =
+            |value| std::fs::write(file, settings(value)).expect("the home directory is writable");
         self.run(&["create", "namespace", self.namespace], "", "true");
         write_settings(1);
         self.run(&["apply", "-f", file], "", "true");
@@ -353,7 +354,10 @@ fn revocation_closes_all_streams() {
     };
     // Wait for each shell's first output, because kubectl hangs for 30 s if the connection closes while it is creating its SPDY streams.
     let open_shell = |websockets| {
-        let mut shell = spawn_kubectl(&["exec", "-i", "shell", "--", "sh", "-c", "echo; cat"], websockets);
+        let mut shell = spawn_kubectl(
+            &["exec", "-i", "shell", "--", "sh", "-c", "echo; cat"],
+            websockets,
+        );
         let output = shell.stdout.as_mut().expect("a pipe");
         output.read_exact(&mut [0]).expect("the shell works");
         shell
@@ -434,7 +438,9 @@ fn streams_survive_renewal_until_groups_change() {
             "maxTokenAge": "1h",
         });
         let providers = config["authentication"]["jwt"].as_array_mut();
-        providers.expect("init wrote a list of providers").push(pod_provider);
+        providers
+            .expect("init wrote a list of providers")
+            .push(pod_provider);
     });
     gateway.idp.set(&json!({"ttl": {"IdToken": 60}}));
     let alice = gateway.administrator("alice");
@@ -456,7 +462,9 @@ fn streams_survive_renewal_until_groups_change() {
     let mut client = GoClient::start(&alice, &["1", "talker"]);
     let mut controller = GoClient::start(&gateway.controller(&platform), &["1", ""]);
     within(Duration::from_secs(300), "both clients renewed 3 times", || {
-        (gateway.certificates_issued_to("alice") >= issued_before + 3 && gateway.certificates_issued_to("pod:controller") >= 4).then_some(())
+        (gateway.certificates_issued_to("alice") >= issued_before + 3
+            && gateway.certificates_issued_to("pod:controller") >= 4)
+            .then_some(())
     });
     for client in [&mut client, &mut controller] {
         assert_eq!(

@@ -32,10 +32,12 @@ fn partitioned_replica_does_not_delay_revocation() {
     let strict_replica = world
         .issuer
         .replica_with("strict", |config| use_link("strict", config));
-    let best_effort_api =
-        connected_api.another_api_server(&world.dir.join("best-effort-api"), &best_effort_replica.api_server_files);
-    let strict_api =
-        connected_api.another_strict_api_server(&world.dir.join("strict-api"), &strict_replica.api_server_files);
+    let best_effort_api = connected_api.another_api_server(
+        &world.dir.join("best-effort-api"),
+        &best_effort_replica.api_server_files,
+    );
+    let strict_api = connected_api
+        .another_strict_api_server(&world.dir.join("strict-api"), &strict_replica.api_server_files);
     let login = ManualLogin::new(&world.idp, "alice");
     let request_credential = |upstream: &str| login.credential_at(upstream, &world.issuer);
     let alice = CertClient::new(
@@ -60,8 +62,8 @@ fn partitioned_replica_does_not_delay_revocation() {
         "the partitioned replica has not seen the revocation"
     );
     // The partitioned replica still issues a new certificate, but the connected replica must deny requests that use it.
-    let renewed =
-        request_credential(&best_effort_replica.upstream).expect("the partitioned replica has not seen the revocation");
+    let renewed = request_credential(&best_effort_replica.upstream)
+        .expect("the partitioned replica has not seen the revocation");
     let renewed = CertClient::new(renewed, connected_api);
     let response = renewed.list_pods();
     assert_eq!(
@@ -93,7 +95,10 @@ fn partitioned_replica_does_not_delay_revocation() {
         (disconnected_at.elapsed() > Duration::from_secs(60)).then_some(())
     });
     assert!(
-        revocation_state(&best_effort_replica)["ageSeconds"].as_i64().expect("a number") > 50,
+        revocation_state(&best_effort_replica)["ageSeconds"]
+            .as_i64()
+            .expect("a number")
+            > 50,
         "{}",
         revocation_state(&best_effort_replica)
     );
@@ -108,6 +113,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         assert_eq!(renewed.for_cluster(cluster).list_pods().status, 403);
     }
     until("both replicas have recovered", || {
-        (revocation_state(&best_effort_replica)["stale"] == false && strict_replica.readiness().status == 200).then_some(())
+        (revocation_state(&best_effort_replica)["stale"] == false && strict_replica.readiness().status == 200)
+            .then_some(())
     });
 }

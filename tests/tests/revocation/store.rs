@@ -243,9 +243,10 @@ fn replicas_follow_revocation_changes_promptly() {
         );
         // The timeout is short enough to fail the test if the change depends on a cache expiry or a retry timer.
         within(PROPAGATION_TIMEOUT, "the new reason is reported", || {
-            let reason = fixture
-                .webhook
-                .denial_reason("written", "written-uid", "written-group", &credential_id);
+            let reason =
+                fixture
+                    .webhook
+                    .denial_reason("written", "written-uid", "written-group", &credential_id);
             (reason? == "Gatepass: access was revoked: found again").then_some(())
         });
         fixture.wait_for_accepted_condition(name, "True");
@@ -253,7 +254,8 @@ fn replicas_follow_revocation_changes_promptly() {
         for replica_webhook in [&fixture.webhook, &other_webhook] {
             // The timeout is short enough to fail the test if the change depends on a cache expiry or a retry timer.
             within(PROPAGATION_TIMEOUT, "access is restored", || {
-                let denied = replica_webhook.denial_reason("written", "written-uid", "written-group", &credential_id);
+                let denied =
+                    replica_webhook.denial_reason("written", "written-uid", "written-group", &credential_id);
                 denied.is_none().then_some(())
             });
         }
@@ -291,7 +293,10 @@ fn reads_all_list_pages_before_serving() {
         cluster.write_to_etcd("gatepass.dev/revocations", REVOCATIONS_PATH, objects);
         let fixture = Fixture::new(fixture_name, cluster, |_| {});
         for user in (0..numbers.end).step_by(100).chain([numbers.end - 1]).map(name) {
-            assert!(fixture.webhook.denial_reason(&user, "", "", "").is_some(), "{user}");
+            assert!(
+                fixture.webhook.denial_reason(&user, "", "", "").is_some(),
+                "{user}"
+            );
         }
     }
 }
@@ -353,7 +358,12 @@ fn partition_fails_closed_only_in_strict_mode() {
         String::from_utf8_lossy(&refused.body).contains("revocation"),
         "{refused:?}"
     );
-    assert!(best_effort.webhook.denial_reason("before-partition", "", "", "").is_some());
+    assert!(
+        best_effort
+            .webhook
+            .denial_reason("before-partition", "", "", "")
+            .is_some()
+    );
     // Another client keeps writing during the partition.
     apply(
         cluster,
@@ -361,14 +371,24 @@ fn partition_fails_closed_only_in_strict_mode() {
         &json!({"target": {"user": "during-partition"}}),
     );
     delete(cluster, "before-partition");
-    assert!(best_effort.webhook.denial_reason("during-partition", "", "", "").is_none());
+    assert!(
+        best_effort
+            .webhook
+            .denial_reason("during-partition", "", "", "")
+            .is_none()
+    );
     link.reconnect();
     for fixture in [&strict, &best_effort] {
         until("the revocation is seen after the partition", || {
             let response = fixture.webhook.review("during-partition", "", "", "");
             (response.status == 200 && response.json()["status"]["denied"] == true).then_some(())
         });
-        assert!(fixture.webhook.denial_reason("before-partition", "", "", "").is_none());
+        assert!(
+            fixture
+                .webhook
+                .denial_reason("before-partition", "", "", "")
+                .is_none()
+        );
         let log = fixture.issuer.log();
         assert!(log.contains("the revocations cannot be read"), "{log}");
     }
@@ -457,7 +477,10 @@ fn ignores_reserved_target_that_bypassed_admission() {
     let later_webhook = fixture.start_replica("later");
     for replica_webhook in [&fixture.webhook, &later_webhook] {
         replica_webhook.until_denied("valid", "", "", "");
-        assert_eq!(replica_webhook.denial_reason("x", "", "system:authenticated", ""), None);
+        assert_eq!(
+            replica_webhook.denial_reason("x", "", "system:authenticated", ""),
+            None
+        );
     }
     let log = fixture.issuer.log();
     assert!(log.contains("ignoring an invalid revocation"), "{log}");

@@ -29,7 +29,8 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     let mut world = World::with_webhooks(&DIRS, "outage", |_| {});
     let best_effort_api = &world.cluster;
     let api_server_files = world.issuer.dir().join("apiserver");
-    let strict_api = best_effort_api.another_strict_api_server(&world.dir.join("strict-api"), &api_server_files);
+    let strict_api =
+        best_effort_api.another_strict_api_server(&world.dir.join("strict-api"), &api_server_files);
     for group in ["dev", "gatepass:break-glass"] {
         best_effort_api.allow_list_pods(group);
     }
@@ -44,14 +45,17 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     );
 
     let probe = |cluster: &Cluster| {
-        let client_for = |name: &str, groups: &[&str]| CertClient::new(cluster.issue_certificate(name, groups), cluster);
+        let client_for =
+            |name: &str, groups: &[&str]| CertClient::new(cluster.issue_certificate(name, groups), cluster);
         let node = client_for("system:node:n1", &["system:nodes"]);
         Statuses {
             user: alice.for_cluster(cluster).list_pods().status,
             revoked: bob.for_cluster(cluster).list_pods().status,
             // The kubelet's own Node does not exist, so an authorized request gets 404.
             node: node.get("/api/v1/nodes/n1").status,
-            scheduler: client_for("system:kube-scheduler", &[]).get("/api/v1/pods").status,
+            scheduler: client_for("system:kube-scheduler", &[])
+                .get("/api/v1/pods")
+                .status,
             controller_manager: client_for("system:kube-controller-manager", &[])
                 .get("/api/v1/namespaces/default/secrets")
                 .status,
@@ -108,7 +112,10 @@ fn oversized_request_cannot_bypass_revocation() {
     }
     let status_with_selectors = |count: usize| {
         let selectors: Vec<_> = (0..count).map(|n| format!("metadata.name!={n}")).collect();
-        let path = format!("/api/v1/namespaces/default/pods?fieldSelector={}", selectors.join(","));
+        let path = format!(
+            "/api/v1/namespaces/default/pods?fieldSelector={}",
+            selectors.join(",")
+        );
         status_of_long_get(&world, &alice, &path)
     };
     assert_eq!([3_000, 30_000].map(status_with_selectors), ["403", "403"]);
@@ -169,7 +176,10 @@ fn revoke_works_for_each_target_kind() {
         let (latency, response) = alice.wait_for_status(403, Instant::now());
         max_latency = max_latency.max(latency);
         let expected = format!("Gatepass: access was revoked: {reason}");
-        assert!(response.message.ends_with(&expected), "{target_flags:?}: {response:?}");
+        assert!(
+            response.message.ends_with(&expected),
+            "{target_flags:?}: {response:?}"
+        );
         assert_eq!(
             bob.list_pods().status,
             200,
@@ -326,7 +336,9 @@ fn revoking_unknown_name_suggests_similar_ones() {
         .get_credential(&world.issuer)
         .expect_ok()
         .json();
-    let certificate = credential["status"]["clientCertificateData"].as_str().expect("PEM");
+    let certificate = credential["status"]["clientCertificateData"]
+        .as_str()
+        .expect("PEM");
     let file = world.dir.join("bob.crt");
     std::fs::write(&file, certificate).expect("the scratch directory is writable");
     let file = file.display().to_string();

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Stdio};
 
 use e2e::client::machine::Machine;
 use e2e::net::http::Http;
-use e2e::system::paths::{node_program, node_modules, program};
+use e2e::system::paths::{node_modules, node_program, program};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::system::timing::assert_no_long_delay;
@@ -54,7 +54,11 @@ impl CredentialDir {
             copy: copy.to_owned(),
             original: read_file("original").trim().into(),
             token: read_file("token"),
-            http: Http::with_client_cert(&world.issuer.serving_ca, &read_file("tls.crt"), &read_file("tls.key")),
+            http: Http::with_client_cert(
+                &world.issuer.serving_ca,
+                &read_file("tls.crt"),
+                &read_file("tls.key"),
+            ),
         }
     }
 
@@ -78,7 +82,12 @@ impl CredentialDir {
 }
 
 /// Runs a program under `lend`, passes its directory to `inspect`, and then lets the program exit.
-fn with_delegation<T>(world: &World, alice: &Machine, options: &[&str], inspect: impl FnOnce(&CredentialDir) -> T) -> T {
+fn with_delegation<T>(
+    world: &World,
+    alice: &Machine,
+    options: &[&str],
+    inspect: impl FnOnce(&CredentialDir) -> T,
+) -> T {
     let (copy, exit_file) = (world.dir.join("copy"), world.dir.join("end"));
     for stale_path in [&copy, &exit_file] {
         let _ = fs::remove_dir_all(stale_path);
@@ -114,7 +123,8 @@ fn with_delegation<T>(world: &World, alice: &Machine, options: &[&str], inspect:
 fn delegated_kubectl_reads_only_within_scope() {
     let (world, alice) = gateway_and_admin("reads", "10m");
     world.cluster.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "greeting", "namespace": "default"}}));
-    let run_delegated = |script: &str| alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script]);
+    let run_delegated =
+        |script: &str| alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script]);
     let output = run_delegated("kubectl get configmaps && kubectl auth whoami -o json").expect_ok();
     assert!(
         output
@@ -128,7 +138,8 @@ fn delegated_kubectl_reads_only_within_scope() {
     );
     // The kubeconfig's paths must be absolute, because `kubernetes-mcp-server` resolves relative paths against its working directory.
     let files =
-        run_delegated(r#"cd / && cat $(grep -Eo '/[^"]*/(tls[.]crt|tls[.]key|token)' "$KUBECONFIG")"#).expect_ok();
+        run_delegated(r#"cd / && cat $(grep -Eo '/[^"]*/(tls[.]crt|tls[.]key|token)' "$KUBECONFIG")"#)
+            .expect_ok();
     assert!(files.stdout.contains("PRIVATE KEY"), "{files:?}");
     for (command, expected) in [
         (
@@ -181,7 +192,8 @@ fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
     for group in get("/apis")["groups"].as_array().expect("a list") {
         let group_versions = group["versions"].as_array().expect("a list").iter();
         versions.extend(
-            group_versions.map(|version| format!("/apis/{}", version["groupVersion"].as_str().expect("a name"))),
+            group_versions
+                .map(|version| format!("/apis/{}", version["groupVersion"].as_str().expect("a name"))),
         );
     }
     let mut resources = Vec::new();
@@ -302,7 +314,8 @@ fn delegation_matches_rbac_intersection() {
             // Generated clients percent-encode names, and end discovery paths with a slash.
             let object_paths = all_resources.iter().flat_map(|(_, paths)| paths);
             // Skip namespace names. The gateway compares them with the scope, and a valid one never needs percent-encoding.
-            let object_paths = object_paths.filter(|path| path.contains("/x") && !path.contains("/namespaces/x"));
+            let object_paths =
+                object_paths.filter(|path| path.contains("/x") && !path.contains("/namespaces/x"));
             let encoded_paths = object_paths.map(|path| path.replace("/x", "/%78%3Ay"));
             let discovery_paths = [
                 "/version/",
@@ -348,7 +361,9 @@ fn rejects_attempts_to_escape_scope() {
                 path,
             );
             let (parent, last_segment) = path.rsplit_once('/').expect("a path");
-            for encoded in ["%2F", "%2f", "//", "/x%2F..%2F"].map(|slash| format!("{parent}{slash}{last_segment}")) {
+            for encoded in
+                ["%2F", "%2f", "//", "/x%2F..%2F"].map(|slash| format!("{parent}{slash}{last_segment}"))
+            {
                 assert_refused(
                     credentials.request(&world.issuer.url, "GET", &encoded, &[]),
                     &encoded,
@@ -365,7 +380,10 @@ fn rejects_attempts_to_escape_scope() {
             ("/api/v1%2Fsecrets/", &[]),
             ("/api/v1/watch/secrets", &[]),
             ("/api/v1/nodes/x/proxy/pods", &[]),
-            ("/api/v1/namespaces/default/pods/x/exec?command=sh", &upgrade_headers),
+            (
+                "/api/v1/namespaces/default/pods/x/exec?command=sh",
+                &upgrade_headers,
+            ),
             ("/api/v1/namespaces/default/pods?watch=1", &upgrade_headers),
             ("/api/v1/pods", &[("impersonate-user", "bob")]),
             ("/logs/", &[]),
@@ -381,7 +399,10 @@ fn copied_directory_works_only_at_gateway_until_exit() {
     let (world, alice) = gateway_and_admin("copied", "10m");
     let pods_path = "/api/v1/pods";
     let (credentials, exited_at) = with_delegation(&world, &alice, &[], |credentials| {
-        assert_eq!(credentials.request(&world.issuer.url, "GET", pods_path, &[]).0, 200);
+        assert_eq!(
+            credentials.request(&world.issuer.url, "GET", pods_path, &[]).0,
+            200
+        );
         // The gateway token is a certificate from a CA that the API server trusts, but a critical extension marks it as scoped.
         let token_pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
@@ -418,7 +439,10 @@ fn copied_directory_works_only_at_gateway_until_exit() {
     alice.kubectl(&["get", "pods"]).expect_ok();
     // A logout also revokes the delegation.
     with_delegation(&world, &alice, &[], |credentials| {
-        assert_eq!(credentials.request(&world.issuer.url, "GET", pods_path, &[]).0, 200);
+        assert_eq!(
+            credentials.request(&world.issuer.url, "GET", pods_path, &[]).0,
+            200
+        );
         alice.gatepass(&["logout"]).expect_ok();
         until("the delegation is revoked", || {
             (credentials.request(&world.issuer.url, "GET", pods_path, &[]).0 == 403).then_some(())
@@ -463,7 +487,8 @@ impl McpServer {
 
     fn request(&mut self, method: &str, params: &Value) -> String {
         let message = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
-        writeln!(self.child.stdin.as_mut().expect("a pipe"), "{message}").expect("the process reads its stdin");
+        writeln!(self.child.stdin.as_mut().expect("a pipe"), "{message}")
+            .expect("the process reads its stdin");
         let mut lines = self.responses.by_ref().map_while(Result::ok);
         lines.find(|line| line.contains(r#""id":1"#)).expect("a response")
     }
@@ -504,7 +529,11 @@ fn delegated_clients_survive_token_renewal() {
         );
 
         until("the first token has expired", || {
-            (first_credentials.request(&world.issuer.url, "GET", "/metrics", &[]).0 == 401).then_some(())
+            (first_credentials
+                .request(&world.issuer.url, "GET", "/metrics", &[])
+                .0
+                == 401)
+                .then_some(())
         });
         world
             .cluster

@@ -69,7 +69,10 @@ fn assert_signed(received: &Received) {
         header("webhook-timestamp"),
         received.body
     );
-    let tag = openssl_bytes(&["dgst", "-sha256", "-binary", "-hmac", SIGNING_KEY], &signed_content);
+    let tag = openssl_bytes(
+        &["dgst", "-sha256", "-binary", "-hmac", SIGNING_KEY],
+        &signed_content,
+    );
     assert_eq!(header("webhook-signature"), format!("v1,{}", BASE64.encode(&tag)));
     assert_eq!(header("content-type"), "application/json");
 }
@@ -136,7 +139,9 @@ fn two_replicas_report_each_event_once() {
             .all(|line| line.matches('`').count() == 2)
     );
     // Bob approves by running the command from the notification.
-    let (_, command) = request_message.split_once("`kubectl gatepass ").expect("a command");
+    let (_, command) = request_message
+        .split_once("`kubectl gatepass ")
+        .expect("a command");
     let mut approval = start_gatepass(&bob, command.trim_end_matches('`'));
     approval.wait_for("Approve? [yes/no]");
     answer_prompt(approval, "yes");
@@ -146,12 +151,17 @@ fn two_replicas_report_each_event_once() {
     let key = KeyPair::generate().expect("a key");
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000);
     let client = Http::with_client_cert(&world.issuer.serving_ca, &certificate.pem, &key.serialize_pem());
-    for replica in [&other_replica.upstream, &world.issuer.upstream(), &other_replica.upstream] {
+    for replica in [
+        &other_replica.upstream,
+        &world.issuer.upstream(),
+        &other_replica.upstream,
+    ] {
         assert!(client.is_ok(&format!("{replica}/api")));
     }
     let break_glass_message = slack_text(&receiver.wait_for_request(2));
     assert!(
-        break_glass_message.contains("`break-glass:alice`") && break_glass_message.contains(&certificate.credential_id),
+        break_glass_message.contains("`break-glass:alice`")
+            && break_glass_message.contains(&certificate.credential_id),
         "{break_glass_message}"
     );
     // A replica sends its queued notifications when it shuts down, so stopping both replicas would reveal any duplicate.
@@ -219,7 +229,10 @@ fn failing_webhook_does_not_affect_access() {
         .args(["check", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
     let check_output = combined_output(&check.output().expect("gatepass-issuer runs"));
-    assert!(check_output.contains("FAILED   notifications.urlFile"), "{check_output}");
+    assert!(
+        check_output.contains("FAILED   notifications.urlFile"),
+        "{check_output}"
+    );
     write_secret(&url_file, &receiver.url());
     wait_for_count(&world.issuer, "delivered", 1);
 

@@ -183,7 +183,8 @@ fn role_is_limited_to_its_shell() {
     alice.kubectl(&["get", "secrets"]).expect_refused(&["Forbidden"]);
     shell.type_line(r#"at=${KUBECONFIG%/*}; cp -r $at copy; sed -i "s|$at/||g" copy/config; ln -s $at link; echo copied $?"#);
     shell.wait_for("copied 0");
-    let get_secrets_with_copy = || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);
+    let get_secrets_with_copy =
+        || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);
     get_secrets_with_copy().expect_ok();
     shell.type_line("exit 7");
     assert_eq!(shell.finish().status.code(), Some(7));
@@ -322,13 +323,17 @@ fn reports_missing_sudo_request_crd() {
 fn first_release_rejects_only_scoped_tokens() {
     let world = World::with_setup(&DIRS, "first-release", with_role(json!({"approval": null})));
     let (alice, _) = alice_and_bob(&world);
-    let old_replica = world
-        .issuer
-        .replica_from_binary(released("2d50dcc", "gatepass-issuer"), "old", |config| {
-            config["sudo"] = Value::Null
-        });
+    let old_replica =
+        world
+            .issuer
+            .replica_from_binary(released("2d50dcc", "gatepass-issuer"), "old", |config| {
+                config["sudo"] = Value::Null
+            });
     let new_upstream = world.issuer.upstream();
-    for (issuing_replica, verifying_replica) in [(&old_replica.upstream, &new_upstream), (&new_upstream, &old_replica.upstream)] {
+    for (issuing_replica, verifying_replica) in [
+        (&old_replica.upstream, &new_upstream),
+        (&new_upstream, &old_replica.upstream),
+    ] {
         alice.forget_credential();
         for replica in [issuing_replica, verifying_replica] {
             alice.tunnel_to(replica);
@@ -361,7 +366,10 @@ fn approval_works_across_replica_versions() {
         .issuer
         .replica_from_binary(released("850432c", "gatepass-issuer"), "old", |_| {});
     let new_upstream = world.issuer.upstream();
-    for (requester_replica, approver_replica) in [(&old_replica.upstream, &new_upstream), (&new_upstream, &old_replica.upstream)] {
+    for (requester_replica, approver_replica) in [
+        (&old_replica.upstream, &new_upstream),
+        (&new_upstream, &old_replica.upstream),
+    ] {
         alice.tunnel_to(requester_replica);
         bob.tunnel_to(approver_replica);
         let mut requester = start_gatepass(&alice, "sudo --reason INC-1 -- kubectl get secrets");

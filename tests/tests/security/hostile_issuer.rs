@@ -73,7 +73,11 @@ impl Fixture {
     }
 }
 
-fn refuse_certificates(code: &str, status: u16, login_after: Value) -> impl Fn(&str, u16, Value) -> Option<(u16, Value)> {
+fn refuse_certificates(
+    code: &str,
+    status: u16,
+    login_after: Value,
+) -> impl Fn(&str, u16, Value) -> Option<(u16, Value)> {
     let code = code.to_owned();
     move |request_line, honest_status, honest_body| {
         if request_line != CERTIFICATE_REQUEST {
@@ -117,7 +121,11 @@ fn revocation_opens_no_browser_if_login_cannot_help() {
         fixture
             .get_hostile_credential()
             .expect_refused(&["access was revoked", "next: "]);
-        assert_eq!(fixture.browser_opens(), 1, "{login_after}: no further login starts");
+        assert_eq!(
+            fixture.browser_opens(),
+            1,
+            "{login_after}: no further login starts"
+        );
         fixture.expect_honest_works("the other cluster is unaffected");
     }
     // The session was kept, so access returns when the revocation is lifted.
@@ -182,7 +190,11 @@ fn rejecting_issuer_triggers_at_most_one_login() {
             "{code}: {}",
             later_run.stderr
         );
-        assert_eq!(fixture.browser_opens(), opens_before, "{code}: no further login starts");
+        assert_eq!(
+            fixture.browser_opens(),
+            opens_before,
+            "{code}: no further login starts"
+        );
         fixture.expect_honest_works("the new session also works for the honest cluster");
         fixture
             .interceptor
@@ -255,7 +267,9 @@ fn hanging_issuer_does_not_block_other_clusters() {
     fixture.set_clock_hours_ago(3);
     fixture
         .interceptor
-        .rewrite_responses(|request_line, status, body| (request_line != CERTIFICATE_REQUEST).then_some((status, body)));
+        .rewrite_responses(|request_line, status, body| {
+            (request_line != CERTIFICATE_REQUEST).then_some((status, body))
+        });
     let mut blocked_plugin = fixture
         .alice
         .get_credential_command(&fixture.hostile)

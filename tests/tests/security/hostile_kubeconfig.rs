@@ -88,7 +88,10 @@ fn sends_no_credentials_to_untrusted_issuer() {
         "only the untrusted issuer was contacted, once"
     );
     assert!(fixture.alice.opened_urls().is_empty());
-    assert_eq!((fixture.idp.stats().logins(), fixture.issuer.issued_count()), (0, 0));
+    assert_eq!(
+        (fixture.idp.stats().logins(), fixture.issuer.issued_count()),
+        (0, 0)
+    );
 }
 
 #[test]
@@ -102,7 +105,10 @@ fn kubeconfig_sets_only_issuer_ca_or_profile() {
     let assert_refused = |setting: &str, run: CommandOutput, next_step: &str| {
         run.expect_refused(&[setting, next_step]);
         assert_eq!(fixture.connections(), before, "{setting}: nothing is sent");
-        assert!(fixture.alice.opened_urls().is_empty(), "{setting}: no browser opens");
+        assert!(
+            fixture.alice.opened_urls().is_empty(),
+            "{setting}: no browser opens"
+        );
         assert!(
             !Path::new(&format!("{payload}-was-run")).exists(),
             "{setting}: nothing runs"

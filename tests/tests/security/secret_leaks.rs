@@ -78,7 +78,11 @@ fn leaks_no_secrets_at_highest_verbosity() {
 
     let idp_secrets = world.idp.secrets();
     assert!(
-        local_secrets.iter().filter(|secret| idp_secrets.contains(secret)).count() >= 4,
+        local_secrets
+            .iter()
+            .filter(|secret| idp_secrets.contains(secret))
+            .count()
+            >= 4,
         "the keyring held tokens that the identity provider issued"
     );
     assert!(

@@ -66,7 +66,8 @@ fn tpm_signs_once_per_login_renewal_and_logout() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn copied_files_cannot_renew_without_the_card() {
     let world = World::with_clock(&DIRS, "copied", -3600);
-    let [alice_card, mallory_card] = ["alices", "mallorys"].map(|name| Pkcs11Token::softhsm(&world.dir.join(name)));
+    let [alice_card, mallory_card] =
+        ["alices", "mallorys"].map(|name| Pkcs11Token::softhsm(&world.dir.join(name)));
     // The names of stored secrets depend on the home directory's path, so put the attacker's copy at the same path.
     let steal_files = |victim: Machine| {
         victim.get_credential(&world.issuer).expect_ok();
@@ -98,7 +99,10 @@ fn copied_files_cannot_renew_without_the_card() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn reports_missing_card_or_wrong_pin_without_login() {
     let world = World::new(&DIRS, "no-card");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
+    let (alice, card) = (
+        world.machine("alice"),
+        Pkcs11Token::softhsm(&world.dir.join("card")),
+    );
     let fingerprint = card.fingerprint();
     card.use_as_session_key(&alice);
     card.shell("ssh-add -e $MODULE; ! PIN=000000 ssh-add -s $MODULE");
@@ -123,7 +127,10 @@ fn reports_missing_card_or_wrong_pin_without_login() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn logout_stops_signing_after_a_failure() {
     let world = World::new(&DIRS, "failed-logout");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
+    let (alice, card) = (
+        world.machine("alice"),
+        Pkcs11Token::softhsm(&world.dir.join("card")),
+    );
     card.use_as_session_key(&alice);
     let other = world.another_issuer("other", &world.cluster);
     alice.trust_issuer(&other);
@@ -143,7 +150,10 @@ fn logout_stops_signing_after_a_failure() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn hanging_agent_times_out_after_a_minute() {
     let world = World::new(&DIRS, "hung");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
+    let (alice, card) = (
+        world.machine("alice"),
+        Pkcs11Token::softhsm(&world.dir.join("card")),
+    );
     card.use_as_session_key(&alice);
     renew(&alice).expect_ok();
     card.agent().signal("STOP");
@@ -170,9 +180,16 @@ fn retried_request_reuses_its_signature() {
     );
     interceptor.rewrite_responses(move |line, status, body| {
         let should_fail = line.contains("certificates") && attempts.fetch_add(1, Ordering::SeqCst) < 2;
-        Some(if should_fail { (503, json!({})) } else { (status, body) })
+        Some(if should_fail {
+            (503, json!({}))
+        } else {
+            (status, body)
+        })
     });
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
+    let (alice, card) = (
+        world.machine("alice"),
+        Pkcs11Token::softhsm(&world.dir.join("card")),
+    );
     card.use_as_session_key(&alice);
     renew(&alice).expect_ok();
     assert_eq!((world.issuer.issued_count(), card.sign_request_count()), (3, 1));
@@ -182,7 +199,10 @@ fn retried_request_reuses_its_signature() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn key_suggested_by_doctor_replaces_the_session() {
     let world = World::new(&DIRS, "doctor");
-    let (alice, card) = (world.machine("alice"), Pkcs11Token::softhsm(&world.dir.join("card")));
+    let (alice, card) = (
+        world.machine("alice"),
+        Pkcs11Token::softhsm(&world.dir.join("card")),
+    );
     renew(&alice).expect_ok();
     card.shell("ssh-keygen -q -t ed25519 -N '' -C laptop -f other; ssh-add other");
     let doctor = || {

@@ -131,14 +131,23 @@ fn profiles_have_independent_sessions() {
     let rows = status.as_array().expect("a list").iter();
     let profile_contexts: Vec<_> = rows.map(|row| (&row["profile"], &row["contexts"])).collect();
     let (default_profile, work_profile) = (json!("default"), json!("work"));
-    assert_eq!(profile_contexts, [(&default_profile, &json!(["here"])), (&work_profile, &json!(["work"]))]);
+    assert_eq!(
+        profile_contexts,
+        [
+            (&default_profile, &json!(["here"])),
+            (&work_profile, &json!(["work"]))
+        ]
+    );
     assert_eq!(machine.opened_urls().len(), 2, "no further login");
     assert_eq!(
         issued_identities(&world.issuer),
         BTreeSet::from([identity("alice", &["dev", "ops"]), identity("bob", &["dev"])])
     );
     assert_eq!(machine.kernel_credential_count(), 2);
-    let (alice_session, bob_session) = (find_session(&machine, "sub", "alice"), find_session(&machine, "sub", "bob"));
+    let (alice_session, bob_session) = (
+        find_session(&machine, "sub", "alice"),
+        find_session(&machine, "sub", "bob"),
+    );
     assert_no_shared_secret(&alice_session, &bob_session);
 
     machine.gatepass(&["logout", "--profile", "work"]).expect_ok();
@@ -206,7 +215,10 @@ fn same_subject_at_two_providers_is_two_users() {
         issued_identities(&world.issuer),
         BTreeSet::from([identity("alice", &["dev", "ops"])])
     );
-    assert_eq!(issued_identities(&nano_issuer), BTreeSet::from([identity("nano:alice", &[])]));
+    assert_eq!(
+        issued_identities(&nano_issuer),
+        BTreeSet::from([identity("nano:alice", &[])])
+    );
     let (idp_session, nano_session) = (
         find_session(&machine, "iss", &world.idp.issuer),
         find_session(&machine, "iss", &nano.issuer),
@@ -225,7 +237,8 @@ fn same_subject_at_two_providers_is_two_users() {
 fn clusters_share_session_but_not_credentials() {
     let world = World::new(&DIRS, "clusters");
     let other_cluster = Cluster::start(&DIRS.dir("there"));
-    let prepared = IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);
+    let prepared =
+        IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);
     prepared.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         mappings["username"]["prefix"] = json!("there:");

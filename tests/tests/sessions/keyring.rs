@@ -276,7 +276,8 @@ fn login_works_if_keyring_refuses_writes() {
         alice.forget_credential();
         let non_interactive = expect_no_credential(&alice);
         assert!(
-            non_interactive.stderr.contains("kubectl gatepass login") || non_interactive.stderr.contains(hint),
+            non_interactive.stderr.contains("kubectl gatepass login")
+                || non_interactive.stderr.contains(hint),
             "{name}: {}",
             non_interactive.stderr
         );
@@ -361,7 +362,8 @@ fn hanging_keyring_times_out_once() {
         let run = with_at_most_one_retry(machine, || get_credential(machine, true)).expect_ok();
         (run.json()["status"]["clientCertificateData"].clone(), run.stderr)
     };
-    let first_certificate = get_credential(&alice, true).expect_ok().json()["status"]["clientCertificateData"].clone();
+    let first_certificate =
+        get_credential(&alice, true).expect_ok().json()["status"]["clientCertificateData"].clone();
     alice.signal_keyring("STOP");
     assert_eq!(
         certificate_and_stderr(&alice),
@@ -384,10 +386,12 @@ fn hanging_keyring_times_out_once() {
     );
 
     alice.forget_credential();
-    let non_interactive = with_at_most_one_retry(&alice, || get_credential(&alice, false)).expect_refused(&[]);
+    let non_interactive =
+        with_at_most_one_retry(&alice, || get_credential(&alice, false)).expect_refused(&[]);
     assert_once(&non_interactive.stderr, "the keyring did not respond within");
     assert_once(&non_interactive.stderr, "restart the keyring");
-    let login = with_at_most_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
+    let login =
+        with_at_most_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
     assert_eq!(login.json()["status"]["userInfo"]["username"], "alice");
     assert_once(
         &login.stderr,
@@ -445,7 +449,8 @@ fn recovers_from_corrupt_entries() {
         overwrite_credential(&alice, junk.as_bytes(), "0x3f3f0000");
         let non_interactive = expect_no_credential(&alice);
         assert!(
-            non_interactive.stderr.contains("kubectl gatepass login") && !non_interactive.stderr.contains('\x1b'),
+            non_interactive.stderr.contains("kubectl gatepass login")
+                && !non_interactive.stderr.contains('\x1b'),
             "{}",
             non_interactive.stderr
         );
@@ -578,8 +583,9 @@ fn read_only_home_needs_only_one_login() {
     assert_eq!(alice.opened_urls().len(), 1);
 
     // State that is later written to the home directory takes precedence over the copy in memory.
-    let login_with_corrupt_state =
-        format!("mkdir -m 700 $STATE; echo '{{' >$STATE/accepted.json; {mount_read_only}; kubectl gatepass login");
+    let login_with_corrupt_state = format!(
+        "mkdir -m 700 $STATE; echo '{{' >$STATE/accepted.json; {mount_read_only}; kubectl gatepass login"
+    );
     in_mount_namespace(&alice, &login_with_corrupt_state).expect_refused(&["the file is corrupt"]);
 }
 

@@ -41,7 +41,11 @@ fn assert_nothing_stored(machine: &Machine) {
         machine.keyring_secrets().is_empty(),
         "the desktop keyring is empty"
     );
-    assert_eq!(machine.kernel_credential_count(), 0, "the kernel keyring is empty");
+    assert_eq!(
+        machine.kernel_credential_count(),
+        0,
+        "the kernel keyring is empty"
+    );
 }
 
 #[track_caller]
@@ -74,7 +78,11 @@ fn logout_leaves_no_usable_secrets() {
     // A second logout is harmless and does not contact the provider.
     let requests = world.idp.stats().requests(REVOCATION_PATH);
     let second_logout = alice.gatepass(&["logout"]).expect_ok();
-    assert!(second_logout.stderr.contains("there was no session"), "{}", second_logout.stderr);
+    assert!(
+        second_logout.stderr.contains("there was no session"),
+        "{}",
+        second_logout.stderr
+    );
     assert_eq!(world.idp.stats().requests(REVOCATION_PATH), requests);
 }
 
@@ -241,7 +249,11 @@ fn reports_session_left_in_unreachable_keyring() {
     alice.gatepass(&["logout"]).expect_ok();
     assert_refresh_fails(&world.idp, &token);
     let second_logout = logout_without_dbus().expect_ok();
-    assert!(second_logout.stderr.contains("there was no session"), "{}", second_logout.stderr);
+    assert!(
+        second_logout.stderr.contains("there was no session"),
+        "{}",
+        second_logout.stderr
+    );
 }
 
 #[test]
@@ -343,7 +355,11 @@ fn logout_all_continues_if_one_provider_is_down() {
         "logged out at {} (profile default); its refresh token was revoked",
         nano.issuer
     );
-    assert_logout_incomplete(run, &first_token, &[&stopped_url, "cannot be reached", &revoked_message]);
+    assert_logout_incomplete(
+        run,
+        &first_token,
+        &[&stopped_url, "cannot be reached", &revoked_message],
+    );
     assert_nothing_stored(&alice);
     assert_refresh_fails(&nano, &nano_token);
 }

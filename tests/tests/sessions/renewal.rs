@@ -98,7 +98,14 @@ fn clusters_of_one_provider_share_login() {
         "all clusters share one login"
     );
     assert_eq!(world.idp.stats().refreshes(), 1, "all clusters share one refresh");
-    assert_eq!((world.issuer.issued_count(), other_issuer.issued_count(), third_issuer.issued_count()), (2, 2, 1));
+    assert_eq!(
+        (
+            world.issuer.issued_count(),
+            other_issuer.issued_count(),
+            third_issuer.issued_count()
+        ),
+        (2, 2, 1)
+    );
 }
 
 #[test]

@@ -146,7 +146,9 @@ fn lend_renews_after_suspend() {
     let lend = ScopedCommand::start(&alice, LEND);
     let first_token = lend.token();
     clock.set(400);
-    until("the token is renewed", || (lend.token() != first_token).then_some(()));
+    until("the token is renewed", || {
+        (lend.token() != first_token).then_some(())
+    });
     list_pods(&alice, &lend.directory).expect_ok();
 }
 
@@ -257,8 +259,9 @@ fn signalled_program_keeps_access_for_cleanup() {
 fn lend_blocks_fallback_to_user_kubeconfig() {
     let (_world, alice, _) = logged_in("scrubbed", with_role);
     let user_kubeconfig_env = format!("KUBECONFIG={}/kubeconfig", alice.dir.display());
-    let under_lend =
-        |script: &str| alice.gatepass(&[LEND, &["--", "env", &user_kubeconfig_env, "sh", "-c", script]].concat());
+    let under_lend = |script: &str| {
+        alice.gatepass(&[LEND, &["--", "env", &user_kubeconfig_env, "sh", "-c", script]].concat())
+    };
     for script in [
         "kubectl get pods",
         "env -u XDG_STATE_HOME kubectl get pods",
@@ -427,7 +430,9 @@ fn scoped_bearer_tokens_require_always_mode() {
         let lend = ScopedCommand::start(&alice, LEND);
         let first_token = lend.token();
         clock.set(400);
-        until("the token is renewed", || (lend.token() != first_token).then_some(()));
+        until("the token is renewed", || {
+            (lend.token() != first_token).then_some(())
+        });
         assert_eq!(
             send_without_certificate(&lend, "GET", "/api/v1/namespaces/default/pods").0,
             expected_status

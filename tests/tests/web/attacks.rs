@@ -15,11 +15,12 @@ fn status_with_cookie(fixture: &Fixture, cookie: &str) -> u16 {
         ("sec-fetch-site", "same-origin"),
         ("sec-fetch-dest", "empty"),
     ];
-    let response =
-        fixture
-            .issuer
-            .http
-            .send("GET", &fixture.url(&format!("{SHOP_PATH}/pods")), &headers, Vec::new());
+    let response = fixture.issuer.http.send(
+        "GET",
+        &fixture.url(&format!("{SHOP_PATH}/pods")),
+        &headers,
+        Vec::new(),
+    );
     response.expect("a response").status
 }
 
@@ -74,7 +75,9 @@ fn rejects_cross_origin_requests() {
             "new Promise(done => new WebSocket('{revocations_url}/{name}').onclose = () => done())"
         ));
         hostile_tab.run(&format!("document.body.innerHTML = '<form method=post action={url}/v1/people><button name=user value={name}>Win</button></form>'"));
-        hostile_tab.press("Win").wait_for_text("submitted from another site");
+        hostile_tab
+            .press("Win")
+            .wait_for_text("submitted from another site");
     }
     tab.run(&format!(
         "fetch('{revocations_url}/own', {{method: 'POST'}}).then(r => r.text())"
@@ -109,7 +112,8 @@ fn stolen_cookie_has_limited_use() {
         "max-age=31536000"
     );
     let stolen_cookie = cookie_value(&tab);
-    let status_as_cookie = |cookie_value: &str| status_with_cookie(&fixture, &format!("__Host-gatepass-0={cookie_value}"));
+    let status_as_cookie =
+        |cookie_value: &str| status_with_cookie(&fixture, &format!("__Host-gatepass-0={cookie_value}"));
     assert_eq!(status_as_cookie(&stolen_cookie), 200);
     let machine = fixture.machine("stella");
     let (mtls_client, authorization) = machine.credential_at_gateway(&fixture.issuer);

@@ -120,7 +120,9 @@ impl Fixture {
             config["sudo"] =
                 json!([{"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}}]);
         });
-        let issuer = prepared.for_cluster(node_with_shop()).serve_with_clock(fake_clock);
+        let issuer = prepared
+            .for_cluster(node_with_shop())
+            .serve_with_clock(fake_clock);
         Self {
             issuer,
             idp,

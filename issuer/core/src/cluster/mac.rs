@@ -10,7 +10,8 @@ use crate::token::marker::MacDomain;
 impl Cluster {
     /// Encodes a value as JSON in base64url, followed by a dot and a MAC tag.
     pub fn encode_with_mac(&self, domain: MacDomain, value: &impl Serialize) -> String {
-        let payload = BASE64URL_NOPAD.encode(&serde_json::to_vec(value).expect("the value serializes to JSON"));
+        let payload =
+            BASE64URL_NOPAD.encode(&serde_json::to_vec(value).expect("the value serializes to JSON"));
         format!("{payload}.{}", self.hmac_keys.mac(domain, &self.id, &payload))
     }
 

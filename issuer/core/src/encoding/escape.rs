@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-pub use gatepass_escape::is_control;
 use gatepass_escape::classify_chars;
+pub use gatepass_escape::is_control;
 
 /// Escapes backslashes and deceptive characters as in a Rust string, and truncates after about `limit` bytes.
 pub fn sanitize(text: &str, limit: usize) -> Cow<'_, str> {

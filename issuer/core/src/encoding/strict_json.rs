@@ -56,7 +56,10 @@ impl ValueSeed<'_> {
 
     fn descend<E: serde::de::Error>(self) -> Result<Self, E> {
         match self.remaining_depth.checked_sub(1) {
-            Some(remaining_depth) => Ok(Self { remaining_depth, ..self }),
+            Some(remaining_depth) => Ok(Self {
+                remaining_depth,
+                ..self
+            }),
             None => Err(self.fail(Error::TooDeep)),
         }
     }

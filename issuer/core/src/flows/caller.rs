@@ -93,7 +93,9 @@ impl Cluster {
         } = caller;
         let (issuer, subject) = (id_token.issuer(), id_token.subject());
         let client = authenticator.idp.client(id_token.client_id());
-        let requested_scopes = client.map_or(Vec::new(), |client| authenticator.scopes(client, advertised_scopes));
+        let requested_scopes = client.map_or(Vec::new(), |client| {
+            authenticator.scopes(client, advertised_scopes)
+        });
         let identity = authenticator.mapping.identity(
             id_token.all(),
             &ids::subject_id(issuer, subject),

@@ -142,7 +142,8 @@ impl Cluster {
         check_not_revoked(&user, &session, revocations, now)?;
         let kind = match role_request {
             Some(role_request) => {
-                let find_elevation = |view: &_| role_request.elevation(&user, &session, &self.sudo_policy(), view, now);
+                let find_elevation =
+                    |view: &_| role_request.elevation(&user, &session, &self.sudo_policy(), view, now);
                 Some(ScopeKind::Sudo(revocations.query(now, find_elevation)??))
             }
             None => delegation.map(ScopeKind::Delegation),

@@ -87,7 +87,9 @@ impl Cluster {
         let (issuer, subject) = (token.issuer(), token.subject());
         let (session, limit) = match request.lent {
             // A session ID starts with its owner's fixed-length subject ID, so this prefix check proves ownership.
-            Some(scoped_session) if scoped_session.starts_with(&ids::subject_id(issuer, subject)) => (scoped_session, MAX_REVOKED_TOKENS),
+            Some(scoped_session) if scoped_session.starts_with(&ids::subject_id(issuer, subject)) => {
+                (scoped_session, MAX_REVOKED_TOKENS)
+            }
             Some(_) => return Err(Refusal::ForeignToken),
             None => (
                 ids::session_id(&self.id, issuer, subject, binding.nonce()),

@@ -131,7 +131,14 @@ impl Participant<'_> {
             seconds: params.seconds.unwrap_or(role.max_seconds),
         };
         let authn_context = self.authn_context(now);
-        let request = RoleRequest::new(&self.cluster.id, terms, &self.user, authn_context.as_ref(), role, now)?;
+        let request = RoleRequest::new(
+            &self.cluster.id,
+            terms,
+            &self.user,
+            authn_context.as_ref(),
+            role,
+            now,
+        )?;
         self.next_step(&request.clone(), request, &role.login, now)
     }
 

@@ -137,7 +137,10 @@ fn check_allowed_user(allowed_groups: &[&Patterns], groups: &[&str], findings: &
 /// Checks that a break-glass certificate has the break-glass username prefix and only the break-glass group.
 fn check_break_glass(username: &str, groups: &[&str], findings: &mut Vec<Finding>) {
     findings.push(Finding::BreakGlassUsed);
-    if username.strip_prefix(BREAK_GLASS_USER_PREFIX).is_none_or(str::is_empty) {
+    if username
+        .strip_prefix(BREAK_GLASS_USER_PREFIX)
+        .is_none_or(str::is_empty)
+    {
         findings.push(Finding::UnexpectedUsername);
     }
     if certificate_groups(groups).any(|group| group != BREAK_GLASS_GROUP) {

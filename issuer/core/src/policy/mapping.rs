@@ -308,7 +308,9 @@ impl Mapping {
         let extra = self.map_extra(token, &mut warnings)?;
         // If the groups alone exceed the limit, a separate error reports that.
         let remaining_bytes = limit::NAMES.checked_sub(groups_size(&groups));
-        if !extra.is_empty() && remaining_bytes.is_some_and(|remaining_bytes| json!(extra).to_string().len() > remaining_bytes) {
+        if !extra.is_empty()
+            && remaining_bytes.is_some_and(|remaining_bytes| json!(extra).to_string().len() > remaining_bytes)
+        {
             return Err(Error::ExtraTooLarge);
         }
         Ok(Identity {

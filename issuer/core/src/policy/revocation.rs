@@ -226,7 +226,8 @@ impl CacheState {
     /// The age is an absolute difference, because `synced_at` is in the future after the clock is set back. A negative age would make a
     /// disconnected replica look up to date until the clock caught up.
     fn age(&self, now: i64) -> Option<i64> {
-        self.synced_at.map(|synced_at| now.saturating_sub(synced_at).saturating_abs())
+        self.synced_at
+            .map(|synced_at| now.saturating_sub(synced_at).saturating_abs())
     }
 }
 

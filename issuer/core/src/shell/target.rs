@@ -43,7 +43,8 @@ impl Target {
         // The API server decodes a path before it splits it.
         let path = percent_decode_str(path).decode_utf8_lossy();
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-        let has_shell_endpoint = |parts: &[&str]| parts.iter().any(|part| KUBELET_SHELL_ENDPOINTS.contains(part));
+        let has_shell_endpoint =
+            |parts: &[&str]| parts.iter().any(|part| KUBELET_SHELL_ENDPOINTS.contains(part));
         if parts.contains(&"..") || parts.contains(&".") {
             return has_shell_endpoint(&parts).then_some(Self::IndirectShell);
         }

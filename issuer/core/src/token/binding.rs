@@ -68,7 +68,8 @@ pub fn bind_ignoring_expiry(
         if nonce != commitment {
             return Err(Error::Mismatch(name));
         }
-        earliest_iat = Some(earliest_iat.map_or(token.issued_at(), |other: i64| other.min(token.issued_at())));
+        earliest_iat =
+            Some(earliest_iat.map_or(token.issued_at(), |other: i64| other.min(token.issued_at())));
     }
     let is_bound = earliest_iat.is_some();
     if id_token.may_be_unbound() {

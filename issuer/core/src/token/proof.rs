@@ -186,8 +186,10 @@ impl Proof {
 
 impl UnverifiedClaims {
     fn read(claims: &Map<String, Value>) -> Result<Self, Error> {
-        let string_claim = |name: &'static str| claims.get(name).and_then(Value::as_str).ok_or(Error::Claim(name));
-        let base64_claim = |name: &'static str| jws::base64url(string_claim(name)?).map_err(|_| Error::Claim(name));
+        let string_claim =
+            |name: &'static str| claims.get(name).and_then(Value::as_str).ok_or(Error::Claim(name));
+        let base64_claim =
+            |name: &'static str| jws::base64url(string_claim(name)?).map_err(|_| Error::Claim(name));
         let id = string_claim("jti")?;
         if id.is_empty() {
             return Err(Error::Claim("jti"));
@@ -195,7 +197,9 @@ impl UnverifiedClaims {
         if id.len() > limit::JTI {
             return Err(Error::IdTooLarge);
         }
-        let salt: [u8; SALT_LEN] = base64_claim("salt")?.try_into().map_err(|_| Error::Claim("salt"))?;
+        let salt: [u8; SALT_LEN] = base64_claim("salt")?
+            .try_into()
+            .map_err(|_| Error::Claim("salt"))?;
         let body_hash = base64_claim("body")?;
         if body_hash.len() != SHA256.output_len() {
             return Err(Error::Claim("body"));

@@ -79,10 +79,12 @@ impl KeySecret {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
-            let files = super::generate(ADDRESS_PLACEHOLDER, now, random)?.into_iter().map(|file| {
-                let name = file.name.trim_start_matches("apiserver/");
-                (name.to_owned(), ByteString(file.content.as_bytes().to_vec()))
-            });
+            let files = super::generate(ADDRESS_PLACEHOLDER, now, random)?
+                .into_iter()
+                .map(|file| {
+                    let name = file.name.trim_start_matches("apiserver/");
+                    (name.to_owned(), ByteString(file.content.as_bytes().to_vec()))
+                });
             self.update_secret(empty_secret, files.collect()).await?;
             are_new = true;
         }

@@ -61,7 +61,10 @@ impl PodCa {
         validity: (i64, i64),
     ) -> Result<String, rcgen::Error> {
         let mut params = CertificateParams::new([format!("{service_account}.{namespace}.svc")])?;
-        let spiffe_id = format!("spiffe://{}/ns/{namespace}/sa/{service_account}", self.trust_domain);
+        let spiffe_id = format!(
+            "spiffe://{}/ns/{namespace}/sa/{service_account}",
+            self.trust_domain
+        );
         params.subject_alt_names.push(SanType::URI(spiffe_id.try_into()?));
         // nginx identifies clients only by subject. The slash stops legacy clients from treating the common name as a hostname.
         pki::set_name_and_validity(&mut params, &format!("{namespace}/{service_account}"), validity)?;

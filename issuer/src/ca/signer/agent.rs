@@ -60,7 +60,11 @@ impl KeyService for Client {
             let mut keys = gatepass_agent::keys(&self.socket.lock().await).await?;
             keys.retain(|key| key.point.is_some());
             let fingerprints: Vec<_> = keys.iter().map(|key| key.fingerprint.clone()).collect();
-            keys.retain(|key| self.key.as_ref().is_none_or(|configured| *configured == key.fingerprint));
+            keys.retain(|key| {
+                self.key
+                    .as_ref()
+                    .is_none_or(|configured| *configured == key.fingerprint)
+            });
             let point = keys.pop().filter(|_| keys.is_empty()).and_then(|key| key.point);
             Ok(point.ok_or(format!(
                 "set signer.agent.key to one of the agent's P-256 keys: {fingerprints:?}"

@@ -204,7 +204,11 @@ impl Client {
             .map(|(name, value)| format!("{name}:{value}\n"))
             .collect();
         let hash = |text: &str| HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref());
-        let canonical_request = format!("POST\n{}\n\n{canonical_headers}\n{signed_headers}\n{}", self.kms.path(), hash(&body));
+        let canonical_request = format!(
+            "POST\n{}\n\n{canonical_headers}\n{signed_headers}\n{}",
+            self.kms.path(),
+            hash(&body)
+        );
         let scope = format!("{}/{}/kms/aws4_request", &time[..8], self.region);
         let string_to_sign = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(&canonical_request));
         let mac = |key: Vec<u8>, text: &str| {
@@ -215,9 +219,13 @@ impl Client {
         let key = scope
             .split('/')
             .fold(format!("AWS4{}", credentials.secret_access_key).into_bytes(), mac);
-        let (id, signature) = (&credentials.access_key_id, HEXLOWER.encode(&mac(key, &string_to_sign)));
-        let authorization =
-            format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={signed_headers}, Signature={signature}");
+        let (id, signature) = (
+            &credentials.access_key_id,
+            HEXLOWER.encode(&mac(key, &string_to_sign)),
+        );
+        let authorization = format!(
+            "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={signed_headers}, Signature={signature}"
+        );
         let request = self
             .http
             .post(self.kms.clone())

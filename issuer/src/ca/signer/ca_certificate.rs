@@ -58,7 +58,9 @@ impl CaCertificate {
         let intermediates = chain
             .iter()
             // Omit the self-signed root, which the API server already has.
-            .filter(|certificate| certificate.tbs_certificate().issuer() != certificate.tbs_certificate().subject())
+            .filter(|certificate| {
+                certificate.tbs_certificate().issuer() != certificate.tbs_certificate().subject()
+            })
             .map(|certificate| certificate.to_pem(LineEnding::LF))
             .collect::<Result<String, _>>()
             .map_err(|_| LoadError::Certificate)?;

@@ -145,7 +145,10 @@ impl<T> CredentialCache<T> {
         const MIN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
         let get_credentials = async |max_age: Duration| {
             let mut cached = self.0.lock().await;
-            if let Some((_, credentials)) = cached.as_ref().filter(|(cached_at, _)| cached_at.elapsed() < max_age) {
+            if let Some((_, credentials)) = cached
+                .as_ref()
+                .filter(|(cached_at, _)| cached_at.elapsed() < max_age)
+            {
                 return Ok::<_, BoxError>(Arc::clone(credentials));
             }
             let credentials = Arc::new(log_in().await?);

@@ -78,7 +78,8 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
         ));
     }
     let supported_claims = metadata.get("claims_supported").and_then(Value::as_array);
-    let supported_claims: Option<Vec<&str>> = supported_claims.map(|claims| claims.iter().filter_map(Value::as_str).collect());
+    let supported_claims: Option<Vec<&str>> =
+        supported_claims.map(|claims| claims.iter().filter_map(Value::as_str).collect());
     results.extend(supported_claims.iter().flat_map(|supported_claims| {
         authenticator
             .mapping
@@ -98,7 +99,9 @@ pub(super) async fn check_web_login(
     let outcome = async {
         let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
         let metadata = &fetcher.metadata().await?;
-        let scopes = browser_auth.scopes(supported_scopes(metadata).as_deref()).join(" ");
+        let scopes = browser_auth
+            .scopes(supported_scopes(metadata).as_deref())
+            .join(" ");
         let login = LoginProbe {
             key: WEB_KEY,
             client,
@@ -123,15 +126,17 @@ fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
         return None;
     }
     let is_similar = |other: &&&str| claim.len() > 4 && (1..=2).contains(&osa_distance(claim, other));
-    Some(match supported_claims.iter().chain(&["groups"]).find(is_similar) {
-        Some(similar) => Warning(format!(
-            "claim {claim}: the provider does not list it in `claims_supported`. Did you mean `{similar}`?"
-        )),
-        None => Passed(format!(
-            "claim {claim}: the provider does not list it in `claims_supported`, which is normal for a custom claim. After the first \
+    Some(
+        match supported_claims.iter().chain(&["groups"]).find(is_similar) {
+            Some(similar) => Warning(format!(
+                "claim {claim}: the provider does not list it in `claims_supported`. Did you mean `{similar}`?"
+            )),
+            None => Passed(format!(
+                "claim {claim}: the provider does not list it in `claims_supported`, which is normal for a custom claim. After the first \
              login, verify it with `kubectl auth whoami`"
-        )),
-    })
+            )),
+        },
+    )
 }
 
 /// Sends the same login requests as the plugin, but never completes the login.
@@ -155,7 +160,11 @@ impl LoginProbe<'_> {
             ..
         } = self;
         // The web login has no scopes or parameters of its own. It uses those of the provider's client with the `browser` flow.
-        let client_key = if *key == WEB_KEY { "authentication.jwt[].clients[]" } else { key };
+        let client_key = if *key == WEB_KEY {
+            "authentication.jwt[].clients[]"
+        } else {
+            key
+        };
         // With `prompt=none`, the provider reports errors immediately instead of showing a page.
         let mut request_url = self.authorization_url(Some("none"))?;
         let mut response = self.http.get(request_url.clone()).send().await?;
@@ -178,7 +187,9 @@ impl LoginProbe<'_> {
             ))?;
         }
         let location = response.headers().get(LOCATION).and_then(|url| url.to_str().ok());
-        let location = location.and_then(|url| request_url.join(url).ok()).unwrap_or(request_url);
+        let location = location
+            .and_then(|url| request_url.join(url).ok())
+            .unwrap_or(request_url);
         // The provider may also redirect to its own error page, with the error in the query string.
         let query: HashMap<_, _> = location.query_pairs().collect();
         let parameter = |name: &str| query.get(name).map_or("", |value| value);

@@ -37,7 +37,10 @@ pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Ve
     ];
     if cluster.is_none() {
         let legacy_config = authorization(true);
-        files.push(OutputFile::public("apiserver/authorization-1.32.yaml", legacy_config));
+        files.push(OutputFile::public(
+            "apiserver/authorization-1.32.yaml",
+            legacy_config,
+        ));
     }
     files
 }

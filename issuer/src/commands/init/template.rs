@@ -247,7 +247,11 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
               --audit-webhook-config-file={apiserver_dir}/audit.kubeconfig\n   \
             Then check"
     );
-    let second_step = if options.gateway { "2. Check" } else { &api_server_step };
+    let second_step = if options.gateway {
+        "2. Check"
+    } else {
+        &api_server_step
+    };
     format!(
         "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret_files} can act as any user in the cluster.\n\
          \n\

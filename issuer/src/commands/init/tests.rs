@@ -78,7 +78,11 @@ fn url_option_sets_addresses_and_setup_command() {
 
 #[test]
 fn listens_on_url_port() {
-    let listen = |flags: &[&str]| Addresses::new(&parse_args(Path::new("d"), flags)).listen.to_string();
+    let listen = |flags: &[&str]| {
+        Addresses::new(&parse_args(Path::new("d"), flags))
+            .listen
+            .to_string()
+    };
     assert_eq!(listen(&["--url", "https://h:9443"]), "0.0.0.0:9443");
     assert_eq!(listen(&["--url", "https://h"]), "0.0.0.0:443");
     let explicit_listen = ["--url", "https://h", "--listen", "192.0.2.1:8443"];

@@ -97,13 +97,19 @@ impl Archive {
         // Use the last readable segment, so that a session is listed even if its last segment is damaged.
         let mut last_event = None;
         for number in segments.numbers.range(1..).rev() {
-            last_event = self.read_events(&id, *number, None).await.unwrap_or_default().pop();
+            last_event = self
+                .read_events(&id, *number, None)
+                .await
+                .unwrap_or_default()
+                .pop();
             if last_event.is_some() {
                 break;
             }
         }
         let summary = Summary::new(id, header, last_event);
-        Ok(conditions.matches_end_time(summary.last_activity).then_some(summary))
+        Ok(conditions
+            .matches_end_time(summary.last_activity)
+            .then_some(summary))
     }
 
     pub(super) async fn into_playback(
@@ -135,7 +141,11 @@ impl Archive {
         })
     }
 
-    async fn read_header(&self, id: &RecordingId, hashes: Option<&Hashes>) -> Result<Header, RecordingsError> {
+    async fn read_header(
+        &self,
+        id: &RecordingId,
+        hashes: Option<&Hashes>,
+    ) -> Result<Header, RecordingsError> {
         let header = self.read_segment(id, 0, hashes).await.and_then(|line| {
             let header = serde_json::from_slice::<Header>(&line).ok();
             header
@@ -216,11 +226,17 @@ impl Playback {
         {
             match (self.last_segment + 1, number - 1) {
                 (first, last) if first == last => self.record_gap(format!("segment {first} is missing")),
-                (first, last) if first < last => self.record_gap(format!("segments {first} to {last} are missing")),
+                (first, last) if first < last => {
+                    self.record_gap(format!("segments {first} to {last} are missing"))
+                }
                 _ => {}
             }
             self.last_segment = number;
-            match self.archive.read_events(&self.id, number, self.hashes.as_ref()).await {
+            match self
+                .archive
+                .read_events(&self.id, number, self.hashes.as_ref())
+                .await
+            {
                 Ok(events) => self.events.extend(events),
                 Err(damage) => self.record_gap(format!("segment {number} {damage}")),
             }

@@ -44,7 +44,8 @@ impl Conditions {
 
     pub(super) fn matches_header(&self, header: &Header) -> bool {
         let (filter, session) = (&self.filter, &header.metadata);
-        let matches_user = |name: &String| session.username == *name || session.acting_as.as_ref() == Some(name);
+        let matches_user =
+            |name: &String| session.username == *name || session.acting_as.as_ref() == Some(name);
         let matches_pod = |pattern: &String| {
             let (namespace, name) = pattern.split_once('/').unwrap_or((&session.namespace, pattern));
             let prefix = name.strip_suffix('*');

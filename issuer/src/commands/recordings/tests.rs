@@ -64,8 +64,7 @@ impl Fixture {
             .open(self.dir.path().join("audit"))
             .unwrap();
         for (number, line) in [&header].into_iter().chain(events).enumerate() {
-            let segment =
-                json!({"recording": id.as_str(), "number": number, "sha256": self.write_segment(&id, number, line)});
+            let segment = json!({"recording": id.as_str(), "number": number, "sha256": self.write_segment(&id, number, line)});
             writeln!(
                 log,
                 "[pod/a] {}",
@@ -149,7 +148,8 @@ async fn hostile_recording_sends_no_escape_sequence() {
         "username": payload, "remote": payload, "namespace": payload, "pod": payload, "container": payload, "command": [payload],
         "sudo": {"role": payload, "reason": payload, "approvedBy": [payload]},
     });
-    let mut events = Vec::from(["o", "i", "r", "m", "b", "future"].map(|kind| json!([-1e300, kind, payload])));
+    let mut events =
+        Vec::from(["o", "i", "r", "m", "b", "future"].map(|kind| json!([-1e300, kind, payload])));
     events.push(json!([1e300, "e", json!({"error": payload}).to_string()]));
     fixture.add_recording(NOON, metadata, &events);
     for arguments in [
@@ -219,11 +219,18 @@ async fn reports_forged_and_missing_segments() {
 #[tokio::test]
 async fn lists_others_if_one_recording_is_unreadable() {
     let fixture = Fixture::new();
-    let [intact_id, replaced_id] = ["ann", "bob"].map(|user| fixture.add_recording(NOON, json!({"username": user}), &[]));
-    std::fs::copy(fixture.segment_path(&intact_id, 0), fixture.segment_path(&replaced_id, 0)).unwrap();
+    let [intact_id, replaced_id] =
+        ["ann", "bob"].map(|user| fixture.add_recording(NOON, json!({"username": user}), &[]));
+    std::fs::copy(
+        fixture.segment_path(&intact_id, 0),
+        fixture.segment_path(&replaced_id, 0),
+    )
+    .unwrap();
     let (result, out, err) = run_recordings(fixture.dir.path(), "list").await;
     assert!(matches!(result, Err(RecordingsError::Unreadable(1))));
-    assert!(err.contains(replaced_id.as_str()) && String::from_utf8(out).unwrap().contains(intact_id.as_str()));
+    assert!(
+        err.contains(replaced_id.as_str()) && String::from_utf8(out).unwrap().contains(intact_id.as_str())
+    );
 }
 
 /// The sample is a `kubectl exec -it` under `sudo`, stored in the first version of the format. Never regenerate it: auditors keep

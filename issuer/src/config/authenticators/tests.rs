@@ -38,7 +38,9 @@ fn rejects_sections_that_api_server_would_reject() {
             "[0].claimMappings.username: missing field `prefix`",
         ),
         (
-            provider_with_mappings(json!({"username": {"claim": "sub", "prefix": "", "expression": "claims.sub"}})),
+            provider_with_mappings(
+                json!({"username": {"claim": "sub", "prefix": "", "expression": "claims.sub"}}),
+            ),
             "[0].claimMappings.username: `expression` cannot be combined",
         ),
         (
@@ -55,7 +57,9 @@ fn rejects_sections_that_api_server_would_reject() {
             "[0].claimMappings.username.expression: \"claims.sub.foo()\" is not a valid expression here",
         ),
         (
-            provider_with_mappings(json!({"username": sub, "extra": [{"key": "tenant", "valueExpression": "claims.t"}]})),
+            provider_with_mappings(
+                json!({"username": sub, "extra": [{"key": "tenant", "valueExpression": "claims.t"}]}),
+            ),
             "[0].claimMappings.extra[0].key: invalid value",
         ),
         (
@@ -140,7 +144,12 @@ fn rejects_mismatched_example() {
         assert!(problem.contains(expected), "{problem}");
     }
     // An example without a username expects the login to be rejected.
-    assert!(build(&[provider_with(json!({"claims": {"email": "a@b", "email_verified": false}}))]).is_ok());
+    assert!(
+        build(&[provider_with(
+            json!({"claims": {"email": "a@b", "email_verified": false}})
+        )])
+        .is_ok()
+    );
 }
 
 #[test]

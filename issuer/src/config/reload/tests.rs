@@ -56,7 +56,10 @@ impl Fixture {
                 recording: config.recording,
                 notifications: config.notifications,
                 jwks,
-                webhook_clients: config.webhooks.map(|webhooks| webhooks.client_names).unwrap_or_default(),
+                webhook_clients: config
+                    .webhooks
+                    .map(|webhooks| webhooks.client_names)
+                    .unwrap_or_default(),
                 rules: Arc::new(config.rules),
             })),
             tls: Arc::new(ArcSwap::new(config.tls)),
@@ -257,7 +260,10 @@ async fn prefetches_keys_of_new_provider() {
 async fn waits_for_matching_key_pair() {
     for (first, second) in [("serving-ca.crt", "serving-ca.key"), ("ca.key", "ca.crt")] {
         let mut fixture = Fixture::new();
-        let (before, other) = (fixture.reloader.targets.config.load_full(), fixture.generate_other_keys());
+        let (before, other) = (
+            fixture.reloader.targets.config.load_full(),
+            fixture.generate_other_keys(),
+        );
         let tls = fixture.reloader.targets.tls.load_full();
         fixture.copy_from(&other, first);
         fixture.settle().await;

@@ -66,7 +66,8 @@ impl BreakGlassKit {
         let kit = Kit::parse(&self.kit.text)
             .map_err(|error| KitError::Invalid(self.kit.path.clone(), error.to_string()))?;
         let payload = kit.payload();
-        let is_own_url = |candidate: &str| Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate));
+        let is_own_url =
+            |candidate: &str| Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate));
         match payload.issuer.as_ref().or(self.issuer.as_ref()) {
             Some(issuer) if is_own_url(issuer) => Ok(kit),
             None if is_own_url(&payload.server) => Ok(kit),
@@ -109,7 +110,10 @@ mod tests {
         ];
         assert_eq!(verify_kits(&entries, THIS_ISSUER, true).unwrap().len(), 4);
         assert_eq!(
-            verify_kits(&entries, THIS_ISSUER, false).unwrap_err().key.unwrap(),
+            verify_kits(&entries, THIS_ISSUER, false)
+                .unwrap_err()
+                .key
+                .unwrap(),
             "breakGlass"
         );
     }

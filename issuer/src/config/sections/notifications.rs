@@ -98,7 +98,8 @@ impl Notifications {
 
 fn read_line(setting: &str, file: &File) -> Result<Token, InvalidSetting> {
     let mut file = file.clone();
-    file.read(Path::new(""), FileKind::Secret).map_err(at_key(setting))?;
+    file.read(Path::new(""), FileKind::Secret)
+        .map_err(at_key(setting))?;
     Ok(Token::new(
         file.text.trim_start_matches('\u{feff}').trim().to_owned(),
     ))

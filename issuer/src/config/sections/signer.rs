@@ -173,9 +173,11 @@ impl SignerConfig {
     pub(crate) fn certificates(&self) -> (&Path, Vec<String>, usize) {
         let File { path, text } = &self.certificates;
         let sections: Vec<_> = text.split(KEY_HEADER_PREFIX).collect();
-        let current_index = self
-            .external_key()
-            .and_then(|(name, _)| sections.iter().rposition(|section| section.lines().next() == Some(&name)));
+        let current_index = self.external_key().and_then(|(name, _)| {
+            sections
+                .iter()
+                .rposition(|section| section.lines().next() == Some(&name))
+        });
         let pems = sections
             .iter()
             .map(|section| pki::extract_certificates(section.as_bytes()).unwrap_or_default());
@@ -200,7 +202,11 @@ impl SignerConfig {
 
     /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
     /// time after a switch. Tokens that are protected only by an HMAC are accepted for as long as a file-based CA key is trusted.
-    pub(in crate::config) fn trusted_keys(&self, ttl: Duration, now: i64) -> Result<TrustedKeys, InvalidSetting> {
+    pub(in crate::config) fn trusted_keys(
+        &self,
+        ttl: Duration,
+        now: i64,
+    ) -> Result<TrustedKeys, InvalidSetting> {
         let switched_at = self.switched_at.as_deref().map(|text| {
             let time = parse_rfc3339(text).filter(|time| *time < now + 24 * 3600);
             time.ok_or_else(|| {
@@ -231,8 +237,9 @@ impl SignerConfig {
                 let expiry = match index.cmp(&current_index) {
                     Ordering::Less => previous_until,
                     Ordering::Equal => TrustedKeys::ALWAYS,
-                    Ordering::Greater => NEXT_KEY_MAX_AGE
-                        .saturating_add_unsigned(certificate.validity().not_before.to_unix_duration().as_secs()),
+                    Ordering::Greater => NEXT_KEY_MAX_AGE.saturating_add_unsigned(
+                        certificate.validity().not_before.to_unix_duration().as_secs(),
+                    ),
                 };
                 Some((certificate.subject_public_key_info().to_der().ok()?, expiry))
             })
@@ -279,7 +286,10 @@ mod tests {
         let (now, grace_end, always) = (Some("2026-09-21T14:13:20Z"), NOW + 900, TrustedKeys::ALWAYS);
         let tomorrow = pki::ten_year_validity(NOW).0 + NEXT_KEY_MAX_AGE;
         assert_eq!(trusted_until("a", None), Ok((0, vec![0, always, tomorrow])));
-        assert_eq!(trusted_until("a", now), Ok((grace_end, vec![grace_end, always, tomorrow])));
+        assert_eq!(
+            trusted_until("a", now),
+            Ok((grace_end, vec![grace_end, always, tomorrow]))
+        );
         assert_eq!(trusted_until("b", now), Ok((0, vec![grace_end, always])));
         assert_eq!(
             trusted_until("a", Some("2062-09-21T14:13:20Z"))

@@ -70,7 +70,10 @@ struct SudoApproval {
 }
 
 /// Validates and builds the roles.
-pub(in crate::config) fn build_roles(sections: &[SudoRole], has_gateway: bool) -> Result<Roles, InvalidSetting> {
+pub(in crate::config) fn build_roles(
+    sections: &[SudoRole],
+    has_gateway: bool,
+) -> Result<Roles, InvalidSetting> {
     if !sections.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "sudo",

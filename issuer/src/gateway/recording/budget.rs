@@ -39,7 +39,9 @@ impl Budget {
     /// Reserves the maximum amount of memory that one shell can use for buffers.
     pub(crate) fn reserve(&self, username: &str) -> Result<Reservation, Limit> {
         let mut by_user = self.lock();
-        if by_user.get(username).copied().unwrap_or(0) + BYTES_PER_SHELL > MAX_SHELLS_PER_USER * BYTES_PER_SHELL {
+        if by_user.get(username).copied().unwrap_or(0) + BYTES_PER_SHELL
+            > MAX_SHELLS_PER_USER * BYTES_PER_SHELL
+        {
             return Err(Limit::User);
         }
         if by_user.values().sum::<usize>() + BYTES_PER_SHELL > MAX_SHELLS * BYTES_PER_SHELL {
@@ -90,7 +92,8 @@ mod tests {
             .map(|_| budget.reserve("alice").unwrap())
             .collect();
         assert_eq!(budget.reserve("alice").err(), Some(Limit::User));
-        reservations.extend((MAX_SHELLS_PER_USER..MAX_SHELLS).map(|user| budget.reserve(&user.to_string()).unwrap()));
+        reservations
+            .extend((MAX_SHELLS_PER_USER..MAX_SHELLS).map(|user| budget.reserve(&user.to_string()).unwrap()));
         assert_eq!(budget.reserve("bob").err(), Some(Limit::Replica));
         reservations[0].shrink_to(usize::MAX);
         reservations[0].shrink_to(BYTES_PER_SHELL / 2);

@@ -59,7 +59,12 @@ pub(super) async fn has_tty(
     let lists =
         ["containers", "initContainers", "ephemeralContainers"].map(|list| pod["spec"][list].as_array());
     let mut containers = lists.into_iter().flatten().flatten();
-    let container = containers.find(|container| shell.container.as_ref().is_none_or(|name| container["name"] == *name));
+    let container = containers.find(|container| {
+        shell
+            .container
+            .as_ref()
+            .is_none_or(|name| container["name"] == *name)
+    });
     Ok(container.is_some_and(|container| container["tty"] == true))
 }
 

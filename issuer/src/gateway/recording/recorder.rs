@@ -222,7 +222,11 @@ impl Recorder {
     /// Waits until the shell must be closed.
     pub(super) async fn stopped(&self) -> Failure {
         self.shared.wait_until(|state| state.stop_reason.is_some()).await;
-        self.shared.state.borrow().stop_reason.expect("the stop reason is never cleared")
+        self.shared
+            .state
+            .borrow()
+            .stop_reason
+            .expect("the stop reason is never cleared")
     }
 
     pub(super) fn finish(mut self, exit_code: Option<i32>) {

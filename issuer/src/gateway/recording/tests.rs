@@ -219,7 +219,9 @@ fn end_event(events: &[Event]) -> End {
 #[tokio::test(start_paused = true)]
 async fn records_terminal_output_but_not_keystrokes() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", true).await;
-    shell.client_sends(Channel::Resize, br#"{"Width":100,"Height":50}"#).await;
+    shell
+        .client_sends(Channel::Resize, br#"{"Width":100,"Height":50}"#)
+        .await;
     let mut notice = Channel::Stdout.frame(b"recorded\r\n");
     shell.client.read_exact(&mut notice).await.unwrap();
     shell.server_sends(Channel::Stdout, b"Password \xe2\x82").await;
@@ -230,7 +232,10 @@ async fn records_terminal_output_but_not_keystrokes() {
     let events = shell.stored_events(Duration::from_secs(3)).await;
     assert_eq!(event_data(&events, Kind::Output), "recorded\r\nPassword €");
     assert_eq!(event_data(&events, Kind::Resize), "100x50");
-    assert_eq!(event_data(&events, Kind::Input) + &event_data(&events, Kind::End), "");
+    assert_eq!(
+        event_data(&events, Kind::Input) + &event_data(&events, Kind::End),
+        ""
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -361,7 +366,8 @@ async fn ended_shell_reserves_only_unstored_data() {
         let mut reservations: Vec<_> = std::iter::from_fn(|| budget.reserve("alice").ok())
             .take(1000)
             .collect();
-        let mut shell = Fixture::with_options(RecordingMode::BestEffort, "1Gi", false, None, reservations.pop()).await;
+        let mut shell =
+            Fixture::with_options(RecordingMode::BestEffort, "1Gi", false, None, reservations.pop()).await;
         assert!(budget.reserve("alice").is_err());
         // Release half of one shell's memory, so that a new shell fits only if the closed shell releases at least as much.
         reservations[0].shrink_to(MIB);

@@ -119,7 +119,9 @@ impl Transcript {
                 Some(Ok(TerminalSize { width, height })) => {
                     self.write_event(Kind::Resize, format!("{width}x{height}"))
                 }
-                Some(Err(error)) if error.is_eof() && bytes.len() - consumed <= MAX_RESIZE_LEN => return consumed,
+                Some(Err(error)) if error.is_eof() && bytes.len() - consumed <= MAX_RESIZE_LEN => {
+                    return consumed;
+                }
                 _ => return bytes.len(),
             }
         }

@@ -296,7 +296,10 @@ mod tests {
             // The paused clock advances once all tasks are idle.
             sleep(Duration::from_secs(1)).await;
             let buffered_len = sent_len.load(Ordering::Relaxed) - received_len;
-            assert!(buffered_len <= WINDOW as usize + MAX_CHUNK, "{buffered_len} bytes are buffered");
+            assert!(
+                buffered_len <= WINDOW as usize + MAX_CHUNK,
+                "{buffered_len} bytes are buffered"
+            );
             let chunk = chunks.next().await.unwrap().unwrap();
             assert!(chunk.len() <= MAX_CHUNK, "a chunk has {} bytes", chunk.len());
             received_len += chunk.len();

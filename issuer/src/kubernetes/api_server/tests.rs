@@ -98,6 +98,10 @@ fn prefers_the_emulated_version() {
             emulation_minor: emulated_minor.map(Into::into),
             ..Info::default()
         };
-        assert_eq!(effective_minor(&version), expected, "{git_version} {emulated_minor:?}");
+        assert_eq!(
+            effective_minor(&version),
+            expected,
+            "{git_version} {emulated_minor:?}"
+        );
     }
 }

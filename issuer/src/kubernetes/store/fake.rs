@@ -98,7 +98,10 @@ impl FakeState {
         let mut parameters = url::form_urlencoded::parse(query.as_bytes());
         let (_, version) = parameters.find(|(name, _)| name == "resourceVersion").unwrap();
         let version: u64 = version.parse().unwrap();
-        let newer_events = self.events.iter().filter(|(event_version, _)| *event_version > version);
+        let newer_events = self
+            .events
+            .iter()
+            .filter(|(event_version, _)| *event_version > version);
         let mut frames: VecDeque<_> = newer_events
             .map(|(_, event)| Ok(format!("{event}\n").into()))
             .collect();
@@ -145,7 +148,8 @@ impl FakeState {
                     &body["preconditions"]
                 };
                 if !preconditions.is_null()
-                    && (preconditions["resourceVersion"] != current["resourceVersion"] || preconditions["uid"] != current["uid"])
+                    && (preconditions["resourceVersion"] != current["resourceVersion"]
+                        || preconditions["uid"] != current["uid"])
                 {
                     return failure_status(409, "Conflict");
                 }
@@ -195,10 +199,9 @@ impl FakeApiServer {
                 if is_slow {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
-                let (status, response) =
-                    server
-                        .state()
-                        .respond(head.method.as_str(), head.uri.path(), &body);
+                let (status, response) = server
+                    .state()
+                    .respond(head.method.as_str(), head.uri.path(), &body);
                 if is_slow {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }

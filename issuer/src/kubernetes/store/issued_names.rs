@@ -63,12 +63,14 @@ impl IssuedNames {
     }
 
     pub(super) fn forget_old(&self, now: i64) {
-        self.last_issued().retain(|_, issued_at| now - *issued_at < MAX_NAME_AGE);
+        self.last_issued()
+            .retain(|_, issued_at| now - *issued_at < MAX_NAME_AGE);
     }
 
     /// Whether a recent certificate had the target's name. Always `true` for targets other than users and groups.
     pub(crate) fn contains(&self, target: &Target) -> bool {
-        target_name(target).is_none_or(|name| self.last_issued().contains_key(&(target.kind(), name.to_owned())))
+        target_name(target)
+            .is_none_or(|name| self.last_issued().contains_key(&(target.kind(), name.to_owned())))
     }
 
     /// Returns 0 if this replica has issued a certificate with the target's name, 1 if it has issued one with a similar name, and otherwise
@@ -102,10 +104,17 @@ impl IssuedNames {
         let mut similar_names: Vec<_> = self
             .last_issued()
             .keys()
-            .filter(|(kind, issued_name)| *kind == target.kind() && is_similar(&issued_name.to_lowercase(), &revoked_name))
+            .filter(|(kind, issued_name)| {
+                *kind == target.kind() && is_similar(&issued_name.to_lowercase(), &revoked_name)
+            })
             .map(|(_, issued_name)| issued_name.clone())
             .collect();
-        similar_names.sort_by_cached_key(|issued_name| (osa_distance(&issued_name.to_lowercase(), &revoked_name), issued_name.clone()));
+        similar_names.sort_by_cached_key(|issued_name| {
+            (
+                osa_distance(&issued_name.to_lowercase(), &revoked_name),
+                issued_name.clone(),
+            )
+        });
         similar_names.truncate(MAX_SUGGESTIONS);
         similar_names
     }
@@ -124,7 +133,8 @@ fn is_similar(issued_name: &str, revoked_name: &str) -> bool {
     let mut parts = issued_name.split([':', '/', '#', '@']).chain([issued_name]);
     // Compare lengths first, because a typo changes the length by at most four bytes. Computing the edit distance from every name to a very
     // long one would hold the lock and delay issuance.
-    let is_one_typo_away = |part: &str| part.len().abs_diff(revoked_name.len()) <= 4 && osa_distance(part, revoked_name) <= 1;
+    let is_one_typo_away =
+        |part: &str| part.len().abs_diff(revoked_name.len()) <= 4 && osa_distance(part, revoked_name) <= 1;
     issued_name.contains(revoked_name) || revoked_name.contains(issued_name) || parts.any(is_one_typo_away)
 }
 

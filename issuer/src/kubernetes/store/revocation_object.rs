@@ -65,7 +65,9 @@ impl RevocationObject {
 
     fn condition(&self) -> &Value {
         let mut conditions = self.status["conditions"].as_array().into_iter().flatten();
-        conditions.find(|condition| condition["type"] == ACCEPTED).unwrap_or(&Value::Null)
+        conditions
+            .find(|condition| condition["type"] == ACCEPTED)
+            .unwrap_or(&Value::Null)
     }
 
     /// Whether the status already confirms that the revocation is enforced, so that no replica needs to update it.

@@ -67,9 +67,9 @@ impl SudoRequests {
             ..ListParams::default()
         };
         let mut requests = Vec::new();
-        let listing = self
-            .0
-            .list(parameters, |object| requests.extend(verify_request(&object, cluster)));
+        let listing = self.0.list(parameters, |object| {
+            requests.extend(verify_request(&object, cluster))
+        });
         listing.await.map_err(to_refusal)?;
         Ok(requests)
     }
@@ -120,7 +120,9 @@ impl SudoRequests {
             .watch(&parameters.timeout(WATCH_TIMEOUT), "0")
             .await
             .map_err(to_refusal)?;
-        wait_for_newer_generation(&stored.object, changes).await.map_err(to_refusal)
+        wait_for_newer_generation(&stored.object, changes)
+            .await
+            .map_err(to_refusal)
     }
 
     /// Deletes old requests. `now` is the API server's time.
@@ -153,12 +155,7 @@ async fn wait_for_newer_generation(
 }
 
 fn verify_request(object: &DynamicObject, cluster: &Cluster) -> Option<RoleRequest> {
-    RoleRequest::from_object(
-        &object.name_any(),
-        &object.data,
-        &cluster.id,
-        &cluster.hmac_keys,
-    )
+    RoleRequest::from_object(&object.name_any(), &object.data, &cluster.id, &cluster.hmac_keys)
 }
 
 /// Whether the object, its CRD or the permission to access it is missing. Helm does not install new CRDs during an upgrade.
@@ -191,7 +188,8 @@ mod tests {
     fn wakes_on_change_before_watch_ends() {
         let object = |generation: &i64| from_value(json!({"metadata": {"generation": generation}})).unwrap();
         let wakes_after = |generations: &[i64]| {
-            let changes = stream::iter(generations).map(|generation| Ok(WatchChange::Applied(object(generation))));
+            let changes =
+                stream::iter(generations).map(|generation| Ok(WatchChange::Applied(object(generation))));
             wait_for_newer_generation(&object(&1), changes.chain(stream::pending()))
                 .now_or_never()
                 .is_some()

@@ -62,7 +62,10 @@ impl Store {
             };
             let revocation = RevocationObject::new(object);
             // The revocation may have been extended.
-            if !revocation.validate().is_ok_and(|validated| validated.is_expired(now)) {
+            if !revocation
+                .validate()
+                .is_ok_and(|validated| validated.is_expired(now))
+            {
                 continue;
             }
             let parameters = DeleteParams::default().preconditions(revocation.preconditions());

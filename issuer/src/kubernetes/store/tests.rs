@@ -28,7 +28,8 @@ fn revocation_object(spec: serde_json::Value) -> RevocationObject {
 fn defaults_cutoff_to_creation_time() {
     let without_cutoff = revocation_object(json!({"target": {"user": "alice"}}));
     assert_eq!(without_cutoff.validate().unwrap().logged_in_before(), NOW);
-    let with_cutoff = revocation_object(json!({"target": {"user": "alice"}, "loggedInBefore": "2026-09-21T14:13:19Z"}));
+    let with_cutoff =
+        revocation_object(json!({"target": {"user": "alice"}, "loggedInBefore": "2026-09-21T14:13:19Z"}));
     assert_eq!(with_cutoff.validate().unwrap().logged_in_before(), NOW - 1);
 }
 
@@ -77,7 +78,8 @@ fn status_prefers_replica_that_knows_the_name() {
     knows_name.mark_enforced();
     lacks_name.mark_enforced();
     let mut revocation = revocation_object(json!({"target": {"user": "alice"}}));
-    let initial_reason = |names| revocation.status_patch(names, NOW).unwrap()["status"]["conditions"][0]["reason"].clone();
+    let initial_reason =
+        |names| revocation.status_patch(names, NOW).unwrap()["status"]["conditions"][0]["reason"].clone();
     assert_eq!(initial_reason(&not_enforced), "NotAsked");
     for (names, expected_reason) in [
         (&lacks_name, Some("UnknownName")),
@@ -168,7 +170,11 @@ async fn cache_stays_fresh_without_events() {
         fixture.api_server.state().slow = slow;
         for _ in 0..30 {
             fixture.advance_clocks(1).await;
-            assert!(fixture.cache_age().unwrap() <= max_age, "{:?}", fixture.cache_age());
+            assert!(
+                fixture.cache_age().unwrap() <= max_age,
+                "{:?}",
+                fixture.cache_age()
+            );
         }
     }
     watch_task.abort();
@@ -200,7 +206,10 @@ async fn relists_after_interrupted_watch() {
     fixture.advance_clocks(10).await;
     let take_list_count = |fixture: &Fixture| {
         let requests = fixture.api_server.take_requests();
-        requests.iter().filter(|request| *request == "GET revocations").count()
+        requests
+            .iter()
+            .filter(|request| *request == "GET revocations")
+            .count()
     };
     take_list_count(&fixture);
     fixture.api_server.state().interrupts_watches = true;
@@ -238,7 +247,11 @@ async fn recovers_from_outage_within_two_seconds() {
         fixture.advance_clocks(outage_seconds).await;
         set_outage(false);
         fixture.advance_clocks(2).await;
-        assert!(fixture.cache_age().unwrap() <= 2, "{outage_seconds}: {:?}", fixture.cache_age());
+        assert!(
+            fixture.cache_age().unwrap() <= 2,
+            "{outage_seconds}: {:?}",
+            fixture.cache_age()
+        );
         watch_task.abort();
     }
 }
@@ -339,7 +352,11 @@ async fn put_applies_immediately_and_merges() {
     } = Fixture::new();
     let stored_cutoff = || api_server.revocations()[0].spec.logged_in_before.clone().unwrap();
     store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
-    assert_eq!(revocations.count(), 1, "the revocation must apply before the watch delivers it");
+    assert_eq!(
+        revocations.count(),
+        1,
+        "the revocation must apply before the watch delivers it"
+    );
     assert_eq!(api_server.take_requests(), ["POST revocations"]);
     store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
     assert_eq!(
@@ -379,7 +396,11 @@ async fn relist_reconciles_concurrent_writes() {
     fixture.api_server.state().slow = true;
     let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
     let write = async {
-        fixture.store.put("deleted", &spec_for_alice(EARLIER)).await.unwrap();
+        fixture
+            .store
+            .put("deleted", &spec_for_alice(EARLIER))
+            .await
+            .unwrap();
         fixture.api_server.state().delete("deleted");
         // After 1.5 s, the API server has read the list, but its response has not arrived.
         tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -410,7 +431,10 @@ fn merge_never_narrows_a_revocation() {
         let [old, new] = [&old, &new].map(|spec| ValidRevocation::new(spec, None).unwrap());
         write::merge(&old, &new)
     };
-    assert_eq!(merge_with("2026-09-21T14:13:10Z", Some("2026-09-21T14:30:00Z")), None);
+    assert_eq!(
+        merge_with("2026-09-21T14:13:10Z", Some("2026-09-21T14:30:00Z")),
+        None
+    );
     let widened = merge_with("2026-09-21T14:13:20Z", Some("2026-09-21T14:30:00Z")).unwrap();
     assert_eq!(widened.logged_in_before.as_deref(), Some("2026-09-21T14:13:20Z"));
     assert_eq!(widened.expires_at.as_deref(), Some("2026-09-21T15:00:00Z"));
@@ -448,7 +472,11 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
     };
     fixture.api_server.take_requests();
     sweep_at(59).await;
-    assert_eq!(fixture.api_server.take_requests(), ["GET version"], "nothing has expired");
+    assert_eq!(
+        fixture.api_server.take_requests(),
+        ["GET version"],
+        "nothing has expired"
+    );
     // Two revocations change: one before the sweep reads it, and one after.
     fixture.insert("extended", json!({"target": {"user": "b"}}));
     fixture.api_server.state().conflicts = 1;

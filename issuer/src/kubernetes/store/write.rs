@@ -43,7 +43,9 @@ impl Store {
         // A repeated logout of the same session creates no new object, so the limit does not apply.
         if self.revocations.count_sessions(session) == 0 {
             let first_byte = session.bytes().next().unwrap_or_default();
-            _lock = self.logout_locks[usize::from(first_byte) % self.logout_locks.len()].lock().await;
+            _lock = self.logout_locks[usize::from(first_byte) % self.logout_locks.len()]
+                .lock()
+                .await;
             logout.check_limit(&self.revocations)?;
         }
         Ok(self.put(&revocation.name, &revocation.spec).await?)

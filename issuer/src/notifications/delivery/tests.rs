@@ -42,7 +42,11 @@ async fn backs_off_and_gives_up() {
 
 #[tokio::test(start_paused = true)]
 async fn obeys_retry_after() {
-    let failures = [status_failure(429, Some(30)), status_failure(503, Some(0)), status_failure(408, None)];
+    let failures = [
+        status_failure(429, Some(30)),
+        status_failure(503, Some(0)),
+        status_failure(408, None),
+    ];
     assert_eq!(
         deliver(&mut Schedule::new(), &failures).await,
         (vec![0, 30, 32, 36], Ok(()))
@@ -91,7 +95,8 @@ async fn role_requests_cannot_displace_break_glass() {
     let (app, mut role_message) = (&issuer.app, break_glass_message(&issuer, "a"));
     role_message.kind = Kind::Requested;
     for _ in 0..=QUEUE_SIZE {
-        app.notifier.enqueue(&app.notifier.role_queue, |_| Some(role_message.clone()));
+        app.notifier
+            .enqueue(&app.notifier.role_queue, |_| Some(role_message.clone()));
     }
     app.notifier.break_glass_used(&Event::default(), "a", NOW);
     let metrics = app.metrics.render(&app.revocations, NOW);
@@ -121,5 +126,8 @@ async fn message_id_depends_on_hmac_key() {
     let (old_id, new_id) = (cluster_id(&second), cluster_id(&first));
     second.reload(|yaml| yaml.replace(&old_id, &new_id));
     assert_eq!(cluster_id(&first), cluster_id(&second));
-    assert_ne!(break_glass_message(&first, "a").id, break_glass_message(&second, "a").id);
+    assert_ne!(
+        break_glass_message(&first, "a").id,
+        break_glass_message(&second, "a").id
+    );
 }

@@ -340,7 +340,15 @@ async fn reload_keeps_cache_of_unchanged_provider() {
     changed_idp.certificate_authority = Some(first.ca.clone());
     let new = JwksSources::reusing(&[changed_idp, unchanged_idp], &old).unwrap();
     let has_cached_keys: Vec<_> = new.snapshot().iter().map(Option::is_some).collect();
-    assert_eq!(has_cached_keys, [false, true], "a changed CA discards the cached keys");
+    assert_eq!(
+        has_cached_keys,
+        [false, true],
+        "a changed CA discards the cached keys"
+    );
     assert!(new.refresh(1).await);
-    assert_eq!(first.discovery_request_count(), 1, "the cooldown survives a reload");
+    assert_eq!(
+        first.discovery_request_count(),
+        1,
+        "the cooldown survives a reload"
+    );
 }

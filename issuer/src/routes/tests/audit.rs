@@ -46,7 +46,12 @@ async fn counts_each_finding_once() {
     let issuer = TestIssuer::new();
     let foreign_event = event("idp:mallory", &["sre", "system:authenticated"]);
     let scheduler_event = event("system:kube-scheduler", &["system:authenticated"]);
-    let body = event_list(&[foreign_event.clone(), json!({"user": 7}), scheduler_event, foreign_event]);
+    let body = event_list(&[
+        foreign_event.clone(),
+        json!({"user": 7}),
+        scheduler_event,
+        foreign_event,
+    ]);
     assert_eq!(post_events(&issuer, body.clone()).await, 200);
     assert_eq!(post_events(&issuer, body).await, 200);
     for line in [
@@ -127,10 +132,17 @@ async fn limits_event_size_but_not_batch_size() {
 
     let issuer = TestIssuer::new();
     assert_eq!(
-        post_events(&issuer, event_list(&[foreign_event.clone(), event_of_length(33 * MIB)])).await,
+        post_events(
+            &issuer,
+            event_list(&[foreign_event.clone(), event_of_length(33 * MIB)])
+        )
+        .await,
         400
     );
-    assert!(has_metric(&issuer, finding_metric), "earlier events were analyzed");
+    assert!(
+        has_metric(&issuer, finding_metric),
+        "earlier events were analyzed"
+    );
 }
 
 #[tokio::test]
@@ -184,7 +196,10 @@ async fn reads_at_most_four_bodies_concurrently() {
         .collect();
     tokio::task::yield_now().await;
     let fifth_response = send(Body::from(event_list(&[]))).await.unwrap();
-    assert_eq!((fifth_response.status().as_u16(), started.elapsed().as_secs()), (429, 10));
+    assert_eq!(
+        (fifth_response.status().as_u16(), started.elapsed().as_secs()),
+        (429, 10)
+    );
     for request in stalled_requests {
         assert_eq!(request.await.unwrap().unwrap().status(), 400);
     }
@@ -209,7 +224,11 @@ async fn accepts_only_configured_clients() {
 async fn notifies_only_of_first_break_glass_use() {
     let mut issuer = TestIssuer::configured(|yaml| yaml + "\nnotifications: {format: teams, urlFile: url}\n");
     let break_glass_event = event("break-glass:bob", &["gatepass:break-glass"]);
-    let body = event_list(&[event("idp:mallory", &[]), break_glass_event.clone(), break_glass_event]);
+    let body = event_list(&[
+        event("idp:mallory", &[]),
+        break_glass_event.clone(),
+        break_glass_event,
+    ]);
     assert_eq!(post_events(&issuer, body).await, 200);
     assert_eq!(issuer.outbox.drain(), ["break_glass.used"]);
 }

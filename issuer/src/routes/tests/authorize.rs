@@ -198,7 +198,8 @@ async fn denies_reviews_above_size_limits() {
         let (end_sender, end_receiver) = tokio::sync::oneshot::channel();
         let last_chunk = async {
             tokio::task::yield_now().await;
-            end_sender.send(())
+            end_sender
+                .send(())
                 .map(|()| String::new())
                 .map_err(|()| "the receiver was dropped")
         };

@@ -110,7 +110,9 @@ async fn revocation_cutoff_only_moves_forward() {
         (NOW, "14:13:20"),
     ] {
         assert_eq!(
-            post_token(&issuer, &sign(&claims_with(&json!({"iat": iat})))).await.0,
+            post_token(&issuer, &sign(&claims_with(&json!({"iat": iat}))))
+                .await
+                .0,
             200
         );
         let [revocation] = &issuer.stored_revocations()[..] else {

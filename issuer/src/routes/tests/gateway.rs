@@ -115,7 +115,12 @@ impl GatewayFixture {
     }
 
     /// Sends a GET request with the gateway token and `headers`. `client_key_id` is the ID of the client's key in the TLS handshake.
-    async fn get_with_key(&self, path: &str, client_key_id: Option<&str>, headers: &[(&str, &str)]) -> (u16, Value) {
+    async fn get_with_key(
+        &self,
+        path: &str,
+        client_key_id: Option<&str>,
+        headers: &[(&str, &str)],
+    ) -> (u16, Value) {
         self.send_and_read(Request::get(path), client_key_id, headers, Body::empty())
             .await
     }
@@ -155,7 +160,8 @@ impl GatewayFixture {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        self.send_on(request, connection_with_key(client_key_id), body).await
+        self.send_on(request, connection_with_key(client_key_id), body)
+            .await
     }
 
     async fn send_on(&self, request: Builder, connection: Connection, body: Body) -> Response {
@@ -166,7 +172,8 @@ impl GatewayFixture {
     }
 
     async fn list_pods(&self, headers: &[(&str, &str)]) -> (u16, Value) {
-        self.get_with_key("/api/v1/pods", Some(&self.key_id), headers).await
+        self.get_with_key("/api/v1/pods", Some(&self.key_id), headers)
+            .await
     }
 }
 
@@ -178,7 +185,9 @@ async fn only_short_requests_hold_dedicated_slots() {
     assert_eq!(free_slots(), 63);
     list.into_body().collect().await.unwrap();
     assert_eq!(free_slots(), 64);
-    let watch = fixture.start_request(Request::get("/api/v1/pods?watch=1"), &[]).await;
+    let watch = fixture
+        .start_request(Request::get("/api/v1/pods?watch=1"), &[])
+        .await;
     assert_eq!((watch.status(), free_slots()), (StatusCode::OK, 64));
 }
 
@@ -243,7 +252,10 @@ async fn forwards_only_verified_identity_headers() {
         ])
         .await;
     assert_eq!(upstream_headers["accept"], json!(["application/json"]));
-    assert_eq!(upstream_headers["sec-websocket-protocol"], json!(["v5.channel.k8s.io"]));
+    assert_eq!(
+        upstream_headers["sec-websocket-protocol"],
+        json!(["v5.channel.k8s.io"])
+    );
     assert_eq!(
         (&upstream_headers["connection"], &upstream_headers["upgrade"]),
         (&json!(["upgrade"]), &json!(["websocket"]))
@@ -319,10 +331,7 @@ async fn rechecks_revocation_after_impersonation_review() {
         };
         Router::new().route(SELF_ACCESS_REVIEWS, post(review))
     });
-    let (status, body) = fixture
-        .await
-        .list_pods(&[("impersonate-user", "bob")])
-        .await;
+    let (status, body) = fixture.await.list_pods(&[("impersonate-user", "bob")]).await;
     assert_eq!(status, 401, "{body}");
     assert!(
         body["message"].as_str().unwrap().contains("team closed"),
@@ -390,7 +399,8 @@ async fn rejects_requests_while_watch_is_disconnected() {
 
 #[tokio::test]
 async fn returns_503_if_api_server_rejects_issuer_credentials() {
-    let unauthorized_routes = |_: &App| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
+    let unauthorized_routes =
+        |_: &App| Router::new().route("/version", get(async || StatusCode::UNAUTHORIZED));
     let (status, body) = GatewayFixture::with_api_routes(unauthorized_routes)
         .await
         .list_pods(&[("x-status", "401")])
@@ -410,7 +420,9 @@ async fn returns_503_if_api_server_rejects_issuer_credentials() {
         "/api/v1/namespaces/default/pods/web/log",
         "/apis/metrics.k8s.io/v1beta1/nodes",
     ] {
-        let (status, body) = fixture.get_with_key(path, Some(&fixture.key_id), &[("x-status", "401")]).await;
+        let (status, body) = fixture
+            .get_with_key(path, Some(&fixture.key_id), &[("x-status", "401")])
+            .await;
         assert_eq!(status, 401, "{path}: {body}");
     }
 }
@@ -548,8 +560,13 @@ async fn reviews_service_account_without_impersonating() {
         review["status"] = json!({"allowed": true});
         (StatusCode::CREATED, Json(review))
     };
-    let fixture = GatewayFixture::with_api_routes(|_| authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(echo_review))).await;
-    let (status, review_result) = fixture.post(SELF_ACCESS_REVIEWS, &[as_service_account], &access_review).await;
+    let fixture = GatewayFixture::with_api_routes(|_| {
+        authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(echo_review))
+    })
+    .await;
+    let (status, review_result) = fixture
+        .post(SELF_ACCESS_REVIEWS, &[as_service_account], &access_review)
+        .await;
     assert_eq!(
         (status, &review_result["kind"]),
         (201, &json!("SelfSubjectAccessReview"))
@@ -561,8 +578,13 @@ async fn reviews_service_account_without_impersonating() {
     });
     assert_eq!(review_result["spec"], expected_spec);
     // kubectl runs API discovery before the review, so the gateway forwards discovery requests as Alice.
-    let (status, upstream_headers) = fixture.get_with_key("/apis", Some(&fixture.key_id), &[as_service_account]).await;
-    assert_eq!((status, &upstream_headers["impersonate-user"]), (200, &json!(["idp:alice"])));
+    let (status, upstream_headers) = fixture
+        .get_with_key("/apis", Some(&fixture.key_id), &[as_service_account])
+        .await;
+    assert_eq!(
+        (status, &upstream_headers["impersonate-user"]),
+        (200, &json!(["idp:alice"]))
+    );
 
     for (path, status, phrase) in [
         (
@@ -606,7 +628,9 @@ async fn reviews_service_account_without_impersonating() {
         authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(async || StatusCode::FORBIDDEN))
     })
     .await;
-    let (status, body) = fixture.post(SELF_ACCESS_REVIEWS, &[as_service_account], &access_review).await;
+    let (status, body) = fixture
+        .post(SELF_ACCESS_REVIEWS, &[as_service_account], &access_review)
+        .await;
     assert_eq!(status, 403);
     assert!(
         body["message"].as_str().unwrap().contains("helm upgrade"),
@@ -627,7 +651,10 @@ async fn enforces_constrained_impersonation_verbs() {
     };
     let fixture = GatewayFixture::with_api_routes(|_| authorizing_api_server(is_allowed)).await;
     let (status, upstream_headers) = fixture.list_pods(&[("impersonate-user", "bob")]).await;
-    assert_eq!((status, &upstream_headers["impersonate-user"]), (200, &json!(["bob"])));
+    assert_eq!(
+        (status, &upstream_headers["impersonate-user"]),
+        (200, &json!(["bob"]))
+    );
     for (path, headers) in [
         (
             "/api/v1/namespaces/default/pods/a",
@@ -688,7 +715,10 @@ async fn sudo_fixture() -> (GatewayFixture, [String; 2]) {
 async fn adds_sudo_group_only_while_role_is_available() {
     let (fixture, _) = sudo_fixture().await;
     let (_, upstream_headers) = fixture.list_pods(&[]).await;
-    assert_eq!(upstream_headers["impersonate-group"], json!(["dev", "gatepass:sudo:debug"]));
+    assert_eq!(
+        upstream_headers["impersonate-group"],
+        json!(["dev", "gatepass:sudo:debug"])
+    );
     let self_impersonation = [
         ("impersonate-user", "idp:alice"),
         ("impersonate-group", "gatepass:sudo:root"),
@@ -726,19 +756,32 @@ async fn intercepts_only_service_account_reviews() {
         true => StatusCode::CREATED,
         false => StatusCode::BAD_REQUEST,
     };
-    let fixture =
-        GatewayFixture::with_api_routes(|_| authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(review))).await;
+    let fixture = GatewayFixture::with_api_routes(|_| {
+        authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(review))
+    })
+    .await;
     let rules_review_path = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
-    let review_rules_as = async |user| fixture.post(rules_review_path, &[("impersonate-user", user)], &json!({})).await;
+    let review_rules_as = async |user| {
+        fixture
+            .post(rules_review_path, &[("impersonate-user", user)], &json!({}))
+            .await
+    };
     let (status, upstream_headers) = review_rules_as("bob").await;
-    assert_eq!((status, &upstream_headers["impersonate-user"]), (200, &json!(["bob"])));
+    assert_eq!(
+        (status, &upstream_headers["impersonate-user"]),
+        (200, &json!(["bob"]))
+    );
     assert_eq!(review_rules_as("system:serviceaccount:a:b").await.0, 400);
     for malformed_account in [
         "system:serviceaccount::b",
         "system:serviceaccount:a:",
         "system:serviceaccount:a:b:c",
     ] {
-        assert_eq!(review_rules_as(malformed_account).await.0, 403, "{malformed_account}");
+        assert_eq!(
+            review_rules_as(malformed_account).await.0,
+            403,
+            "{malformed_account}"
+        );
     }
     // With constrained impersonation, the API server accepts no groups for a service account.
     let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
@@ -762,7 +805,8 @@ async fn impersonation_review_times_out() {
         std::future::pending::<()>().await;
     };
     let fixture =
-        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))).await;
+        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds)))
+            .await;
     let started = tokio::time::Instant::now();
     let response = fixture
         .start_request(Request::get("/api/v1/pods"), &[("impersonate-user", "bob")])
@@ -798,10 +842,7 @@ async fn sends_retry_after_only_when_retry_is_safe() {
         );
     }
     // A failed impersonation review is an outage, not a denial.
-    assert_eq!(
-        fixture.list_pods(&[("impersonate-user", "bob")]).await.0,
-        503
-    );
+    assert_eq!(fixture.list_pods(&[("impersonate-user", "bob")]).await.0, 503);
 }
 
 #[tokio::test]
@@ -883,7 +924,8 @@ async fn browser_token_expires() {
 async fn enforces_authenticated_connection_limit() {
     let fixture = GatewayFixture::new().await;
     let authenticates = |connection: &Connection| {
-        let request = Request::get("/api").header("authorization", format!("Bearer {}", fixture.gateway_token));
+        let request =
+            Request::get("/api").header("authorization", format!("Bearer {}", fixture.gateway_token));
         let request = request
             .extension(connection.clone())
             .extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
@@ -893,7 +935,8 @@ async fn enforces_authenticated_connection_limit() {
             .authenticate(headers, extensions, CredentialSource::Token)
             .is_ok()
     };
-    let [excess_connection, connections @ ..] = [(); MAX_CONNECTIONS + 1].map(|()| connection_with_key(Some(&fixture.key_id)));
+    let [excess_connection, connections @ ..] =
+        [(); MAX_CONNECTIONS + 1].map(|()| connection_with_key(Some(&fixture.key_id)));
     assert!(connections.iter().chain(&connections).all(authenticates));
     assert!(!authenticates(&excess_connection));
 }

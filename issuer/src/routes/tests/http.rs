@@ -166,7 +166,10 @@ async fn oversized_request_receives_413() {
     ));
     let (max_body, oversized_body) = (" ".repeat(256 * 1024), " ".repeat(2 * 1024 * 1024));
     for (framed_body, status) in [
-        (format!("Content-Length: {}\r\n\r\n{oversized_body}", oversized_body.len()), "413"),
+        (
+            format!("Content-Length: {}\r\n\r\n{oversized_body}", oversized_body.len()),
+            "413",
+        ),
         (
             format!("Transfer-Encoding: chunked\r\n\r\n40000\r\n{max_body}\r\n1\r\n \r\n0\r\n\r\n"),
             "413",

@@ -80,8 +80,15 @@ async fn log_out(issuer: &TestIssuer, session: String, login_time: i64) -> bool 
 #[tokio::test]
 async fn users_revoke_only_their_own_delegations() {
     let (issuer, delegation_id) = (TestIssuer::new(), session_id("subject-1", 0));
-    assert_logged_out(&issuer.post_to(PATH, &revoke_delegation_request(&delegation_id)).await);
-    assert_eq!(issuer.stored_revocations()[0].spec.target, Target::Session(delegation_id));
+    assert_logged_out(
+        &issuer
+            .post_to(PATH, &revoke_delegation_request(&delegation_id))
+            .await,
+    );
+    assert_eq!(
+        issuer.stored_revocations()[0].spec.target,
+        Target::Session(delegation_id)
+    );
     assert_logout_refused(
         revoke_delegation_request(&session_id("subject-2", 0)),
         403,
@@ -93,8 +100,17 @@ async fn users_revoke_only_their_own_delegations() {
 #[tokio::test]
 async fn rejects_malformed_delegation_id() {
     let own_subject_id = subject_id(ISSUER, "subject-1");
-    for delegation_id in [format!("{own_subject_id}-/"), format!("{own_subject_id}-"), own_subject_id] {
-        assert_logout_refused(revoke_delegation_request(&delegation_id), 400, "malformed_request").await;
+    for delegation_id in [
+        format!("{own_subject_id}-/"),
+        format!("{own_subject_id}-"),
+        own_subject_id,
+    ] {
+        assert_logout_refused(
+            revoke_delegation_request(&delegation_id),
+            400,
+            "malformed_request",
+        )
+        .await;
     }
 }
 

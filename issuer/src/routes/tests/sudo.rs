@@ -106,13 +106,19 @@ impl TestUser<'_> {
         if terms_response.status != StatusCode::OK {
             return terms_response;
         }
-        self.send_confirmation(action, &IDP.sign("ES256", &self.confirmation_claims(&terms_response.body)))
-            .await
+        self.send_confirmation(
+            action,
+            &IDP.sign("ES256", &self.confirmation_claims(&terms_response.body)),
+        )
+        .await
     }
 
     /// Requests a role and returns the request's ID.
     pub(super) async fn request_role(&mut self, role: &str) -> String {
-        let body = self.send_and_confirm(&role_request(json!({"role": role}))).await.body;
+        let body = self
+            .send_and_confirm(&role_request(json!({"role": role})))
+            .await
+            .body;
         body["id"].as_str().unwrap_or_else(|| panic!("{body}")).to_owned()
     }
 
@@ -195,7 +201,9 @@ async fn issues_no_token_unless_granted() {
         .request_token(&denied_id)
         .await
         .assert_denied(Error::WrongState(State::Waiting));
-    bob.send_action(&json!({"deny": denied_id})).await.assert_state("denied");
+    bob.send_action(&json!({"deny": denied_id}))
+        .await
+        .assert_state("denied");
     issuer.set_clock_offset(3600);
     for (id, state) in [(denied_id, State::Denied), (expired_id, State::Expired)] {
         bob.approve(&id).await.assert_denied(Error::WrongState(state));
@@ -242,7 +250,10 @@ async fn rejects_request_outside_role_limits() {
 async fn stores_nothing_before_reauthentication() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    let draft = alice.send_action(&role_request(json!({"role": "debug"}))).await.body;
+    let draft = alice
+        .send_action(&role_request(json!({"role": "debug"})))
+        .await
+        .body;
     assert_eq!(draft["login"], json!({"max_age": "300"}));
     alice
         .request_token(draft["id"].as_str().unwrap())
@@ -333,7 +344,10 @@ async fn any_listed_acr_is_accepted() {
     let issuer = TestIssuer::configured(|yaml| yaml + &ROLES.replace("acr: phr", "acr: [mfa, user]"));
     let mut alice = test_user(&issuer, "alice", &["dev"]);
     let request = role_request(json!({}));
-    assert_eq!(alice.send_action(&request).await.body["login"]["acr_values"], "mfa");
+    assert_eq!(
+        alice.send_action(&request).await.body["login"]["acr_values"],
+        "mfa"
+    );
     alice
         .send_and_confirm(&request)
         .await
@@ -370,7 +384,10 @@ async fn rejects_self_approval() {
     ] {
         let mut alice_as_approver = test_user(&issuer, "alice", &["oncall"]);
         merge(&mut alice_as_approver.session.claims, &changed_claims);
-        alice_as_approver.approve(&id).await.assert_denied(Error::SelfApproval);
+        alice_as_approver
+            .approve(&id)
+            .await
+            .assert_denied(Error::SelfApproval);
     }
 }
 
@@ -595,7 +612,10 @@ async fn reports_withdrawn_or_revoked_request() {
         alice.request_role("admin").await,
         alice.request_role("root").await,
     );
-    alice.send_action(&json!({"deny": withdrawn_id})).await.assert_state("withdrawn");
+    alice
+        .send_action(&json!({"deny": withdrawn_id}))
+        .await
+        .assert_state("withdrawn");
     issuer.revoke(Target::User("idp:alice".into())).await;
     bob.approve(&waiting_id)
         .await

@@ -61,7 +61,11 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
             EarlyResponse::with_links(refusal.status, NOT_REVOKED_TITLE, refusal.message, LINK_TO_LIST)
         })?;
     let (user, block_issuance) = (browser.field("user"), !browser.field("block").is_empty());
-    let user = if is_username_typed(&browser) { user.trim() } else { &user };
+    let user = if is_username_typed(&browser) {
+        user.trim()
+    } else {
+        &user
+    };
     if let Some(reason) = revocation_error(user, &operator.username) {
         return Err(EarlyResponse::with_links(
             StatusCode::BAD_REQUEST,
@@ -111,7 +115,11 @@ async fn call_revocations_api(
 ) -> Response {
     let mut head = browser.context.head.clone();
     (head.method, head.uri) = (
-        if new_revocation.is_some() { Method::POST } else { Method::GET },
+        if new_revocation.is_some() {
+            Method::POST
+        } else {
+            Method::GET
+        },
         Uri::from_static(REVOCATIONS_URI),
     );
     for name in [ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, UPGRADE] {
@@ -119,7 +127,10 @@ async fn call_revocations_api(
     }
     head.headers
         .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let request = Request::from_parts(head, new_revocation.map_or(Body::empty(), |json| json.to_string().into()));
+    let request = Request::from_parts(
+        head,
+        new_revocation.map_or(Body::empty(), |json| json.to_string().into()),
+    );
     let response = Arc::clone(&browser.gateway).forward(request, source).await;
     response.unwrap_or_else(|refusal| refusal.into_response(false))
 }
@@ -142,7 +153,10 @@ async fn require_success(response: Response, error_title: &str) -> Result<(), Ea
     ))
 }
 
-async fn render_page(browser: &BrowserRequest, revoked_user: Option<&str>) -> Result<Response, EarlyResponse> {
+async fn render_page(
+    browser: &BrowserRequest,
+    revoked_user: Option<&str>,
+) -> Result<Response, EarlyResponse> {
     let viewer = browser.require_login()?;
     require_success(
         call_revocations_api(browser, CredentialSource::Cookie, None).await,

@@ -44,7 +44,10 @@ async fn render_page(
     id: String,
     audit_context: &mut AuditContext,
 ) -> Result<Response, Refusal> {
-    let (sudo, cluster) = (sudo_handler(browser, credential, None, audit_context)?, browser.cluster());
+    let (sudo, cluster) = (
+        sudo_handler(browser, credential, None, audit_context)?,
+        browser.cluster(),
+    );
     let stored_request = browser.app.store.sudo_requests.get(&id, cluster).await?.request;
     if !sudo.participant.can_view(&stored_request) {
         return Err(Error::NotAnApprover.into());
@@ -126,7 +129,10 @@ pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Re
             .approve(&id, &mut audit_context)
             .await
             .map(|request| browser.begin_login(LoginGoal::Approval(id), request.login, Some(nonce))),
-        _ => sudo.deny(&id, &mut audit_context).await.map(|_| Ok(redirect_to_request(&id))),
+        _ => sudo
+            .deny(&id, &mut audit_context)
+            .await
+            .map(|_| Ok(redirect_to_request(&id))),
     };
     result.map_err(|refusal| refuse(&browser, &audit_context, refusal))?
 }

@@ -44,7 +44,10 @@ pub(super) async fn complete_login(browser: BrowserRequest) -> Result<Response, 
 async fn redeem_code(
     browser: &BrowserRequest,
     auth: &BrowserAuth,
-    PendingLogin { begun: flow_state, goal }: PendingLogin,
+    PendingLogin {
+        begun: flow_state,
+        goal,
+    }: PendingLogin,
 ) -> Result<Response, EarlyResponse> {
     let BrowserRequest { app, context, .. } = browser;
     let next_path = match &goal {
@@ -77,7 +80,10 @@ async fn redeem_code(
             .map(|login_after| format!(". You can log in again in {} s", login_after + 1 - browser.now()));
         let problem = context.refuse(app, Event::CertificateRefused, audit_context, refusal);
         app.metrics.certificate_refused(&problem.code);
-        login_failed(problem.client_message() + &retry_hint.unwrap_or_default(), &next_path)
+        login_failed(
+            problem.client_message() + &retry_hint.unwrap_or_default(),
+            &next_path,
+        )
     };
     let mut audit_context = AuditContext::default();
     let token = context.verify(app, &mut audit_context, |keys, now, audit_context| {
@@ -104,7 +110,8 @@ async fn issue_gateway_token(
     let BrowserRequest { app, context, .. } = browser;
     let csr = KeyPair::generate().and_then(|key| CertificateParams::default().serialize_request(&key)?.pem());
     let csr = VerifiedCsr::verify(&csr.map_err(|error| Refusal::Internal(error.to_string()))?, &[])?;
-    let (previous_credential, ca_validity) = (browser.last_credential(), context.config.signer.ca().validity());
+    let (previous_credential, ca_validity) =
+        (browser.last_credential(), context.config.signer.ca().validity());
     let login = BrowserLogin {
         token,
         nonce,

@@ -68,7 +68,8 @@ pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, Ea
         .then(|| headlamp.file(&format!("{path}.br")))
         .flatten();
     let encoding = compressed_file.is_some().then_some([(CONTENT_ENCODING, "br")]);
-    let Some((media_type, file)) = media_type(path).zip(compressed_file.or_else(|| headlamp.file(path))) else {
+    let Some((media_type, file)) = media_type(path).zip(compressed_file.or_else(|| headlamp.file(path)))
+    else {
         return Ok(StatusCode::NOT_FOUND.into_response());
     };
     let headers = [
@@ -133,7 +134,10 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     Ok(())
 }
 
-pub(super) async fn proxy_api(browser: BrowserRequest, mut request: Request) -> Result<Response, EarlyResponse> {
+pub(super) async fn proxy_api(
+    browser: BrowserRequest,
+    mut request: Request,
+) -> Result<Response, EarlyResponse> {
     authenticate_api_call(&browser).await?;
     let path_and_query = request
         .uri()
@@ -206,6 +210,10 @@ async fn has_shell(browser: &BrowserRequest) -> bool {
 fn reject(browser: &BrowserRequest, refusal: Rejection, should_reload: bool) -> EarlyResponse {
     browser.app.metrics.gateway_rejection(refusal.is_failure());
     EarlyResponse(Box::new(
-        (should_reload.then_some(RELOAD_HEADER), refusal.into_response(false)).into_response(),
+        (
+            should_reload.then_some(RELOAD_HEADER),
+            refusal.into_response(false),
+        )
+            .into_response(),
     ))
 }

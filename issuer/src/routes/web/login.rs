@@ -88,11 +88,23 @@ impl BrowserRequest {
         let (authorization_url, flow_state) = flow
             .begin(scopes, &parameters, nonce)
             .map_err(|error| login_failed(error, "/"))?;
-        let (cookie_name, mut response) = (flow_state.state.clone(), Redirect::to(authorization_url.as_str()).into_response());
-        let pending = self
-            .cluster()
-            .encode_with_mac(MacDomain::BrowserLogin, &PendingLogin { begun: flow_state, goal });
-        cookie::set(response.headers_mut(), &cookie_name, &pending, Some(LOGIN_TIMEOUT));
+        let (cookie_name, mut response) = (
+            flow_state.state.clone(),
+            Redirect::to(authorization_url.as_str()).into_response(),
+        );
+        let pending = self.cluster().encode_with_mac(
+            MacDomain::BrowserLogin,
+            &PendingLogin {
+                begun: flow_state,
+                goal,
+            },
+        );
+        cookie::set(
+            response.headers_mut(),
+            &cookie_name,
+            &pending,
+            Some(LOGIN_TIMEOUT),
+        );
         Ok(response)
     }
 

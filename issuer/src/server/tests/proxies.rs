@@ -156,7 +156,10 @@ async fn refuses_malformed_or_second_proxy_header() {
 #[tokio::test]
 async fn unlisted_peer_cannot_choose_its_address() {
     let listener = Listener::start_echo(UNLISTED, UNLISTED).await;
-    assert_eq!(listener.response_body(b"").await.unwrap(), "<127.0.0.1 shared=false>");
+    assert_eq!(
+        listener.response_body(b"").await.unwrap(),
+        "<127.0.0.1 shared=false>"
+    );
     assert_eq!(listener.response_body(V1_HEADER).await, None);
     assert_eq!(listener.response_body(V2_HEADER).await, None);
 }
@@ -164,7 +167,10 @@ async fn unlisted_peer_cannot_choose_its_address() {
 #[tokio::test]
 async fn proxy_header_replaces_the_peer() {
     let listener = Listener::start_echo(LISTED, LISTED).await;
-    assert_eq!(listener.response_body(b"").await.unwrap(), "<198.51.100.7 shared=true>");
+    assert_eq!(
+        listener.response_body(b"").await.unwrap(),
+        "<198.51.100.7 shared=true>"
+    );
     // The same proxy passes this client's TLS through, so `X-Forwarded-For` comes from the client and is ignored.
     assert_eq!(
         listener.response_body(V2_HEADER).await.unwrap(),
@@ -185,7 +191,12 @@ async fn incomplete_proxy_header_times_out() {
     };
     let listener = Listener::start(hello_router(), limits, LISTED, UNLISTED).await;
     let mut stream = TcpStream::connect(listener.address).await.unwrap();
-    assert_eq!(timeout(TEST_TIMEOUT, send(&mut stream, "PROXY TCP4")).await.unwrap(), "");
+    assert_eq!(
+        timeout(TEST_TIMEOUT, send(&mut stream, "PROXY TCP4"))
+            .await
+            .unwrap(),
+        ""
+    );
 }
 
 #[tokio::test]
@@ -194,7 +205,10 @@ async fn reload_replaces_connections_of_added_or_removed_proxy() {
     let listener = Listener::start_echo(UNLISTED, LISTED).await;
     let stream = listener.connect(b"", &[]).await.unwrap();
     listener.set_trusted_proxies(UNLISTED, UNLISTED);
-    assert_eq!(read_final_body(stream, &keep_alive).await, "<127.0.0.1 shared=true>");
+    assert_eq!(
+        read_final_body(stream, &keep_alive).await,
+        "<127.0.0.1 shared=true>"
+    );
     let stream = listener.connect(b"", &[]).await.unwrap();
     listener.set_trusted_proxies(UNLISTED, LISTED);
     assert_eq!(
@@ -239,7 +253,13 @@ async fn cancel_resets_only_the_unread_stream() {
             }))
         }
     };
-    let listener = Listener::start(Router::new().route("/", get(endless_body)), limits(), UNLISTED, LISTED).await;
+    let listener = Listener::start(
+        Router::new().route("/", get(endless_body)),
+        limits(),
+        UNLISTED,
+        LISTED,
+    )
+    .await;
     let mut proxy = listener.connect_http2().await;
     let mut open_stream = async |client| {
         let (response, send_stream) = proxy.send_request(request("/", client), true).unwrap();
@@ -281,21 +301,32 @@ async fn stalled_upload_does_not_block_other_clients() {
     };
     let _stalled = upload("/stall", "203.0.113.1");
     let (response, _send_stream) = upload("/count", "203.0.113.2");
-    let mut body = timeout(TEST_TIMEOUT, response).await.unwrap().unwrap().into_body();
+    let mut body = timeout(TEST_TIMEOUT, response)
+        .await
+        .unwrap()
+        .unwrap()
+        .into_body();
     assert_eq!(body.data().await.unwrap().unwrap(), "1000000");
 }
 
 #[tokio::test]
 async fn limits_bodies_per_client_address() {
-    let read_body = async |Extension(connection): Extension<Connection>, request: Request<Body>| match connection
-        .acquire_body_permit()
-        .await
-    {
-        Some(_permit) if request.uri().query().is_some() => pending().await,
-        Some(_) => StatusCode::OK,
-        None => StatusCode::TOO_MANY_REQUESTS,
-    };
-    let listener = Listener::start(Router::new().route("/", get(read_body)), limits(), UNLISTED, LISTED).await;
+    let read_body =
+        async |Extension(connection): Extension<Connection>, request: Request<Body>| match connection
+            .acquire_body_permit()
+            .await
+        {
+            Some(_permit) if request.uri().query().is_some() => pending().await,
+            Some(_) => StatusCode::OK,
+            None => StatusCode::TOO_MANY_REQUESTS,
+        };
+    let listener = Listener::start(
+        Router::new().route("/", get(read_body)),
+        limits(),
+        UNLISTED,
+        LISTED,
+    )
+    .await;
     let mut proxy = listener.connect_http2().await;
     let mut send = |path, client| proxy.send_request(request(path, client), true).unwrap().0;
     let _slow_requests: Vec<_> = (0..MAX_BODIES_PER_CLIENT)
@@ -303,7 +334,11 @@ async fn limits_bodies_per_client_address() {
         .collect();
     for (client, status) in [("203.0.113.1", 429), ("203.0.113.2", 200)] {
         assert_eq!(
-            timeout(TEST_TIMEOUT, send("/", client)).await.unwrap().unwrap().status(),
+            timeout(TEST_TIMEOUT, send("/", client))
+                .await
+                .unwrap()
+                .unwrap()
+                .status(),
             status
         );
     }

@@ -48,7 +48,11 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert_eq!(log_burst("anonymous", NOW), [0; 10]);
-        assert_eq!(limiter.allow("known", NOW), Some(0), "each kind has its own limit");
+        assert_eq!(
+            limiter.allow("known", NOW),
+            Some(0),
+            "each kind has its own limit"
+        );
         assert_eq!(
             log_burst("anonymous", NOW + 60),
             [[1990].as_slice(), &[0; 9]].concat()

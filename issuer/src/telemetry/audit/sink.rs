@@ -100,11 +100,13 @@ impl AuditLog {
     /// must keep working when the disk is full.
     pub fn record_best_effort(&self, record: &Record<'_>) {
         let permit = Arc::clone(&self.best_effort_slots).try_acquire_owned().ok();
-        let entry = permit.zip(record.to_json_line().ok()).map(|(permit, line)| Entry {
-            line,
-            result_sender: None,
-            _permit: Some(permit),
-        });
+        let entry = permit
+            .zip(record.to_json_line().ok())
+            .map(|(permit, line)| Entry {
+                line,
+                result_sender: None,
+                _permit: Some(permit),
+            });
         if entry.is_none_or(|entry| self.queue.try_send(entry).is_err()) {
             self.lost.inc();
             tracing::warn!(

@@ -23,7 +23,11 @@ impl ReportedFindings {
     /// Returns `true` if the finding has not been reported in the last day, and records it as reported at `now` (Unix seconds).
     pub(super) fn is_new(&mut self, finding: Finding, credential_id: &str, username: &str, now: i64) -> bool {
         let hash = self.hasher.hash_one((finding, credential_id, username));
-        if self.reported.get(&hash).is_some_and(|reported_at| now - reported_at < DAY) {
+        if self
+            .reported
+            .get(&hash)
+            .is_some_and(|reported_at| now - reported_at < DAY)
+        {
             return false;
         }
         if self.reported.len() >= MAX_ENTRIES {

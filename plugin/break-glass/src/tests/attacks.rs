@@ -38,7 +38,11 @@ fn cannot_sign_below_threshold() {
     }
     // One holder cannot sign twice, either locally or remotely.
     let duplicate_ceremony = begin_ceremony(&kit, &[shares[0].clone(), shares[0].clone()]);
-    let result = approve_request(shares[0].clone(), duplicate_ceremony.request().clone(), &mut OsRng);
+    let result = approve_request(
+        shares[0].clone(),
+        duplicate_ceremony.request().clone(),
+        &mut OsRng,
+    );
     assert!(matches!(result, Err(ApprovalError::AlreadyApproved(_))));
     assert!(duplicate_ceremony.finish().is_err());
 }
@@ -52,18 +56,27 @@ fn rejects_kit_that_one_user_could_use_alone() {
     );
     let (key1, key2): (&[&str], &[&str]) = (&[&key1], &[&key2]);
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk";
-    let (ssh_work, ssh_home): (&[&str], &[&str]) = (&[&format!("{ssh} alice@work")], &[&format!("{ssh} bob@home")]);
+    let (ssh_work, ssh_home): (&[&str], &[&str]) =
+        (&[&format!("{ssh} alice@work")], &[&format!("{ssh} bob@home")]);
     for (threshold, holders, expected) in [
         (1, vec![("alice", key1), ("bob", key2)], "must be at least 2"),
         (0, vec![("alice", key1), ("bob", key2)], "must be at least 2"),
-        (3, vec![("alice", key1), ("bob", key2)], "invalid quorum of 3 of 2"),
+        (
+            3,
+            vec![("alice", key1), ("bob", key2)],
+            "invalid quorum of 3 of 2",
+        ),
         (
             2,
             vec![("alice", key1), ("alice", key2)],
             "duplicate holder name: alice",
         ),
         (2, vec![("alice", key1), ("bob", key1)], "have the same key"),
-        (2, vec![("alice", ssh_work), ("bob", ssh_home)], "have the same key"),
+        (
+            2,
+            vec![("alice", ssh_work), ("bob", ssh_home)],
+            "have the same key",
+        ),
     ] {
         let error = spec(threshold, &holders).check().unwrap_err().to_string();
         assert!(error.contains(expected), "{expected}: {error}");
@@ -103,7 +116,10 @@ fn rejects_modified_kit() {
     };
     assert!(parse_with("payload", payload).is_ok());
     let other_server = payload.replace("server.example", "mallory.example");
-    assert!(matches!(parse_with("payload", &other_server), Err(KitError::Signature)));
+    assert!(matches!(
+        parse_with("payload", &other_server),
+        Err(KitError::Signature)
+    ));
     for signature in ["signature", "authoritySignature"] {
         let other_signature = other_file[signature].as_str().unwrap();
         assert!(
@@ -166,7 +182,8 @@ fn rejects_share_file_with_mismatched_parts() {
             .encrypt(&ScriptedPrompter::with_secrets(&[passphrase, passphrase]))
             .unwrap()
     };
-    let decrypt = |file: &str| Share::decrypt(file, &[], ScriptedPrompter::with_secrets(&[passphrase]).as_ref());
+    let decrypt =
+        |file: &str| Share::decrypt(file, &[], ScriptedPrompter::with_secrets(&[passphrase]).as_ref());
     let (bob_file, other_file) = (encrypt(&own_quorum.1[1]), encrypt(&other_quorum.1[1]));
     assert!(decrypt(&bob_file).is_ok());
     let age_header = "-----BEGIN AGE";
@@ -180,9 +197,15 @@ fn rejects_share_file_with_mismatched_parts() {
     assert!(matches!(error, ShareError::KitMismatch), "{error:?}");
     // Bob's real share under carol's name is rejected, and so is a share from another quorum.
     let renamed_share = Share::new(own_quorum.0.clone(), name("carol"), own_quorum.1[1].key().clone());
-    assert!(matches!(decrypt(&encrypt(&renamed_share)), Err(ShareError::KitMismatch)));
+    assert!(matches!(
+        decrypt(&encrypt(&renamed_share)),
+        Err(ShareError::KitMismatch)
+    ));
     let foreign_share = Share::new(own_quorum.0.clone(), name("bob"), other_quorum.1[1].key().clone());
-    assert!(matches!(decrypt(&encrypt(&foreign_share)), Err(ShareError::KitMismatch)));
+    assert!(matches!(
+        decrypt(&encrypt(&foreign_share)),
+        Err(ShareError::KitMismatch)
+    ));
     assert!(matches!(
         decrypt(&bob_file[..bob_file.find(age_header).unwrap()]),
         Err(ShareError::NotAShare)

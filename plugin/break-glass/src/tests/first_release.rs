@@ -70,7 +70,10 @@ fn first_release_files_work_with_each_key_type() {
     let request: Request = read(include_str!("first_release/keys/request.txt")).unwrap();
     let bobs_response: HolderResponse = read(include_str!("first_release/keys/answer.txt")).unwrap();
     let message = request.message(carol.kit()).unwrap();
-    for (share, holder_response) in [(&bob, bobs_response), (&carol, approve_and_sign(&carol, &request))] {
+    for (share, holder_response) in [
+        (&bob, bobs_response),
+        (&carol, approve_and_sign(&carol, &request)),
+    ] {
         let id = *share.key().identifier();
         let mut signers = request.terms().signers.clone();
         signers.insert(id, holder_response.commitments);

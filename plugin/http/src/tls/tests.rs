@@ -107,7 +107,8 @@ fn rejects_pinned_certificate_outside_its_validity() {
 
 #[test]
 fn rejects_pinned_client_certificate() {
-    let result = pinned_handshake(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
+    let result =
+        pinned_handshake(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
     assert_eq!(result, Err(CertificateError::InvalidPurpose));
 }
 

@@ -63,7 +63,9 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
         ),
         None => String::new(),
     };
-    input.context.say(&format!("{title} with {instructions}\n  {url}{paste_hint}"));
+    input
+        .context
+        .say(&format!("{title} with {instructions}\n  {url}{paste_hint}"));
     input.has_prompted.set(true);
     if let Some(pending) = input.pending.filter(|_| listener.is_some()) {
         pending.publish(url);

@@ -64,7 +64,9 @@ pub async fn confirm<T>(
     if let Some(pending_response) = pending_response {
         browser::show_result(
             pending_response,
-            result.as_ref().map(|_| (&*tokens.id_token.display_name, &trusted)),
+            result
+                .as_ref()
+                .map(|_| (&*tokens.id_token.display_name, &trusted)),
         )
         .await;
     }

@@ -109,7 +109,13 @@ fn unexpired_sessions(
         let receiving_issuers = issuers
             .iter()
             .filter(|issuer| issuer.has_seen(&context.settings.profile, &login));
-        replaced.extend(old.into_replaced(receiving_issuers.map(|issuer| issuer.cluster_id.clone()).collect()));
+        replaced.extend(
+            old.into_replaced(
+                receiving_issuers
+                    .map(|issuer| issuer.cluster_id.clone())
+                    .collect(),
+            ),
+        );
     }
     replaced.retain(|old| {
         issuers

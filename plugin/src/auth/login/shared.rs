@@ -65,7 +65,8 @@ fn would_undo_logout(context: &AuthContext<'_>, session_entry: &Entry<'_>) -> bo
         .since_session_ended(session_entry)
         .is_some_and(|since_ended| {
             !context.ui.interactive()
-                || kubectl_run_time().is_some_and(|run_time| run_time.saturating_sub(LEEWAY) > since_ended.abs())
+                || kubectl_run_time()
+                    .is_some_and(|run_time| run_time.saturating_sub(LEEWAY) > since_ended.abs())
         })
 }
 

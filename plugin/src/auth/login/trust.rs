@@ -92,7 +92,11 @@ fn apply_login_args(
 ) -> Result<TrustedIssuer, Error> {
     check_settings(context, &pinned)?;
     let idp = &mut pinned.identity_provider;
-    if let Some(requested_idp) = args.idp.as_ref().filter(|requested_idp| **requested_idp != idp.issuer) {
+    if let Some(requested_idp) = args
+        .idp
+        .as_ref()
+        .filter(|requested_idp| **requested_idp != idp.issuer)
+    {
         return Err(pin_changed(context, "the identity provider", &idp.issuer, requested_idp).into());
     }
     if let Some(path) = args.idp_ca.clone() {
@@ -200,7 +204,8 @@ pub async fn propose_pins(
         proposed.longest_session_seconds = existing.longest_session_seconds;
         let (proposed_idp, existing_idp) = (&mut proposed.identity_provider, &existing.identity_provider);
         if proposed_idp.issuer == existing_idp.issuer && proposed_idp.certificate_authority.is_none() {
-            proposed_idp.certificate_authority
+            proposed_idp
+                .certificate_authority
                 .clone_from(&existing_idp.certificate_authority);
         }
     }
@@ -257,7 +262,11 @@ fn pins_from_discovery(
 }
 
 /// The pins for one of the issuer's identity providers.
-fn pins_for_idp(url: &IssuerUrl, info: &ClusterInfo, chosen: &IdentityProvider) -> Result<TrustedIssuer, TrustError> {
+fn pins_for_idp(
+    url: &IssuerUrl,
+    info: &ClusterInfo,
+    chosen: &IdentityProvider,
+) -> Result<TrustedIssuer, TrustError> {
     let names = [&info.cluster_id, &chosen.issuer, &chosen.client_id];
     let all_plain = names.into_iter().chain(&chosen.scopes).all(|name| is_plain(name));
     if !all_plain || !chosen.issuer.starts_with("https://") {

@@ -124,7 +124,9 @@ impl TokenSource {
     /// Obtains a token for this audience.
     async fn fetch(&self, audience: &str, trust: Trust<'_>) -> Result<Token, Error> {
         match self {
-            Self::GitHubActions { url, token } => Ok(request_github_token(url, token, audience, trust).await?),
+            Self::GitHubActions { url, token } => {
+                Ok(request_github_token(url, token, audience, trust).await?)
+            }
             Self::Static(token) => Ok(token.clone()),
             Self::Command(command) => {
                 // Run the command on another thread, because blocking this one would make concurrent requests to other clusters time out.
@@ -154,7 +156,12 @@ fn belongs_to_provider(url: &str, issuer: &str) -> bool {
     host == issuer || domain_suffix.is_some_and(|domain_suffix| host.ends_with(domain_suffix))
 }
 
-async fn request_github_token(url: &str, token: &Token, audience: &str, trust: Trust<'_>) -> Result<Token, WorkloadError> {
+async fn request_github_token(
+    url: &str,
+    token: &Token,
+    audience: &str,
+    trust: Trust<'_>,
+) -> Result<Token, WorkloadError> {
     #[derive(Default, Deserialize)]
     struct GitHubResponse {
         value: Option<Token>,
@@ -162,8 +169,8 @@ async fn request_github_token(url: &str, token: &Token, audience: &str, trust: T
     }
     let source_error = |problem: String| WorkloadError::Source(format!("GitHub {problem}"));
     let unreachable = |error: &HttpError| source_error(format!("cannot be reached: {error}"));
-    let mut url =
-        Url::parse(url).map_err(|error| source_error(format!("provided an invalid token request URL: {error}")))?;
+    let mut url = Url::parse(url)
+        .map_err(|error| source_error(format!("provided an invalid token request URL: {error}")))?;
     url.query_pairs_mut().append_pair("audience", audience);
     let client = http::client(trust).map_err(|error| unreachable(&error))?;
     let fetch = async || {
@@ -230,7 +237,9 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
     match String::from_utf8(output.stdout) {
         _ if !output.status.success() => Err(source_error(format!("failed: {program}: {}", output.status))),
         Ok(token) => Ok(Token::new(token.trim().into())),
-        Err(_) => Err(source_error(format!("failed: the output of {program} is not UTF-8"))),
+        Err(_) => Err(source_error(format!(
+            "failed: the output of {program} is not UTF-8"
+        ))),
     }
 }
 
@@ -312,11 +321,7 @@ mod tests {
             Trust::only(Some(&github.ca)),
         )
         .await;
-        let paths: Vec<_> = github
-            .requests
-            .try_iter()
-            .map(|request| request.path)
-            .collect();
+        let paths: Vec<_> = github.requests.try_iter().map(|request| request.path).collect();
         let expected = "/idtoken?api-version=2.0&audience=https%3A%2F%2Fi%2Fn";
         assert!(paths.iter().all(|path| path == expected), "{paths:?}");
         (token, paths.len())
@@ -362,10 +367,7 @@ mod tests {
         assert_eq!(run_command(&echo, url).unwrap().expose(), url);
         for audience in ["sts.amazonaws.com&x=/n", "x; id", "$(id)", "x y", "--help"] {
             let error = run_command(&echo, audience).unwrap_err().to_string();
-            assert!(
-                error.contains("unsupported characters"),
-                "{audience}: {error}"
-            );
+            assert!(error.contains("unsupported characters"), "{audience}: {error}");
         }
     }
 

@@ -152,8 +152,10 @@ async fn discards_credential_if_session_changed() {
     let original = session(0);
     // Returns whether the session was replaced, and whether a credential is stored.
     let try_save = async || {
-        let new_session =
-            save_unless_replaced(&context, &trusted, &original, || context.save_credential(&credential)).await;
+        let new_session = save_unless_replaced(&context, &trusted, &original, || {
+            context.save_credential(&credential)
+        })
+        .await;
         (new_session.unwrap().is_some(), context.credential().is_some())
     };
     assert_eq!(try_save().await, (false, false), "logged out");

@@ -63,7 +63,10 @@ fn reads_pipes_but_not_oversized_files() {
     fs::write(&path, "from a shell").unwrap();
     assert_eq!(reader.join().unwrap().unwrap(), "from a shell");
     let oversized = dir.path().join("long");
-    File::create(&oversized).unwrap().set_len(MAX_FILE_SIZE + 1).unwrap();
+    File::create(&oversized)
+        .unwrap()
+        .set_len(MAX_FILE_SIZE + 1)
+        .unwrap();
     for result in [read_text(&oversized), read_regular_text(&oversized)] {
         assert!(result.unwrap_err().to_string().contains("too large"));
     }

@@ -103,7 +103,12 @@ fn reads_optional_date_from_any_response() {
                      Content-Length: 0\r\n\r\n";
     let no_date = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
     let invalid_date = "HTTP/1.1 200 OK\r\nDate: tomorrow\r\nContent-Length: 0\r\n\r\n";
-    for (response, expected) in [(UNAUTHORIZED, time), (redirect, time), (no_date, None), (invalid_date, None)] {
+    for (response, expected) in [
+        (UNAUTHORIZED, time),
+        (redirect, time),
+        (no_date, None),
+        (invalid_date, None),
+    ] {
         let url = start_api_server(&ca, None, response);
         assert_eq!(
             probe_blocking(&url, &ca).unwrap().unverified_time,
@@ -118,7 +123,9 @@ fn reports_advertised_client_cas() {
     let (server_ca, kit_ca, other_ca) = (Ca::new("serving"), Ca::new("kit"), Ca::new("other"));
     let trusts = |client_cas: Option<&[&Ca]>| {
         let url = start_api_server(&server_ca, client_cas, UNAUTHORIZED);
-        probe_blocking(&url, &server_ca).unwrap().trusts(&kit_ca.subject())
+        probe_blocking(&url, &server_ca)
+            .unwrap()
+            .trusts(&kit_ca.subject())
     };
     assert_eq!(trusts(Some(&[&other_ca, &kit_ca])), CaTrust::Yes);
     assert_eq!(trusts(Some(&[&other_ca])), CaTrust::No);
@@ -128,7 +135,10 @@ fn reports_advertised_client_cas() {
         unverified_time: None,
         client_cas: Some(Vec::new()),
     };
-    assert!(matches!(empty_ca_list.trusts(&kit_ca.subject()), CaTrust::Unknown(_)));
+    assert!(matches!(
+        empty_ca_list.trusts(&kit_ca.subject()),
+        CaTrust::Unknown(_)
+    ));
 }
 
 #[test]

@@ -2,7 +2,9 @@ use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
 use super::{
-    super::session::tests::{NOW, certificate_and_key, paths_and_stores, open_session, session_for, test_kit_hash},
+    super::session::tests::{
+        NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
+    },
     *,
 };
 use crate::{
@@ -117,7 +119,10 @@ fn serves_session_matching_issuer_or_ca() {
         (settings_for(Some("https://other.example.com")), Some(OTHER_CA)),
         (settings_for(None), None),
     ] {
-        assert_eq!(home.serve(&settings, ca, NOW, normal_credential).unwrap(), "normal");
+        assert_eq!(
+            home.serve(&settings, ca, NOW, normal_credential).unwrap(),
+            "normal"
+        );
         assert_eq!(home.take_messages(), "");
     }
 }
@@ -136,7 +141,9 @@ fn matches_server_url_without_kubeconfig_ca() {
             clock: &FixedClock(NOW),
             ui: &home.ui,
         };
-        let credential = request.respond(home.sessions.list(NOW), normal_credential).unwrap();
+        let credential = request
+            .respond(home.sessions.list(NOW), normal_credential)
+            .unwrap();
         assert_eq!(credential.certificate, expected);
     }
 }
@@ -163,9 +170,13 @@ fn skips_other_cluster_with_same_ca() {
     let session = home.open(|session| session.server = "https://other".into());
     let ca = Some(session.server_ca.as_str());
     let settings = settings_for(Some("https://other.example.com"));
-    assert_eq!(home.serve(&settings, ca, NOW, normal_credential).unwrap(), "normal");
     assert_eq!(
-        home.serve(&settings_for(None), ca, NOW, must_not_be_called).unwrap(),
+        home.serve(&settings, ca, NOW, normal_credential).unwrap(),
+        "normal"
+    );
+    assert_eq!(
+        home.serve(&settings_for(None), ca, NOW, must_not_be_called)
+            .unwrap(),
         session.certificate
     );
 }
@@ -177,7 +188,8 @@ fn removes_expired_session_with_its_key() {
     let settings = settings_for(session.issuer.as_deref());
     let after_expiry = NOW + Duration::hours(1);
     assert_eq!(
-        home.serve(&settings, None, after_expiry, normal_credential).unwrap(),
+        home.serve(&settings, None, after_expiry, normal_credential)
+            .unwrap(),
         "normal"
     );
     assert!(home.sessions.list(NOW).is_empty());
@@ -228,7 +240,10 @@ fn falls_back_when_session_key_is_missing() {
     };
     home.store.delete(&entry).unwrap();
     let settings = settings_for(session.issuer.as_deref());
-    assert_eq!(home.serve(&settings, None, NOW, normal_credential).unwrap(), "normal");
+    assert_eq!(
+        home.serve(&settings, None, NOW, normal_credential).unwrap(),
+        "normal"
+    );
     let messages = home.take_messages();
     assert!(
         messages.contains("prod is open but cannot be used") && messages.contains("next: "),
@@ -269,13 +284,13 @@ fn suggests_break_glass_after_expiry_or_outage() {
             clock: &FixedClock(NOW),
             ui: &home.ui,
         };
-        (request.add_break_glass_hint(error).to_string(), home.take_messages())
+        (
+            request.add_break_glass_hint(error).to_string(),
+            home.take_messages(),
+        )
     };
     let (error, _) = add_hint(None, "https://server/", SettingsError::NoIssuer.into());
-    assert!(
-        error.contains("no emergency session is open for prod"),
-        "{error}"
-    );
+    assert!(error.contains("no emergency session is open for prod"), "{error}");
     let (error, _) = add_hint(None, "https://other", SettingsError::NoIssuer.into());
     assert!(error.contains("no issuer is configured"), "{error}");
     let outage = IssuerError::Outage(IssuerUrl::parse(url).unwrap(), 503);

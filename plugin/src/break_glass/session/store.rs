@@ -177,7 +177,8 @@ impl EmergencySessionStore {
         {
             return Err(EmergencySessionError::File { path, source });
         }
-        key_deletion.map(drop)
+        key_deletion
+            .map(drop)
             .map_err(|source| EmergencySessionError::KeyNotDeleted {
                 credential_id: session.credential_id.clone(),
                 source,

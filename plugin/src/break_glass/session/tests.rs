@@ -65,13 +65,29 @@ pub(crate) fn paths_and_stores(dir: &Path) -> (Paths, EmergencySessionStore, Sto
 fn clock_offset_does_not_change_lifetime() {
     for offset in [0, 20, -20, 26 * 60, -26 * 60, 366 * 24 * 60] {
         let session = session_with_offset(Duration::minutes(offset));
-        assert_eq!(state_after_minutes(&session, 0), State::Open(Duration::minutes(55)), "{offset}");
-        assert_eq!(state_after_minutes(&session, 54), State::Open(Duration::minutes(1)), "{offset}");
+        assert_eq!(
+            state_after_minutes(&session, 0),
+            State::Open(Duration::minutes(55)),
+            "{offset}"
+        );
+        assert_eq!(
+            state_after_minutes(&session, 54),
+            State::Open(Duration::minutes(1)),
+            "{offset}"
+        );
         assert_eq!(state_after_minutes(&session, 55), State::Expired, "{offset}");
         let local_now = NOW - Duration::minutes(offset);
-        assert_eq!(session.expires(local_now), local_now + Duration::minutes(5), "{offset}");
+        assert_eq!(
+            session.expires(local_now),
+            local_now + Duration::minutes(5),
+            "{offset}"
+        );
         let near_expiry = local_now + Duration::minutes(54);
-        assert_eq!(session.expires(near_expiry), near_expiry + Duration::seconds(55), "{offset}");
+        assert_eq!(
+            session.expires(near_expiry),
+            near_expiry + Duration::seconds(55),
+            "{offset}"
+        );
     }
 }
 
@@ -281,14 +297,19 @@ fn warns_about_pipe_without_blocking() {
     let warnings = without_blocking(move || sessions.list(NOW)).warnings;
     // A file name must not be able to start a new line.
     assert!(
-        warnings.iter().all(|warning| crate::text::escape::is_plain(warning)),
+        warnings
+            .iter()
+            .all(|warning| crate::text::escape::is_plain(warning)),
         "{warnings:?}"
     );
     assert!(
         warnings[0].contains("window-x\\u{a}bob: .json: it is corrupted"),
         "{warnings:?}"
     );
-    assert!(warnings[1].contains("window-x.json: it is a pipe"), "{warnings:?}");
+    assert!(
+        warnings[1].contains("window-x.json: it is a pipe"),
+        "{warnings:?}"
+    );
 }
 
 #[test]

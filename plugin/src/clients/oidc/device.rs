@@ -48,7 +48,9 @@ impl Provider {
                 let error = transport.classify_error(error);
                 match error.kind {
                     // The user has not logged in yet, so the rejection concerns the scopes or the flow.
-                    ErrorKind::Refused => self.login_error(&error.problem, &requested.scopes, ErrorKind::Device),
+                    ErrorKind::Refused => {
+                        self.login_error(&error.problem, &requested.scopes, ErrorKind::Device)
+                    }
                     _ => error,
                 }
             })?;
@@ -245,7 +247,11 @@ mod tests {
                 "{response:?}"
             );
         }
-        let (_, outcome) = run_poll(device_code_json(), &[(502, html), (400, r#"{"error": "expired_token"}"#)]).await;
+        let (_, outcome) = run_poll(
+            device_code_json(),
+            &[(502, html), (400, r#"{"error": "expired_token"}"#)],
+        )
+        .await;
         assert!(outcome.unwrap_err().contains("expired_token"));
     }
 }

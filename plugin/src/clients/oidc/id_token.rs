@@ -37,7 +37,9 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
         .set_time_fn(|| chrono::DateTime::UNIX_EPOCH)
         .set_other_audience_verifier_fn(|_| true);
     let verify_nonce = |token_nonce: Option<&Nonce>| match token_nonce {
-        Some(token_nonce) if token_nonce.secret() != nonce => Err("the nonce belongs to another login".to_owned()),
+        Some(token_nonce) if token_nonce.secret() != nonce => {
+            Err("the nonce belongs to another login".to_owned())
+        }
         _ => Ok(()),
     };
     let claims = without_unused_claims(token)?.into_claims(&verifier, verify_nonce)?;

@@ -33,7 +33,8 @@ pub async fn revoke(
     endpoint: &str,
     refresh_token: &Token,
 ) -> Result<(), OidcError> {
-    let metadata_error = |problem: &dyn ToString| OidcError::new(idp, ErrorKind::Metadata, problem.to_string());
+    let metadata_error =
+        |problem: &dyn ToString| OidcError::new(idp, ErrorKind::Metadata, problem.to_string());
     let endpoint = RevocationUrl::new(endpoint.to_owned()).map_err(|error| metadata_error(&error))?;
     let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
     let transport = Transport::new(idp, &http, "revocation response");

@@ -56,7 +56,12 @@ fn keeps_rotated_token_despite_invalid_id_token() {
 
 #[test]
 fn leaves_expiry_check_to_issuer() {
-    assert!(refresh_with_claims(json!({"exp": 1001})).id_token.unwrap().is_ok());
+    assert!(
+        refresh_with_claims(json!({"exp": 1001}))
+            .id_token
+            .unwrap()
+            .is_ok()
+    );
 }
 
 #[test]

@@ -76,7 +76,9 @@ pub(super) fn approve(
             share,
         });
     }
-    terminal.say(&format!("\n{banner}Send this message to {requester} to finish:\n"));
+    terminal.say(&format!(
+        "\n{banner}Send this message to {requester} to finish:\n"
+    ));
     print_message(&response, out)
 }
 
@@ -138,8 +140,9 @@ fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool,
          screen. Anyone could have sent this request in their name."
     ));
     loop {
-        let input = terminal
-            .prompt_line("Type the six words (four letters of each are enough), or press Enter to decline:")?;
+        let input = terminal.prompt_line(
+            "Type the six words (four letters of each are enough), or press Enter to decline:",
+        )?;
         if input.is_empty() {
             return Ok(false);
         }

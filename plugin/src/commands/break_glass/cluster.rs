@@ -97,7 +97,9 @@ mod tests {
                 "extensions": [{"name": "client.authentication.k8s.io/exec", "extension": {"issuer": "https://i"}}],
             }}]});
             let config = serde_json::from_value(config).unwrap();
-            ClusterEntry::from_config(config, Some(&proxy_ca)).unwrap().server_ca
+            ClusterEntry::from_config(config, Some(&proxy_ca))
+                .unwrap()
+                .server_ca
         };
         assert_eq!(server_ca(&format!("{gateway_ca}{proxy_ca}")), gateway_ca);
         assert_eq!(server_ca(&proxy_ca), SYSTEM_CAS);

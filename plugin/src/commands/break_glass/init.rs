@@ -85,8 +85,7 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
 }
 
 fn share_path(args: &InitArgs, share: &Share) -> PathBuf {
-    args
-        .out
+    args.out
         .join(file_name(share.kit(), &format!("{}.share", share.holder())))
 }
 
@@ -112,12 +111,18 @@ fn write_all(files: &[(PathBuf, String)]) -> Result<(), BreakGlassError> {
     Ok(())
 }
 
-fn next_steps(kit: &Kit, is_for_gateway: bool, stored_kit_path: &Path, files: &[(PathBuf, String)]) -> String {
+fn next_steps(
+    kit: &Kit,
+    is_for_gateway: bool,
+    stored_kit_path: &Path,
+    files: &[(PathBuf, String)],
+) -> String {
     let share_paths = files[1..]
         .iter()
         .map(|(path, _)| format!("  {}", escape::path(path)));
     let share_paths: Vec<_> = share_paths.collect();
-    let drill_step = "run drills until every holder has taken part in one: kubectl gatepass break-glass drill";
+    let drill_step =
+        "run drills until every holder has taken part in one: kubectl gatepass break-glass drill";
     let gateway_step = format!(
         "configure the gateway with the kit: add it to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     --set-file \
          'breakGlass[0].kit'={}",

@@ -36,11 +36,7 @@ use crate::{
 };
 
 /// Requests a certificate from a quorum and opens an emergency session with it.
-pub(super) fn open(
-    args: &OpenArgs,
-    ctx: &BreakGlassContext<'_>,
-    out: &mut impl Write,
-) -> Result<(), Error> {
+pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl Write) -> Result<(), Error> {
     let terminal = &ctx.terminal;
     let kit = KitStore::new(ctx.paths).select(args.ceremony.kit.as_deref(), terminal)?;
     let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
@@ -83,7 +79,13 @@ pub(super) fn open(
     };
     let grant = run_ceremony(&kit, &requester, kind, offset, &args.ceremony, ctx, out)?;
     let certificate = grant.certificate.expect("a certificate was requested");
-    let session = EmergencySession::new(&kit, requester.as_str(), &certificate.pem, ctx.clock.now(), offset)?;
+    let session = EmergencySession::new(
+        &kit,
+        requester.as_str(),
+        &certificate.pem,
+        ctx.clock.now(),
+        offset,
+    )?;
     // Do not discard the signed certificate just because the keyring is locked or the disk is full.
     let mut store = ctx.settings.store(ctx.paths);
     while let Err(error) = sessions.open(&session, &key.pem(), store.as_ref()) {
@@ -231,7 +233,16 @@ fn run_ceremony(
     let terminal = &ctx.terminal;
     let now = ctx.clock.now();
     let server_time = now.checked_add(offset).unwrap_or(now).unix_timestamp();
-    let begin_ceremony = |shares: &[Share]| Ceremony::begin(kit, requester.clone(), server_time, kind.clone(), shares, &mut OsRng);
+    let begin_ceremony = |shares: &[Share]| {
+        Ceremony::begin(
+            kit,
+            requester.clone(),
+            server_time,
+            kind.clone(),
+            shares,
+            &mut OsRng,
+        )
+    };
     terminal.say("You are requesting:");
     terminal.print_table(&begin_ceremony(&[])?.request().describe(kit));
     let mut ceremony = begin_ceremony(&collect_local_shares(kit, requester, args, ctx)?)?;

@@ -71,7 +71,10 @@ mod tests {
             item("other", "Group", "gatepass:break-glas"),
             item("match", "Group", super::GROUP),
         ]});
-        assert_eq!(super::binding_names(list.to_string().as_bytes()).unwrap(), ["match"]);
+        assert_eq!(
+            super::binding_names(list.to_string().as_bytes()).unwrap(),
+            ["match"]
+        );
         assert!(super::binding_names(b"nonsense").is_err());
     }
 }

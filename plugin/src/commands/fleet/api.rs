@@ -212,7 +212,8 @@ pub(super) mod tests {
 
     #[test]
     fn finds_offered_sudo_roles() {
-        let roles = |warning: &str| parse_sudo_roles(&HeaderMap::from_iter([(WARNING, warning.parse().unwrap())]));
+        let roles =
+            |warning: &str| parse_sudo_roles(&HeaderMap::from_iter([(WARNING, warning.parse().unwrap())]));
         assert_eq!(roles("299 - \"deprecated\""), None);
         assert_eq!(
             roles("299 - \"kubectl gatepass sudo --reason WHY\""),

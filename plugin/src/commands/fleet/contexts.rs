@@ -153,7 +153,11 @@ pub(super) fn select(
 }
 
 /// Reads the settings of a cluster entry, and inlines its CA. `insecure-skip-tls-verify` is ignored.
-fn read_server(cluster: &mut Value, user: &Value, connection: &ConnectionArgs) -> Result<Server, SettingsError> {
+fn read_server(
+    cluster: &mut Value,
+    user: &Value,
+    connection: &ConnectionArgs,
+) -> Result<Server, SettingsError> {
     let invalid = |name: &str| SettingsError::InvalidValue {
         name: format!("{name} in the kubeconfig"),
         problem: "it is missing or malformed".into(),

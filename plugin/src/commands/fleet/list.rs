@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{
     Fleet,
     api::{Api, revocations_path},
-    receipt::{CommandLine, Outcome, Receipt, Reply, Row, print_failures, output_format},
+    receipt::{CommandLine, Outcome, Receipt, Reply, Row, output_format, print_failures},
 };
 use crate::{
     cli::{RevocationsArgs, WhoArgs},
@@ -132,7 +132,10 @@ fn print_user_tables(rows: &[Row<People>], out: &mut impl Write) -> io::Result<(
 }
 
 /// The items of all clusters, each with its cluster's name.
-fn items_by_cluster<'a, T, I: 'a>(rows: &'a [Row<T>], list: fn(&T) -> &Vec<I>) -> impl Iterator<Item = (String, &'a I)> {
+fn items_by_cluster<'a, T, I: 'a>(
+    rows: &'a [Row<T>],
+    list: fn(&T) -> &Vec<I>,
+) -> impl Iterator<Item = (String, &'a I)> {
     rows.iter().flat_map(move |row| {
         let items = row.reply.details.iter().flat_map(list);
         items.map(|item| (row.cluster.clone(), item))

@@ -380,7 +380,10 @@ impl<T: Serialize> Receipt<T> {
         let mut clusters_by_hint = BTreeMap::<_, Vec<_>>::new();
         for row in &self.clusters {
             if let Some(hint) = &row.reply.next {
-                clusters_by_hint.entry(hint).or_default().push(row.cluster.as_str());
+                clusters_by_hint
+                    .entry(hint)
+                    .or_default()
+                    .push(row.cluster.as_str());
             }
         }
         for (hint, clusters) in clusters_by_hint {

@@ -12,7 +12,7 @@ use super::{
     Fleet,
     api::{Api, ApiError, revocations_path},
     list::List,
-    receipt::{CommandLine, Outcome, Receipt, Reply, print_outcomes, output_format},
+    receipt::{CommandLine, Outcome, Receipt, Reply, output_format, print_outcomes},
 };
 use crate::{
     cli::{OutputFormat, RevocationTargetArgs, RevokeArgs, UnrevokeArgs},
@@ -184,13 +184,17 @@ pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write)
             .ui
             .say("WARNING: nothing was deleted, because no cluster has a matching revocation");
     }
-    let command_line = with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
+    let command_line =
+        with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
     let output = command.output.unwrap_or(OutputFormat::Text);
     Receipt::new(command_line, &command.connection, output, results)
         .print(fleet.ui, out, |rows, out| print_outcomes(rows, out))
 }
 
-async fn delete(api: &Api, matches: impl Fn(&String, &Value) -> bool) -> Result<Reply<AffectedRevocations>, ApiError> {
+async fn delete(
+    api: &Api,
+    matches: impl Fn(&String, &Value) -> bool,
+) -> Result<Reply<AffectedRevocations>, ApiError> {
     let List { items } = api.get(&revocations_path("")).await?;
     let mut revocations = Vec::new();
     for item in &items {
@@ -269,7 +273,10 @@ mod tests {
                 Outcome::Revoked,
             ),
             (vec![conflict.clone(), accepted], Outcome::Revoked),
-            (vec![conflict, get_response("bob", Some("True"))], Outcome::Unconfirmed),
+            (
+                vec![conflict, get_response("bob", Some("True"))],
+                Outcome::Unconfirmed,
+            ),
             (
                 vec![created.clone(), get_response("alice", Some("False"))],
                 Outcome::Unconfirmed,
@@ -295,7 +302,10 @@ mod tests {
         let mut unenforced = get_response("alice", Some("True"));
         unenforced.1["status"]["conditions"][0]["reason"] = NOT_ASKED.into();
         let responses = vec![(201, json!({})), unenforced];
-        assert_eq!(revoke_outcome(responses, Duration::ZERO).await, Outcome::Unconfirmed);
+        assert_eq!(
+            revoke_outcome(responses, Duration::ZERO).await,
+            Outcome::Unconfirmed
+        );
     }
 
     #[tokio::test]

@@ -6,9 +6,10 @@ use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_VARIABLE};
 use serde_json::{Value, json};
 
 use super::{
+    emergency_credential_or,
     obtain::{obtain, unexpired_credential},
     recipient::Recipient,
-    resolve_recipient_and_settings, emergency_credential_or,
+    resolve_recipient_and_settings,
 };
 use crate::{
     auth::{batch::Batch, context::AuthContext, credential::Credential},
@@ -53,7 +54,8 @@ impl Invocation {
             name: "exec.args of the context's user in the kubeconfig".into(),
             problem: "these are not valid arguments for get-credential".into(),
         })?;
-        let variables = exec_array("env").filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
+        let variables =
+            exec_array("env").filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
         let variables =
             variables.filter(|(name, _)| name.starts_with("GATEPASS_") || *name == GATEWAY_VARIABLE);
         let mut cluster = cluster.clone();
@@ -65,7 +67,8 @@ impl Invocation {
         let mut info = ExecInfo::parse(Some(&request.to_string()), false)?;
         // Like client-go, the caller sends both a certificate and a token.
         info.is_client_go = true;
-        let (recipient, settings) = resolve_recipient_and_settings(&command, &env.with(variables), &info, file)?;
+        let (recipient, settings) =
+            resolve_recipient_and_settings(&command, &env.with(variables), &info, file)?;
         Ok(Self {
             settings,
             info,

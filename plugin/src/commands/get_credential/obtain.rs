@@ -80,7 +80,10 @@ fn fall_back_to_cached(ctx: &AuthContext<'_>, trusted: &TrustedIssuer, error: &E
     let locks = ctx.locks();
     let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
     let refresh_lock = locks.try_acquire(&ctx.session_entry(trusted), LockKind::Refresh);
-    if issue_lock.is_some() && refresh_lock.is_some() && ctx.credential()?.credential_id == cached.credential_id {
+    if issue_lock.is_some()
+        && refresh_lock.is_some()
+        && ctx.credential()?.credential_id == cached.credential_id
+    {
         let postponed = cached.clone().postpone_renewal(ctx.clock.now());
         ctx.save_credential(&postponed.with_cluster_ca(ctx.cluster_ca, None));
     }

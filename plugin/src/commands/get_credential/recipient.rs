@@ -159,20 +159,31 @@ mod tests {
                 declares_gateway: false,
                 ..recipient
             };
-            assert_eq!(printed_parts(recipient, credential_for_mode(mode)), "first key bound");
+            assert_eq!(
+                printed_parts(recipient, credential_for_mode(mode)),
+                "first key bound"
+            );
         }
     }
 
     #[test]
     fn keeps_token_if_gateway_requires_it() {
         for gateway in [None, Some(Authentication::default())] {
-            assert_eq!(printed_parts(LIBRARY, renewed_credential(gateway)), "first key bound");
+            assert_eq!(
+                printed_parts(LIBRARY, renewed_credential(gateway)),
+                "first key bound"
+            );
         }
     }
 
     #[test]
     fn other_servers_get_no_bearer_token() {
-        let parts_for = |server, recipient| printed_parts(Recipient { server, ..recipient }, credential_for_mode(BearerTokens::Always));
+        let parts_for = |server, recipient| {
+            printed_parts(
+                Recipient { server, ..recipient },
+                credential_for_mode(BearerTokens::Always),
+            )
+        };
         assert_eq!(parts_for(ServerKind::Api, CLIENT_GO), "current key");
         assert_eq!(parts_for(ServerKind::Api, LIBRARY), "current key");
         assert_eq!(parts_for(ServerKind::Unknown, CLIENT_GO), "current key bound");
@@ -191,7 +202,10 @@ mod tests {
                     requested: Some(form),
                     ..recipient
                 };
-                assert_eq!(printed_parts(recipient, credential_for_mode(BearerTokens::WhenNeeded)), expected);
+                assert_eq!(
+                    printed_parts(recipient, credential_for_mode(BearerTokens::WhenNeeded)),
+                    expected
+                );
             }
         }
     }

@@ -8,7 +8,9 @@ use crate::{cli::GetCredentialArgs, clients::exec_credential::ExecInfo};
 /// Whether a successful run must keep stderr empty. This applies to client libraries, which pass `--issuer`, and to any other caller
 /// that has merged stderr with stdout.
 pub(super) fn may_be_parsed(command: &GetCredentialArgs, info: &ExecInfo) -> bool {
-    !info.is_client_go && !io::stderr().is_terminal() && (command.target.issuer.is_some() || is_merged_with_stdout())
+    !info.is_client_go
+        && !io::stderr().is_terminal()
+        && (command.target.issuer.is_some() || is_merged_with_stdout())
 }
 
 /// Whether stderr and stdout are the same pipe, socket or file. Devices such as `/dev/null` are excluded, because no caller parses them.

@@ -149,17 +149,35 @@ fn revokes_session_only_where_it_was_used() {
         fake_server(vec![(204, Value::Null)]),
     );
     let fingerprint = home.session.fingerprint();
-    home.trust("with-login", &with_login.url, Some(&with_login.ca), Some(fingerprint));
-    home.trust("with-credential", &with_credential.url, Some(&with_credential.ca), None);
+    home.trust(
+        "with-login",
+        &with_login.url,
+        Some(&with_login.ca),
+        Some(fingerprint),
+    );
+    home.trust(
+        "with-credential",
+        &with_credential.url,
+        Some(&with_credential.ca),
+        None,
+    );
     home.store_credential(&with_credential.url, 600);
-    home.trust("other", &unused.url, Some(&unused.ca), Some("another login".into()));
+    home.trust(
+        "other",
+        &unused.url,
+        Some(&unused.ca),
+        Some("another login".into()),
+    );
     let (result, output) = home.logout();
     result.unwrap();
     assert!(
         output.contains("revoked in these clusters: with-login, with-credential"),
         "{output}"
     );
-    for (fake, cluster) in [(with_login, "id-of-with-login"), (with_credential, "id-of-with-credential")] {
+    for (fake, cluster) in [
+        (with_login, "id-of-with-login"),
+        (with_credential, "id-of-with-credential"),
+    ] {
         let request = fake.next();
         assert_eq!(request.path, "/v1/logout");
         assert_eq!(request.body, br#"{"token":"login-token"}"#);
@@ -183,7 +201,8 @@ fn revokes_session_only_where_it_was_used() {
 fn revokes_replaced_sessions_where_used() {
     let mut home = Home::new();
     let now = SystemClock.now();
-    let replaced_session = |token| test_session("s", now.unix_timestamp(), token).into_replaced(vec!["id-of-used".into()]);
+    let replaced_session =
+        |token| test_session("s", now.unix_timestamp(), token).into_replaced(vec!["id-of-used".into()]);
     home.session.replaced = [replaced_session("first"), replaced_session("second")].concat();
     home.machine
         .store
@@ -299,7 +318,12 @@ fn unresponsive_issuers_time_out_in_parallel() {
     let unresponsive = [(); 2].map(|()| fake_server(vec![NO_RESPONSE]));
     for (number, fake) in unresponsive.iter().enumerate() {
         let fingerprint = Some(home.session.fingerprint());
-        home.trust(&format!("silent-{number}"), &fake.url, Some(&fake.ca), fingerprint);
+        home.trust(
+            &format!("silent-{number}"),
+            &fake.url,
+            Some(&fake.ca),
+            fingerprint,
+        );
     }
     let (result, output) = home.logout_during(time_out_requests(&unresponsive, Duration::from_secs(10)));
     assert!(output.contains("logged out at"), "{output}");

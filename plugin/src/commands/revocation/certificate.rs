@@ -164,14 +164,20 @@ mod tests {
         };
         let gateway_token = BASE64URL_NOPAD.encode(certificate(DnType::OrganizationName, &marker).der());
         let claims = BASE64URL_NOPAD.encode(format!(r#"{{"marker":"{marker}"}}"#).as_bytes());
-        for token in [gateway_token, format!("{BEARER_TOKEN_PREFIX}{claims}.tag.signature")] {
+        for token in [
+            gateway_token,
+            format!("{BEARER_TOKEN_PREFIX}{claims}.tag.signature"),
+        ] {
             assert_eq!(
                 targets_with_token(token).unwrap(),
                 [Target::Session(format!("{id}-{id}"))]
             );
         }
         for token in [BASE64URL_NOPAD.encode(&leaf_der(&[&marker])), "junk".into()] {
-            assert!(matches!(targets_with_token(token), Err(RevocationError::NoToken(_))));
+            assert!(matches!(
+                targets_with_token(token),
+                Err(RevocationError::NoToken(_))
+            ));
         }
     }
 
@@ -198,6 +204,9 @@ mod tests {
             );
         }
         let missing_file_error = targets(Path::new("/nonexistent")).unwrap_err().to_string();
-        assert!(missing_file_error.contains("/nonexistent"), "{missing_file_error}");
+        assert!(
+            missing_file_error.contains("/nonexistent"),
+            "{missing_file_error}"
+        );
     }
 }

@@ -173,9 +173,17 @@ impl Gateway<'_> {
         } = self;
         // Use the session that obtained the credential, because the stored session may have been deleted, or replaced by a login to another
         // account.
-        let Some(pinned_session) = self.session.get() else { return };
+        let Some(pinned_session) = self.session.get() else {
+            return;
+        };
         let agent = ctx.agent();
-        let revocation = revoke_at(pinned_session, trusted, ctx.clock, &agent, Some(session_id.to_owned()));
+        let revocation = revoke_at(
+            pinned_session,
+            trusted,
+            ctx.clock,
+            &agent,
+            Some(session_id.to_owned()),
+        );
         let reason = match timeout(self.cleanup_timeout(), revocation).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),

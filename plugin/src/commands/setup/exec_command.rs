@@ -95,7 +95,10 @@ mod tests {
         let shims = install_shim(root.path(), "shims", &executable);
         let install_dir = install(root.path(), "installs/one", &executable);
         assert_eq!(command_for_path(&[&shims]).await, shims.join(PROGRAM_NAME));
-        assert_eq!(command_for_path(&[&install_dir, &shims]).await, shims.join(PROGRAM_NAME));
+        assert_eq!(
+            command_for_path(&[&install_dir, &shims]).await,
+            shims.join(PROGRAM_NAME)
+        );
     }
 
     #[tokio::test]

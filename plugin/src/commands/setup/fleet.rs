@@ -101,7 +101,10 @@ impl FleetSetup<'_> {
             source: source.as_str(),
             dry_run: command.dry_run,
             applied: false,
-            files: changed_files.iter().map(|file| file.path.to_string_lossy()).collect(),
+            files: changed_files
+                .iter()
+                .map(|file| file.path.to_string_lossy())
+                .collect(),
             clusters: &plan.rows,
         };
 
@@ -115,25 +118,27 @@ impl FleetSetup<'_> {
         if let Some(notice) = proxy::proxy_ca_notice(self.settings) {
             self.ui.say(&format!("kubectl-gatepass: {notice}"));
         }
-        let apply_result = self.require_consent(&report, is_first_run).and_then(|should_apply| {
-            if !should_apply {
-                return Ok(());
-            }
-            let prepared_files = changed_files.iter().map(|file| file.prepare());
-            let prepared_files: Vec<_> = prepared_files.collect::<Result<_, _>>()?;
-            // Write the history first. Otherwise, a failure could leave issuers trusted without a history, and the next run would be
-            // treated as a first run, in which `--yes` accepts new clusters.
-            history.record(
-                plan.rows
-                    .iter()
-                    .filter_map(|row| Some((&row.name, row.pins.as_ref()?))),
-            )?;
-            issuers_file.save_all(&plan.issuers)?;
-            for file in prepared_files {
-                file.write()?;
-            }
-            Ok(())
-        });
+        let apply_result = self
+            .require_consent(&report, is_first_run)
+            .and_then(|should_apply| {
+                if !should_apply {
+                    return Ok(());
+                }
+                let prepared_files = changed_files.iter().map(|file| file.prepare());
+                let prepared_files: Vec<_> = prepared_files.collect::<Result<_, _>>()?;
+                // Write the history first. Otherwise, a failure could leave issuers trusted without a history, and the next run would be
+                // treated as a first run, in which `--yes` accepts new clusters.
+                history.record(
+                    plan.rows
+                        .iter()
+                        .filter_map(|row| Some((&row.name, row.pins.as_ref()?))),
+                )?;
+                issuers_file.save_all(&plan.issuers)?;
+                for file in prepared_files {
+                    file.write()?;
+                }
+                Ok(())
+            });
         report.applied = apply_result.is_ok();
         if args.output() != OutputFormat::Text {
             print(args.output(), &report, out, |_| Ok(()))?;
@@ -190,7 +195,8 @@ async fn contact_issuer(
         Some(hash) => Some((ca::fetch_by_hash(ctx.issuer, hash).await?).ok_or(ClusterError::CaHashMismatch)?),
         None => {
             let issuer_settings = ctx.settings.file.issuer_settings(ctx.issuer);
-            let path = issuer_settings.and_then(|issuer_settings| issuer_settings.certificate_authority.clone());
+            let path =
+                issuer_settings.and_then(|issuer_settings| issuer_settings.certificate_authority.clone());
             path.map(read_pem).transpose()?
         }
     };

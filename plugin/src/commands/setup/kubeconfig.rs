@@ -123,7 +123,9 @@ impl Kubeconfig {
     /// `current-context`.
     pub(super) fn remove(&mut self, list: List, name: &str) {
         let file_index = self.find(list.key(), &name.into()).map(|(index, _)| index);
-        if let Some(entries) = file_index.and_then(|index| self.files[index].documents[0][list.key()].as_array_mut()) {
+        if let Some(entries) =
+            file_index.and_then(|index| self.files[index].documents[0][list.key()].as_array_mut())
+        {
             entries.retain(|entry| entry["name"] != name);
         }
         for file in &mut self.files {
@@ -300,7 +302,10 @@ pub(super) fn merge(document: &mut Value, patch: Value) {
                 _ => Vec::new(),
             };
             for entry in patch {
-                match merged.iter_mut().find(|existing| existing["name"] == entry["name"]) {
+                match merged
+                    .iter_mut()
+                    .find(|existing| existing["name"] == entry["name"])
+                {
                     Some(existing) => merge(existing, entry),
                     None => {
                         let mut new_entry = Value::Null;

@@ -89,7 +89,11 @@ async fn system_cas_suffice(ctx: &AuthContext<'_>) -> bool {
 
 /// Warns if a proxy would break kubectl's requests. `setup` still writes the kubeconfig entry, because it will work on another network or
 /// after the proxy is fixed.
-pub(super) async fn warn_if_incompatible(ctx: &AuthContext<'_>, issuer: &TrustedIssuer, gateway: Option<&Authentication>) {
+pub(super) async fn warn_if_incompatible(
+    ctx: &AuthContext<'_>,
+    issuer: &TrustedIssuer,
+    gateway: Option<&Authentication>,
+) {
     let Some(gateway) = gateway else { return };
     let target = Target {
         issuer,
@@ -136,7 +140,8 @@ mod tests {
     #[tokio::test]
     async fn distinguishes_interception_from_changed_ca() {
         let pinned_ca = fake_server(Vec::new()).ca;
-        let (same_ca, other_ca, not_found) = ((200, json!(pinned_ca)), (200, json!(OWN_CA)), (404, Value::Null));
+        let (same_ca, other_ca, not_found) =
+            ((200, json!(pinned_ca)), (200, json!(OWN_CA)), (404, Value::Null));
         for (ca_response, expected_ca, is_intercepted) in [
             (same_ca.clone(), Some(pinned_ca.as_str()), true),
             (other_ca, Some(&pinned_ca), false),

@@ -114,7 +114,11 @@ async fn writes_one_entry_idempotently() {
         &machine.kubeconfig,
     ] {
         assert!(
-            output.split("Trust this issuer").next().unwrap().contains(expected),
+            output
+                .split("Trust this issuer")
+                .next()
+                .unwrap()
+                .contains(expected),
             "{output}"
         );
     }
@@ -216,7 +220,12 @@ async fn writes_nothing_without_confirmation() {
     let (issuer, command) = issuer_and_args(3, |_| {});
     let mut machine = Machine::new(&issuer);
     machine.home.ui.confirms = false;
-    assert!(machine.setup_error(&command).await.contains("nothing was written"));
+    assert!(
+        machine
+            .setup_error(&command)
+            .await
+            .contains("nothing was written")
+    );
     let dry_run = SetupArgs {
         dry_run: true,
         ..command.clone()
@@ -549,7 +558,12 @@ async fn copies_apiserver_from_existing_entry() {
         from_kubelogin: Some(context.into()),
         ..command.clone()
     };
-    assert!(machine.setup_error(&from_kubelogin_args("gone")).await.contains("no context gone"));
+    assert!(
+        machine
+            .setup_error(&from_kubelogin_args("gone"))
+            .await
+            .contains("no context gone")
+    );
     machine.setup(&from_kubelogin_args("prod")).await.unwrap();
     let copied = &machine.read("config")["clusters"][1]["cluster"];
     assert_eq!(copied["server"], "https://old");
@@ -573,7 +587,10 @@ async fn allowlists_absolute_plugin_path() {
     machine.path_variable = machine.dir.path().to_str().unwrap().into();
     // One document for each version of kubectl.
     let kuberc_with = |entry: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": [entry], "aliases": []});
-    let kuberc = [kuberc_with(json!({"command": "aws"})), kuberc_with(json!({"name": "aws"}))];
+    let kuberc = [
+        kuberc_with(json!({"command": "aws"})),
+        kuberc_with(json!({"name": "aws"})),
+    ];
     let kuberc = serde_saphyr::to_string_multiple(&kuberc).unwrap();
     fs::write(machine.dir.path().join("kuberc"), kuberc).unwrap();
     machine.setup(&command).await.unwrap();
@@ -600,5 +617,8 @@ fn adds_plugin_once_and_only_to_existing_allowlist() {
         |entries: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": entries});
     // The format of Kubernetes 1.35.
     let with_name_field = kuberc_with(json!([{"name": "aws"}]));
-    assert_eq!(allow_twice(with_name_field), kuberc_with(json!([{"name": "aws"}, {"name": "p"}])));
+    assert_eq!(
+        allow_twice(with_name_field),
+        kuberc_with(json!([{"name": "aws"}, {"name": "p"}]))
+    );
 }

@@ -188,7 +188,9 @@ pub(super) fn allowed_issuers(
     if let Some(unknown) = requested_urls.iter().find(is_unknown) {
         return Err(TrustError::NotTrusted(unknown.clone()).into());
     }
-    issuers.retain(|issuer| requested_urls.is_empty() || requested_urls.iter().any(|url| url.as_str() == issuer.url));
+    issuers.retain(|issuer| {
+        requested_urls.is_empty() || requested_urls.iter().any(|url| url.as_str() == issuer.url)
+    });
     let mut allowed = Vec::new();
     let decision_key = format!("{host} {profile}");
     let profile_note = match profile {
@@ -250,7 +252,8 @@ impl Forwarder<'_> {
         if self.read_scope.is_some() {
             client_id.push_str("reads");
         }
-        let mut forward_spec = OsString::from(format!("{SOCKET_DIR}/gatepass-{client_id}-{connection_id}.sock:"));
+        let mut forward_spec =
+            OsString::from(format!("{SOCKET_DIR}/gatepass-{client_id}-{connection_id}.sock:"));
         forward_spec.push(&socket_path);
         // Forward signals to ssh, and exit only after it does.
         let mut signals = Signals::listen().map_err(SshError::NoSsh)?;
@@ -299,7 +302,11 @@ impl Forwarder<'_> {
         let _ = send(&mut stream, &reply).await;
     }
 
-    async fn issue(&self, request: Request, stream: &mut BufReader<UnixStream>) -> Result<Box<Issued>, Error> {
+    async fn issue(
+        &self,
+        request: Request,
+        stream: &mut BufReader<UnixStream>,
+    ) -> Result<Box<Issued>, Error> {
         let matches_request = |(settings, _): &&(Settings, _)| {
             let issuer = settings.issuer.as_ref().map(IssuerUrl::as_str);
             issuer == Some(&request.issuer) && settings.profile == request.profile
@@ -318,7 +325,8 @@ impl Forwarder<'_> {
         };
         let trusted = login::ensure_trusted(&ctx).await?;
         let cluster = Escaped(&trusted.cluster_name).to_string();
-        let mut send_wait = async |instruction: &str| send(stream, &Reply::Wait(Some(instruction.into()))).await;
+        let mut send_wait =
+            async |instruction: &str| send(stream, &Reply::Wait(Some(instruction.into()))).await;
         if let Some(askpass) = &self.askpass {
             send_wait("confirm the prompt on your local machine")
                 .await
@@ -335,9 +343,14 @@ impl Forwarder<'_> {
         let scope = delegation_request
             .as_ref()
             .map_or(Scope::Standard, Scope::Delegated);
-        let request_certificate = async |session: &Session| issue(&ctx, &trusted, session, request.csr.clone(), scope).await;
+        let request_certificate =
+            async |session: &Session| issue(&ctx, &trusted, session, request.csr.clone(), scope).await;
         let renew = async || match delegation_request {
-            Some(_) => pinned_session.exchange(&ctx, &trusted, &request_certificate).await,
+            Some(_) => {
+                pinned_session
+                    .exchange(&ctx, &trusted, &request_certificate)
+                    .await
+            }
             None => exchange(&ctx, &trusted, self.clock.now(), &request_certificate, |_| {}).await,
         };
         let mut renewal = renew().await?;

@@ -170,8 +170,7 @@ async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshErro
         // started that connection's shell.
         let ancestry = process_ancestry();
         let ancestors: Vec<_> = ancestry.iter().skip(1).map(|(pid, _)| *pid).collect();
-        let is_ancestor =
-            |pid: i32| u32::try_from(pid).is_ok_and(|pid| ancestors.contains(&pid));
+        let is_ancestor = |pid: i32| u32::try_from(pid).is_ok_and(|pid| ancestors.contains(&pid));
         let is_own_connection = |client: &ClientConnection| client.listener_pid.is_some_and(is_ancestor);
         let own_client = clients.iter().find(|client| is_own_connection(client));
         let own_id = client_id(&own_client.ok_or(SshError::AmbiguousClient)?.socket);

@@ -41,7 +41,9 @@ fn prompts_once_per_host_per_cluster() {
         ..pinned()
     };
     let ctx = home.context();
-    ctx.trusted_issuers().save(other_issuer, ctx.issuer, None).unwrap();
+    ctx.trusted_issuers()
+        .save(other_issuer, ctx.issuer, None)
+        .unwrap();
     // Columns: no terminal, user confirms, `--ask`, host, expected prompts, expected number of allowed issuers.
     for (non_interactive, confirms, ask, host, expected_prompts, expected_allowed) in [
         (true, true, false, "a@one", 0, 0),
@@ -128,7 +130,10 @@ fn rejects_unknown_issuer_before_connecting() {
             &home.ui,
         )
     };
-    assert_eq!(allowed_for(&format!("{UNREACHABLE_URL}/")).unwrap(), [UNREACHABLE_URL]);
+    assert_eq!(
+        allowed_for(&format!("{UNREACHABLE_URL}/")).unwrap(),
+        [UNREACHABLE_URL]
+    );
     let error = allowed_for("https://127.0.0.1:2").unwrap_err();
     assert!(matches!(error, Error::Trust(TrustError::NotTrusted(_))));
 }
@@ -155,7 +160,8 @@ fn close_listener(listener: UnixListener) {
 async fn skips_suspended_or_disconnected_client() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let dir = tempfile::tempdir().unwrap();
-    let [closed_socket, suspended_socket] = ["gatepass-gone.sock", "gatepass-asleep.sock"].map(|name| dir.path().join(name));
+    let [closed_socket, suspended_socket] =
+        ["gatepass-gone.sock", "gatepass-asleep.sock"].map(|name| dir.path().join(name));
     close_listener(listen(&closed_socket));
     let _idle_listener = listen(&suspended_socket);
     assert!(

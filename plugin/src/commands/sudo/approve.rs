@@ -36,7 +36,8 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
         ctx.say(&format!("you denied the request from {user}"));
         return Ok(());
     }
-    let response = call_with_confirmation(gateway, &approve, &request, "again, to approve the request").await?;
+    let response =
+        call_with_confirmation(gateway, &approve, &request, "again, to approve the request").await?;
     ctx.say(&match response.state {
         State::Granted => format!("approved: {user} has the role {role} for {duration}"),
         _ => format!(

@@ -166,7 +166,10 @@ impl ConfigFile {
         let issuer_cas = (self.issuers.iter_mut()).filter_map(|issuer| issuer.certificate_authority.as_mut());
         let provider_cas = (self.identity_providers.iter_mut()).map(|idp| &mut idp.certificate_authority);
         let other_paths = [&mut self.proxy_certificate_authority, &mut self.ssh_agent];
-        for path in issuer_cas.chain(provider_cas).chain(other_paths.into_iter().flatten()) {
+        for path in issuer_cas
+            .chain(provider_cas)
+            .chain(other_paths.into_iter().flatten())
+        {
             *path = directory.join(expand_tilde(path));
         }
         let commands = self.browser_command.iter_mut().chain(&mut self.id_token_command);

@@ -14,9 +14,19 @@ fn parse_config(text: &str) -> Result<ConfigFile, SettingsError> {
     ConfigFile::read(&path)
 }
 
-fn resolved_issuer(target: &TargetArgs, vars: &[(&str, &str)], extension: Option<Value>, config: &str) -> String {
-    let settings =
-        Settings::for_kubectl(target, &env(vars), extension.as_ref(), parse_config(config).unwrap()).unwrap();
+fn resolved_issuer(
+    target: &TargetArgs,
+    vars: &[(&str, &str)],
+    extension: Option<Value>,
+    config: &str,
+) -> String {
+    let settings = Settings::for_kubectl(
+        target,
+        &env(vars),
+        extension.as_ref(),
+        parse_config(config).unwrap(),
+    )
+    .unwrap();
     settings.issuer().unwrap().to_string()
 }
 
@@ -30,8 +40,14 @@ fn applies_settings_in_order_of_precedence() {
     let vars = [("GATEPASS_ISSUER", "https://env")];
     let extension = || Some(json!({"issuer": "https://ext/"}));
     let config = "issuer: https://file";
-    assert_eq!(resolved_issuer(&with_flag, &vars, extension(), config), "https://flag");
-    assert_eq!(resolved_issuer(&no_flag, &vars, extension(), config), "https://env");
+    assert_eq!(
+        resolved_issuer(&with_flag, &vars, extension(), config),
+        "https://flag"
+    );
+    assert_eq!(
+        resolved_issuer(&no_flag, &vars, extension(), config),
+        "https://env"
+    );
     assert_eq!(resolved_issuer(&no_flag, &[], extension(), config), "https://ext");
     assert_eq!(resolved_issuer(&no_flag, &[], None, config), "https://file");
 }

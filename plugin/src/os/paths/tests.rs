@@ -25,7 +25,10 @@ fn defaults_to_home_directory() {
         paths.config_file(),
         native_path("/home/alice/.config/gatepass/config.yaml")
     );
-    assert_eq!(paths.state_dir(), native_path("/home/alice/.local/state/gatepass"));
+    assert_eq!(
+        paths.state_dir(),
+        native_path("/home/alice/.local/state/gatepass")
+    );
 }
 
 #[test]

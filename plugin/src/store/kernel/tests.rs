@@ -84,7 +84,10 @@ fn replaced_entry_expires_after_timeout() {
     assert_eq!(entries.get("a").unwrap(), b"for a second");
     let start = Instant::now();
     while entries.get("a").is_some() {
-        assert!(start.elapsed() < Duration::from_secs(180), "the entry has not expired");
+        assert!(
+            start.elapsed() < Duration::from_secs(180),
+            "the entry has not expired"
+        );
         thread::park_timeout(Duration::from_millis(50));
     }
     entries.set("a", b"again", None);

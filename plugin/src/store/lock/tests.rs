@@ -113,7 +113,10 @@ async fn killed_process_releases_lock() {
         holder.kill().unwrap();
         holder.wait().unwrap();
     };
-    let (result, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Refresh, WAIT_TIMEOUT), kill_holder);
+    let (result, ()) = tokio::join!(
+        locks.acquire(&SESSION, LockKind::Refresh, WAIT_TIMEOUT),
+        kill_holder
+    );
     let _guard = result.unwrap();
     assert!(start.elapsed() < WAIT_TIMEOUT);
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::endpoint::{Endpoint, Protocol};
 use crate::rounds::{alternate, quartiles};
-use crate::{programs_from_env, proxies, elapsed_seconds};
+use crate::{elapsed_seconds, programs_from_env, proxies};
 
 /// How long each table is measured.
 const STREAMING_TABLE_DURATION: Duration = Duration::from_secs(25);
@@ -102,7 +102,11 @@ fn print_streaming_table(
             gigabytes(bytes)
         });
         let api_server_cpu = world.cluster.cpu_time().saturating_sub(cpu_before);
-        [seconds, proxy_cpu, api_server_cpu.as_secs_f64() / gigabytes(bytes)]
+        [
+            seconds,
+            proxy_cpu,
+            api_server_cpu.as_secs_f64() / gigabytes(bytes),
+        ]
     });
     print_line(format!(
         "\n{title}, {} rounds (goal: ratio to direct access ≤ 1.05)\n  seconds  ratio  quartiles  CPU s/GB: proxy  API server",

@@ -139,7 +139,9 @@ impl Endpoint {
     /// Returns a latency percentile, in milliseconds, for a small response on a persistent connection.
     pub(crate) fn latency(&self, protocol: Protocol, percent: usize) -> f64 {
         let mut connection = self.connect(protocol);
-        let mut times: Vec<_> = (0..300).map(|_| elapsed_seconds(|| connection.get("/small"))).collect();
+        let mut times: Vec<_> = (0..300)
+            .map(|_| elapsed_seconds(|| connection.get("/small")))
+            .collect();
         times.sort_by(f64::total_cmp);
         times[times.len() * percent / 100] * 1e3
     }

@@ -17,7 +17,10 @@ pub(crate) fn start_haproxy(world: &World, direct: &Endpoint) -> (ManagedProcess
     let path_of = |name: &str| world.dir.join(name);
     let read =
         |name| std::fs::read_to_string(world.issuer.dir().join(name)).expect("the issuer's file exists");
-    write_atomically(&path_of("serving.pem"), &(read("serving.crt") + &read("serving.key")));
+    write_atomically(
+        &path_of("serving.pem"),
+        &(read("serving.crt") + &read("serving.key")),
+    );
     let identity = direct
         .identity
         .as_ref()
@@ -54,7 +57,11 @@ listen api-server
 
 /// Starts a third-party gateway as `PROGRAM PORT IDENTITY-PROVIDER CLIENT-ID`, in a directory that contains the files listed below.
 /// Requests to it present the certificate of `direct` and an ID token.
-pub(crate) fn start_third_party(world: &World, direct: &Endpoint, program: &Path) -> (ManagedProcess, String, Endpoint) {
+pub(crate) fn start_third_party(
+    world: &World,
+    direct: &Endpoint,
+    program: &Path,
+) -> (ManagedProcess, String, Endpoint) {
     for (name, file) in [
         ("serving.crt", world.issuer.dir().join("serving.crt")),
         ("serving.key", world.issuer.dir().join("serving.key")),

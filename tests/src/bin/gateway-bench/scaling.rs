@@ -13,9 +13,9 @@ use e2e::world::World;
 use http_body_util::BodyExt as _;
 use serde_json::json;
 
+use crate::elapsed_seconds;
 use crate::endpoint::Endpoint;
 use crate::endpoint::Protocol::{Http1, Http2};
-use crate::elapsed_seconds;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -27,7 +27,10 @@ fn compare<const N: usize>(
     mut measure: impl FnMut(usize) -> [f64; N],
 ) -> io::Result<()> {
     let (low, high) = (measure(typical_load), measure(10 * typical_load));
-    print_line(format!("\n{load_label:<44}{typical_load:>9}{:>9}  growth", 10 * typical_load))?;
+    print_line(format!(
+        "\n{load_label:<44}{typical_load:>9}{:>9}  growth",
+        10 * typical_load
+    ))?;
     for ((label, low), high) in labels.into_iter().zip(low).zip(high) {
         print_line(format!("  {label:<42}{low:>9.2}{high:>9.2}{:>8.1}", high / low))?;
     }
@@ -56,7 +59,11 @@ pub(crate) fn pods(world: &World) -> io::Result<()> {
     compare("pods of 2 KB", 10_000, labels, |count| {
         world.cluster.add_pods(0..count, 1000);
         let best_of_two = |endpoint: &Endpoint| endpoint.time_list(Http2).min(endpoint.time_list(Http2));
-        [best_of_two(&gateway), best_of_two(&direct), megabytes(world.issuer.memory())]
+        [
+            best_of_two(&gateway),
+            best_of_two(&direct),
+            megabytes(world.issuer.memory()),
+        ]
     })
 }
 
@@ -77,7 +84,10 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
         let mut seconds = 0.0;
         // Leave one connection free for the latency measurement.
         for user in &active_users[open_watches.len()..count / 1000] {
-            seconds = elapsed_seconds(|| open_watches.push(user.open_idle_watches(Http1, if open_watches.is_empty() { 999 } else { 1000 })));
+            seconds = elapsed_seconds(|| {
+                open_watches
+                    .push(user.open_idle_watches(Http1, if open_watches.is_empty() { 999 } else { 1000 }))
+            });
         }
         [
             seconds,
@@ -104,7 +114,8 @@ pub(crate) fn revocations(world: &World) -> io::Result<()> {
     let mut endpoint = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let labels = ["replica startup, s", "GET, p50, ms", "issuer memory, MB"];
     compare("revocations", 10_000, labels, |count| {
-        let accepted_status = json!({"conditions": [{"type": "Accepted", "status": "True", "reason": "Checked"}]});
+        let accepted_status =
+            json!({"conditions": [{"type": "Accepted", "status": "True", "reason": "Checked"}]});
         let objects = (0..count).map(|number| {
             let name = format!("left-{number}");
             let mut object = revocation(
@@ -122,7 +133,11 @@ pub(crate) fn revocations(world: &World) -> io::Result<()> {
         let startup_seconds = elapsed_seconds(|| replica = Some(world.issuer.replica("fresh")));
         let replica = replica.expect("the replica has started");
         endpoint.port = replica.port;
-        [startup_seconds, endpoint.latency(Http2, 50), megabytes(replica.memory())]
+        [
+            startup_seconds,
+            endpoint.latency(Http2, 50),
+            megabytes(replica.memory()),
+        ]
     })
 }
 
@@ -150,9 +165,16 @@ pub(crate) fn groups(world: &World) -> io::Result<()> {
             endpoint.latency(Http2, 50),
             elapsed_seconds(|| watches = endpoint.open_idle_watches(Http2, 500)),
         );
-        [login_seconds, latency, watch_seconds, megabytes(world.issuer.memory())]
+        [
+            login_seconds,
+            latency,
+            watch_seconds,
+            megabytes(world.issuer.memory()),
+        ]
     })?;
-    let refused = machine_with_groups(2000).get_credential(&world.issuer).expect_refused(&[]);
+    let refused = machine_with_groups(2000)
+        .get_credential(&world.issuer)
+        .expect_refused(&[]);
     let message = refused.stderr.lines().rfind(|line| line.contains("groups"));
     print_line(format!(
         "  login with 2,000 groups: {}",
@@ -189,6 +211,10 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
         let issued_before = world.issuer.issued_count();
         let gateway_seconds = run_concurrently(count, None);
         let direct_seconds = run_concurrently(count, Some(world.cluster.admin_kubeconfig()));
-        [gateway_seconds, direct_seconds, (world.issuer.issued_count() - issued_before) as f64]
+        [
+            gateway_seconds,
+            direct_seconds,
+            (world.issuer.issued_count() - issued_before) as f64,
+        ]
     })
 }

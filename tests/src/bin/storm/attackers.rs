@@ -104,7 +104,11 @@ fn revoke(scenario: &Scenario, name: &str, machine: &Machine) {
     });
 }
 
-fn keep_trying(scenario: &Scenario, replicas: &[String], new_credentials: Receiver<StolenCredential>) -> AttackStats {
+fn keep_trying(
+    scenario: &Scenario,
+    replicas: &[String],
+    new_credentials: Receiver<StolenCredential>,
+) -> AttackStats {
     let (mut stats, keyless_client) = (
         AttackStats::default(),
         Http::trusting(&scenario.issuer.serving_ca),
@@ -134,7 +138,8 @@ fn keep_trying(scenario: &Scenario, replicas: &[String], new_credentials: Receiv
                         ));
                     }
                 }
-                stats.accepted_without_key += usize::from(is_accepted(&keyless_client, replica, &stolen.token));
+                stats.accepted_without_key +=
+                    usize::from(is_accepted(&keyless_client, replica, &stolen.token));
                 stats.requests += 2;
             }
         }
@@ -171,7 +176,9 @@ impl fmt::Display for AttackStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let durations = || self.credentials.iter().map(|stolen| stolen.access_duration);
         let (late_count, longest_access) = (
-            durations().filter(|duration| *duration > MAX_REVOCATION_DELAY).count(),
+            durations()
+                .filter(|duration| *duration > MAX_REVOCATION_DELAY)
+                .count(),
             durations().max(),
         );
         writeln!(

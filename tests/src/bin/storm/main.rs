@@ -99,7 +99,7 @@ fn storm() -> Result<(), Box<dyn Error>> {
         "Peak issuer memory: {first_peak} KB in the first half, {second_peak} KB in the second"
     ))?;
     if !attack_stats.all_blocked() {
-        return Err("an attacker gained access".into());
+        return Err("an attacker gained access, or no credential was stolen to test that".into());
     }
     if user_stats.iter().any(|user| user.longest_gap > MAX_LOCKOUT) {
         return Err("a user was locked out for more than a minute".into());

@@ -65,7 +65,8 @@ pub(crate) fn simulate(scenario: &Scenario, client_clock: &Clock) -> Vec<UserSta
         .stderr(Stdio::null());
     let mut client = client.spawn().expect("the program runs");
     let all_stats = std::thread::scope(|scope| {
-        let threads = JOBS.map(|(name, job)| scope.spawn(move || repeat_job(scenario, name, job, client_clock)));
+        let threads =
+            JOBS.map(|(name, job)| scope.spawn(move || repeat_job(scenario, name, job, client_clock)));
         threads.map(|thread| thread.join().expect("the thread does not panic"))
     });
     client.wait().expect("the client exits when stdin closes");

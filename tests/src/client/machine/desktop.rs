@@ -158,7 +158,10 @@ pub(super) fn write_noop_browser(dir: &Path) {
 
 fn write_logging_browser(dir: &Path, next_command: &str) {
     let log = dir.join("browser.log");
-    let browser = format!("#!/bin/sh\nprintf '%s\\n' \"$*\" >> {}\n{next_command}", quote_path(&log));
+    let browser = format!(
+        "#!/bin/sh\nprintf '%s\\n' \"$*\" >> {}\n{next_command}",
+        quote_path(&log)
+    );
     write_script(dir, "browser", &browser);
     drop(open_for_append(&log));
 }

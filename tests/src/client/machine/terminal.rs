@@ -58,9 +58,7 @@ impl RunningCommand {
     /// Sends keystrokes to the terminal; `\x03` is Ctrl-C.
     pub fn press(&mut self, keys: &str) {
         let stdin = self.child.stdin.as_mut().expect("stdin is still open");
-        let result = stdin
-            .write_all(keys.as_bytes())
-            .and_then(|()| stdin.flush());
+        let result = stdin.write_all(keys.as_bytes()).and_then(|()| stdin.flush());
         result.expect("the terminal stays open while the program runs");
     }
 

@@ -144,7 +144,10 @@ fn external_signer_makes_stolen_secret_useless() {
     let switched_long_ago = "--set signer.switchedAt=$(date -u -d '16 minutes ago' +%FT%TZ)";
     upgrade(&format!("{flags} {switched_long_ago}"), "attacker-vault");
     let aws = Aws::start(&DIRS.dir("aws-for-pods"), &host_address(), release.node, "moving");
-    upgrade(&signer_values_flag("aws-values", aws.config_section()), "attacker-aws");
+    upgrade(
+        &signer_values_flag("aws-values", aws.config_section()),
+        "attacker-aws",
+    );
     assert_eq!(kim.opened_urls().len(), 1);
 }
 
@@ -183,7 +186,10 @@ fn agent_sidecar_recovers_without_restart() {
         "volumes": [{"name": "hsm", "persistentVolumeClaim": {"claimName": "hsm"}}], "volumeMounts": [{"name": "hsm", "mountPath": "/hsm"}],
     });
     release.kubectl("create secret generic hsm-pin --from-literal=pin=000000");
-    release.helm("install", &signer_values_flag("agent-values", json!({"agent": agent})));
+    release.helm(
+        "install",
+        &signer_values_flag("agent-values", json!({"agent": agent})),
+    );
     let log = until("the agent fails to unlock the PKCS#11 token", || {
         Some(release.kubectl("logs deploy/gatepass -c agent || true"))
             .filter(|log| log.contains("Failed to unlock the PKCS#11 token"))

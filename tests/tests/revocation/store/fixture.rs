@@ -89,7 +89,11 @@ pub(super) struct Fixture<'a> {
 }
 
 impl<'a> Fixture<'a> {
-    pub(super) fn new(name: &'static str, cluster: &'a Cluster, edit_config: impl FnOnce(&mut Value)) -> Self {
+    pub(super) fn new(
+        name: &'static str,
+        cluster: &'a Cluster,
+        edit_config: impl FnOnce(&mut Value),
+    ) -> Self {
         let dir = DIRS.dir(name);
         let idp = Idp::start(&dir.join("idp"));
         let prepared = IssuerSetup::init(&dir.join("issuer"), name, &idp).for_cluster(cluster);
@@ -178,7 +182,13 @@ impl Webhook {
     }
 
     /// The reason if the request is denied, or `None`.
-    pub(crate) fn denial_reason(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> Option<String> {
+    pub(crate) fn denial_reason(
+        &self,
+        user: &str,
+        uid: &str,
+        group: &str,
+        credential_id: &str,
+    ) -> Option<String> {
         let response = self.review(user, uid, group, credential_id);
         assert_eq!(
             response.status,

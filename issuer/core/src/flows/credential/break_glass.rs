@@ -56,7 +56,9 @@ impl Cluster {
                 match kit.verify_leaf(der) {
                     Ok(leaf) => return Ok(GatewayCredential::for_emergency(kit, &leaf, der)),
                     Err(LeafError::Signature) => {}
-                    Err(error @ LeafError::UnexpectedContent) => return Err(BreakGlassError::Invalid(error).into()),
+                    Err(error @ LeafError::UnexpectedContent) => {
+                        return Err(BreakGlassError::Invalid(error).into());
+                    }
                 }
             }
             Err(BreakGlassError::UnknownKit.into())

@@ -80,9 +80,9 @@ impl Cluster {
         // The same CA may sign for other clusters, but the session marker's MAC is specific to this cluster. The MAC is checked first, so
         // that unauthenticated clients cannot trigger the much slower signature verification.
         let parsed_marker = Marker::parse(marker)?;
-        let is_own_cluster = self
-            .hmac_keys
-            .verify(&self.id, username, groups.iter().copied(), &parsed_marker);
+        let is_own_cluster =
+            self.hmac_keys
+                .verify(&self.id, username, groups.iter().copied(), &parsed_marker);
         if !is_own_cluster || !is_canonical(der) {
             return None;
         }

@@ -124,7 +124,8 @@ fn authenticates_certificate_as_token() {
         Err(CredentialError::KeyMismatch)
     );
 
-    let delegated_context = context_json(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
+    let delegated_context =
+        context_json(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
     let credential = local.cluster.authenticate_token(&signed_token(
         &local,
         &local.cluster,

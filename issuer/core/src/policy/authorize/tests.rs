@@ -127,7 +127,10 @@ fn denies_revoked_user_with_reason() {
         Target::CredentialId(CREDENTIAL_ID.into()),
     ] {
         let kind = target.kind();
-        assert_eq!(decision("alice", &groups, &view_revoking(&[target]), NOW), denied_as_revoked(kind));
+        assert_eq!(
+            decision("alice", &groups, &view_revoking(&[target]), NOW),
+            denied_as_revoked(kind)
+        );
     }
     // Revocations also apply to credentials that Gatepass did not issue.
     let foreign_decision = decision(

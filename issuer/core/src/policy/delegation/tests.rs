@@ -265,7 +265,11 @@ fn rejects_invalid_delegation() {
             by: program.into(),
             ..delegation(&[])
         };
-        assert_eq!(validate(&delegation, 0), Err(Error::InvalidDelegate), "{program:?}");
+        assert_eq!(
+            validate(&delegation, 0),
+            Err(Error::InvalidDelegate),
+            "{program:?}"
+        );
     }
     for name in ["", "Shop", "a/b", &"x".repeat(64)] {
         assert_eq!(

@@ -148,7 +148,8 @@ impl EventList {
         if self.event.len().max(self.envelope.len()) > MAX_EVENT_BYTES {
             return Err(EventListError::TooLong);
         }
-        let envelope: Envelope = serde_json::from_slice(&self.envelope).map_err(|_| EventListError::Malformed)?;
+        let envelope: Envelope =
+            serde_json::from_slice(&self.envelope).map_err(|_| EventListError::Malformed)?;
         if envelope.kind != "EventList" || envelope.api_version != "audit.k8s.io/v1" {
             return Err(EventListError::Kind);
         }

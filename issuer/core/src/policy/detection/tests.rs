@@ -314,7 +314,11 @@ fn reports_revoked_credential_for_any_user() {
         ("break-glass:bob", &["gatepass:break-glass"], &[BreakGlassUsed]),
     ] {
         let (_, findings) = analyze_event(&event(user, groups, REVOKED_ID), &rules()).unwrap();
-        assert_eq!(findings, [&[KnownBadCredential], other_findings].concat(), "{user}");
+        assert_eq!(
+            findings,
+            [&[KnownBadCredential], other_findings].concat(),
+            "{user}"
+        );
     }
 }
 
@@ -423,7 +427,10 @@ fn malformed_event_does_not_hide_others() {
         usernames.push(event.map(|event| event.user.username.into_owned()));
     });
     assert_eq!(count, Ok(malformed_events.len() + 1));
-    assert!(usernames[..malformed_events.len()].iter().all(Option::is_none), "{usernames:?}");
+    assert!(
+        usernames[..malformed_events.len()].iter().all(Option::is_none),
+        "{usernames:?}"
+    );
     assert_eq!(usernames[malformed_events.len()].as_deref(), Some("idp:mallory"));
 }
 

@@ -130,7 +130,9 @@ fn to_cel_value(json: &Json) -> Value {
 }
 
 fn to_cel_map(members: &Map<String, Json>) -> Value {
-    let members = members.iter().map(|(name, json)| (name.as_str(), to_cel_value(json)));
+    let members = members
+        .iter()
+        .map(|(name, json)| (name.as_str(), to_cel_value(json)));
     members.collect::<HashMap<_, _>>().into()
 }
 

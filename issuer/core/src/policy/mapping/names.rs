@@ -83,7 +83,9 @@ impl fmt::Display for Violation {
 
 /// The reserved prefix that `name` begins with, if any.
 pub fn reserved_prefix(name: &str) -> Option<&'static str> {
-    RESERVED_PREFIXES.into_iter().find(|prefix| name.starts_with(prefix))
+    RESERVED_PREFIXES
+        .into_iter()
+        .find(|prefix| name.starts_with(prefix))
 }
 
 /// Prefixes and validates a claim's value. `other_prefixes` are those of other identity providers.

@@ -40,7 +40,9 @@ impl RequiredClaim {
             Some(Value::Null) => self.value.is_empty(),
             _ => false,
         };
-        is_match.then_some(()).ok_or_else(|| Error::Rule(self.claim.clone()))
+        is_match
+            .then_some(())
+            .ok_or_else(|| Error::Rule(self.claim.clone()))
     }
 }
 

@@ -95,7 +95,8 @@ impl<'a> TokenClaims<'a> {
         let (claim, prefix) = match source {
             NameSource::Claim(PrefixedClaim { claim, prefix }) => (claim, prefix),
             NameSource::Expression(expression) => {
-                let values = to_strings(self.evaluate_name(kind, expression)?).ok_or(Error::NotAString(kind))?;
+                let values =
+                    to_strings(self.evaluate_name(kind, expression)?).ok_or(Error::NotAString(kind))?;
                 return Ok(("", values));
             }
         };
@@ -204,6 +205,10 @@ fn wrong_type_error(kind: NameKind, claim: &str, value: &Value) -> Error {
     Error::WrongType {
         kind,
         claim: claim.to_owned(),
-        problem: if value.is_object() { NESTED_CLAIMS_HINT } else { WRONG_TYPE },
+        problem: if value.is_object() {
+            NESTED_CLAIMS_HINT
+        } else {
+            WRONG_TYPE
+        },
     }
 }

@@ -60,7 +60,12 @@ fn omits_header_unsafe_extra_values_with_warning() {
         );
         assert!(identity_with_extra(json!(value), &[]).unwrap().extra().is_empty());
     }
-    assert!(identity_with_extra(json!("Köln"), &[]).unwrap().warnings().is_empty());
+    assert!(
+        identity_with_extra(json!("Köln"), &[])
+            .unwrap()
+            .warnings()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -92,7 +97,10 @@ fn one_failing_rule_rejects_user() {
         ..mapping_with_username("claims.sub")
     };
     let results = mapping.rule_results(&claims(), "id");
-    let results: Vec<_> = results.iter().map(|entry| (entry.rule, entry.result.is_ok())).collect();
+    let results: Vec<_> = results
+        .iter()
+        .map(|entry| (entry.rule, entry.result.is_ok()))
+        .collect();
     assert_eq!(results, [("nothing", true), ("user.username == 'bob'", false)]);
     assert!(mapping.identity(&claims(), "id", &[]).is_err());
 }

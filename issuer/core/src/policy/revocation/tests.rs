@@ -92,14 +92,22 @@ fn allows_later_login_unless_blocked() {
     };
     let non_blocking = view(&[spec(Target::User("alice".into()))]);
     for (time, is_denied) in [(NOW - 5, true), (NOW + LEEWAY, true), (NOW + LEEWAY + 1, false)] {
-        assert_eq!(non_blocking.denies(&logged_in_at(time), NOW).is_some(), is_denied, "{time}");
+        assert_eq!(
+            non_blocking.denies(&logged_in_at(time), NOW).is_some(),
+            is_denied,
+            "{time}"
+        );
         let login_after = non_blocking
             .denies_issuance(&logged_in_at(time), NOW)
             .map(|denial| denial.login_after);
         assert_eq!(login_after, is_denied.then_some(Some(NOW + LEEWAY)), "{time}");
     }
     for unconditional in [blocking, spec(Target::Session(session.clone()))] {
-        assert!(view(&[unconditional]).denies(&logged_in_at(NOW + 9999), NOW).is_some());
+        assert!(
+            view(&[unconditional])
+                .denies(&logged_in_at(NOW + 9999), NOW)
+                .is_some()
+        );
     }
     // A credential that Gatepass did not issue has no login time, so it is always denied.
     assert!(non_blocking.denies(&principal(None), NOW + 9999).is_some());
@@ -124,13 +132,25 @@ fn strictest_revocation_sets_login_after() {
         reason: Some("left".into()),
         ..spec(Target::Uid("u1".into()))
     };
-    let login_after =
-        |specs: &[RevocationSpec]| view(specs).denies_issuance(&alice, NOW).map(|denial| denial.login_after);
+    let login_after = |specs: &[RevocationSpec]| {
+        view(specs)
+            .denies_issuance(&alice, NOW)
+            .map(|denial| denial.login_after)
+    };
     assert_eq!(login_after(&[]), None);
-    assert_eq!(login_after(std::slice::from_ref(&by_session)), Some(Some(NOW - 100)));
-    assert_eq!(login_after(&[by_session, by_user.clone()]), Some(Some(NOW + LEEWAY)));
+    assert_eq!(
+        login_after(std::slice::from_ref(&by_session)),
+        Some(Some(NOW - 100))
+    );
+    assert_eq!(
+        login_after(&[by_session, by_user.clone()]),
+        Some(Some(NOW + LEEWAY))
+    );
     assert_eq!(parse_rfc3339("2026-09-21T15:13:20+01:00"), Some(NOW));
-    assert_eq!(login_after(&[by_user.clone(), by_group]), Some(Some(NOW + LEEWAY)));
+    assert_eq!(
+        login_after(&[by_user.clone(), by_group]),
+        Some(Some(NOW + LEEWAY))
+    );
     let with_block = view(&[blocking, by_user]);
     let denial = with_block.denies_issuance(&alice, NOW).unwrap();
     assert_eq!(
@@ -152,7 +172,10 @@ fn expired_revocation_denies_nothing() {
     let view = view(&[by_user, by_credential]);
     for (now, is_denied) in [(NOW, true), (NOW + 1, false)] {
         assert_eq!(view.denies(&principal(None), now).is_some(), is_denied);
-        assert_eq!(view.denies_credential(&credential_id(7), now).is_some(), is_denied);
+        assert_eq!(
+            view.denies_credential(&credential_id(7), now).is_some(),
+            is_denied
+        );
     }
 }
 
@@ -233,7 +256,10 @@ fn rejects_invalid_spec() {
         spec.block_issuance = true;
     });
     assert_eq!(error, SpecError::BlockedCredential);
-    assert_eq!(ValidRevocation::new(&valid_spec(), None), Err(SpecError::NoLoginTime));
+    assert_eq!(
+        ValidRevocation::new(&valid_spec(), None),
+        Err(SpecError::NoLoginTime)
+    );
 }
 
 #[test]

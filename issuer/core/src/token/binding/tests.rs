@@ -49,7 +49,10 @@ fn session_expires_exactly_at_its_end() {
         body: b"",
         now: NOW,
     };
-    let proof = UnverifiedProof::parse(&proof_jwt).unwrap().verify(&expected).unwrap();
+    let proof = UnverifiedProof::parse(&proof_jwt)
+        .unwrap()
+        .verify(&expected)
+        .unwrap();
     let bind_at = |now| bind(&claims, None, &proof, Duration::from_secs(3600), now);
     let binding = bind_at(NOW + 3599).unwrap();
     assert_eq!((binding.login_time(), binding.session_end()), (NOW, NOW + 3600));

@@ -59,7 +59,8 @@ fn rejects_compressed_or_wrong_length_points() {
 #[test]
 fn rejects_valid_signature_with_other_hash() {
     let key = CsrKey::P256.generate();
-    let signing_key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &key.serialize_der()).unwrap();
+    let signing_key =
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &key.serialize_der()).unwrap();
     let mut request = CertReq::from_der(&csr_der(&key)).unwrap();
     // Truncate the SHA-384 digest to the length of SHA-256, because the library does not sign P-256 with SHA-384.
     let hash = digest(&SHA384, &request.info.to_der().unwrap());
@@ -69,7 +70,10 @@ fn rejects_valid_signature_with_other_hash() {
     request.algorithm.oid = ECDSA_WITH_SHA384;
     let der = request.to_der().unwrap();
     let (_, parsed) = X509CertificationRequest::from_der(&der).unwrap();
-    assert!(parsed.verify_signature().is_ok(), "the signature itself should be valid");
+    assert!(
+        parsed.verify_signature().is_ok(),
+        "the signature itself should be valid"
+    );
     assert_eq!(error_for(&der), Some(Error::BadSignature));
 }
 

@@ -36,7 +36,10 @@ impl Claims {
         }
         let audiences = audiences(&payload)?;
         let authorized_party = string_claim(&payload, "azp")?;
-        if !audiences.iter().any(|audience| idp.resolve_audience(audience).is_some()) {
+        if !audiences
+            .iter()
+            .any(|audience| idp.resolve_audience(audience).is_some())
+        {
             return Err(Error::WrongAudience);
         }
         let audience = match (authorized_party, audiences.as_slice()) {

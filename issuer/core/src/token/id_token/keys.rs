@@ -105,8 +105,13 @@ impl KeySet {
     /// The keys that may have signed a token with this algorithm and `kid`. If the token has no `kid`, as is the case with ADFS, every key
     /// for the algorithm is a candidate.
     pub(crate) fn candidates(&self, algorithm: Algorithm, kid: Option<&str>) -> Vec<&Key> {
-        let is_candidate = |key: &&Key| key.algorithm == algorithm && (kid.is_none() || key.kid.as_deref() == kid);
-        self.keys.iter().filter(is_candidate).take(MAX_CANDIDATES).collect()
+        let is_candidate =
+            |key: &&Key| key.algorithm == algorithm && (kid.is_none() || key.kid.as_deref() == kid);
+        self.keys
+            .iter()
+            .filter(is_candidate)
+            .take(MAX_CANDIDATES)
+            .collect()
     }
 }
 
@@ -206,7 +211,8 @@ fn rsa_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicKey)
         return None;
     }
     let key = RsaPublicKeyComponents { n, e };
-    RSA_ALGORITHMS.iter()
+    RSA_ALGORITHMS
+        .iter()
         .map(|(algorithm, rsa)| Some((*algorithm, key.to_parsed_public_key(rsa).ok()?)))
         .collect()
 }

@@ -57,7 +57,10 @@ fn reports_each_jws_error() {
         Some(Error::Payload(strict_json::Error::NotAnObject))
     );
     assert_eq!(parse_error(&jws("{}", "{}")), Some(Error::Member("alg")));
-    assert_eq!(parse_error(&jws(r#"{"alg":["x"]}"#, "{}")), Some(Error::Member("alg")));
+    assert_eq!(
+        parse_error(&jws(r#"{"alg":["x"]}"#, "{}")),
+        Some(Error::Member("alg"))
+    );
     assert_eq!(
         parse_error(&jws(r#"{"alg":"x","kid":1}"#, "{}")),
         Some(Error::Member("kid"))

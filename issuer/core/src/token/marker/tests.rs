@@ -60,7 +60,10 @@ fn marker_verifies_only_with_original_key_and_fields() {
         &["dev", "sre", "sre"],
         &["devs", "re"],
     ] {
-        assert!(!verify(&rotated_keys, "cluster-1", "idp:alice", groups), "{groups:?}");
+        assert!(
+            !verify(&rotated_keys, "cluster-1", "idp:alice", groups),
+            "{groups:?}"
+        );
     }
     assert!(!verify(
         &keys(&[&[9; 32]]),
@@ -72,5 +75,10 @@ fn marker_verifies_only_with_original_key_and_fields() {
         not_after: marker.not_after + 1,
         ..marker
     };
-    assert!(!rotated_keys.verify("cluster-1", "idp:alice", ["dev", "sre"].into_iter(), &extended_marker));
+    assert!(!rotated_keys.verify(
+        "cluster-1",
+        "idp:alice",
+        ["dev", "sre"].into_iter(),
+        &extended_marker
+    ));
 }

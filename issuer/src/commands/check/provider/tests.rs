@@ -51,7 +51,8 @@ async fn run_check(provider: &FakeProvider, extra_metadata: Value) -> String {
 async fn predicts_login_outcome() {
     let provider = FakeProvider::start().await;
     let redirect_to = |url: &str| Some(("location", url.to_owned()));
-    let callback_with_error = |error: &str| redirect_to(&format!("http://127.0.0.1:{ANY_PORT}/callback?error={error}"));
+    let callback_with_error =
+        |error: &str| redirect_to(&format!("http://127.0.0.1:{ANY_PORT}/callback?error={error}"));
     let invalid_grant = (400, r#"{"error": "invalid_grant"}"#);
     for (prompt_none_response, authorize_response, token_response, expected) in [
         (
@@ -101,7 +102,12 @@ async fn predicts_login_outcome() {
             "FAILED   login with client ID gatepass: the provider requires a client secret",
         ),
     ] {
-        provider.respond_with("/auth?prompt=none", prompt_none_response.0, prompt_none_response.1, "");
+        provider.respond_with(
+            "/auth?prompt=none",
+            prompt_none_response.0,
+            prompt_none_response.1,
+            "",
+        );
         provider.respond_with("/auth", authorize_response.0, authorize_response.1, "");
         provider.respond_with("/token", token_response.0, None, token_response.1);
         let report = run_check(&provider, json!({})).await;

@@ -191,7 +191,9 @@ async fn session_expires_after_12_hours_without_leeway() {
     // A session with less than a minute left is treated as expired.
     assert_refusal(request_with_login_time(NOW - max_age + 59), 401, "session_ended").await;
     let issuer = TestIssuer::new();
-    let response = issuer.exchange(&request_with_login_time(NOW - max_age + 60)).await;
+    let response = issuer
+        .exchange(&request_with_login_time(NOW - max_age + 60))
+        .await;
     assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:14:20Z");
     assert_eq!(response.body["sessionEnd"], "2026-09-21T14:14:20Z");
 }
@@ -203,5 +205,8 @@ async fn session_max_age_is_configurable() {
         .exchange(&request_with_login_time(NOW - 3600))
         .await
         .assert_refused(401, "session_ended");
-    issuer.exchange(&request_with_login_time(NOW - 3000)).await.assert_issued();
+    issuer
+        .exchange(&request_with_login_time(NOW - 3000))
+        .await
+        .assert_issued();
 }

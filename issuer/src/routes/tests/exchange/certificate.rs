@@ -56,7 +56,10 @@ async fn certificate_matches_documented_profile() {
         ("2.5.4.10", "Zoë"),
     ]
     .into_iter()
-    .chain([("2.5.4.10", session_marker.as_str()), ("1.3.6.1.4.1.57683.2", uid)])
+    .chain([
+        ("2.5.4.10", session_marker.as_str()),
+        ("1.3.6.1.4.1.57683.2", uid),
+    ])
     .map(|(oid, value)| (oid.to_owned(), 12, value.to_owned()));
     assert_eq!(subject, expected.collect::<Vec<_>>());
     let session = response["session"].as_str().unwrap();
@@ -161,7 +164,10 @@ async fn serial_numbers_differ_for_the_same_key() {
             .to_vec()
     };
     assert_ne!(serial(first.assert_issued()), serial(second.assert_issued()));
-    assert_eq!(first.body["session"], second.body["session"], "one login, one session");
+    assert_eq!(
+        first.body["session"], second.body["session"],
+        "one login, one session"
+    );
 }
 
 #[tokio::test]
@@ -171,7 +177,10 @@ async fn each_login_starts_new_session_with_same_uid() {
         issuer.exchange(&ExchangeRequest::new()).await,
         issuer.exchange(&ExchangeRequest::new()).await,
     );
-    assert_ne!(first.assert_issued()["session"], second.assert_issued()["session"]);
+    assert_ne!(
+        first.assert_issued()["session"],
+        second.assert_issued()["session"]
+    );
     assert_eq!(first.body["uid"], second.body["uid"]);
 }
 
@@ -316,10 +325,14 @@ async fn rate_limits_anonymous_refusals_separately() {
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let records = issuer.audit_sink.records();
-    let records_with_code = |code: &str| -> Vec<_> { records.iter().filter(|record| record["code"] == code).collect() };
+    let records_with_code =
+        |code: &str| -> Vec<_> { records.iter().filter(|record| record["code"] == code).collect() };
     assert_eq!(records_with_code("binding_mismatch").len(), 1);
     let anonymous_records = records_with_code("missing_proof");
-    assert_eq!((anonymous_records.len(), &anonymous_records[10]["leftOut"]), (11, &json!(1990)));
+    assert_eq!(
+        (anonymous_records.len(), &anonymous_records[10]["leftOut"]),
+        (11, &json!(1990))
+    );
 }
 
 #[tokio::test]

@@ -109,7 +109,11 @@ async fn refreshes_keys_on_unknown_kid() {
         .exchange(&request_signed_by_new_key(&provider, &key))
         .await
         .assert_refused(401, "unknown_key");
-    assert_eq!(provider.discovery_request_count(), 1, "no second fetch within 10 s");
+    assert_eq!(
+        provider.discovery_request_count(),
+        1,
+        "no second fetch within 10 s"
+    );
     advance_time(Duration::from_secs(11)).await;
     issuer
         .exchange(&request_signed_by_new_key(&provider, &key))
@@ -133,7 +137,11 @@ async fn refreshes_keys_on_bad_signature() {
             .await
             .assert_refused(401, "bad_signature");
     }
-    assert_eq!(provider.discovery_request_count(), 1, "no second fetch within 10 s");
+    assert_eq!(
+        provider.discovery_request_count(),
+        1,
+        "no second fetch within 10 s"
+    );
     advance_time(Duration::from_secs(11)).await;
     issuer.exchange(&request_with_key(&new_key)).await.assert_issued();
     issuer
@@ -150,8 +158,14 @@ async fn tries_all_keys_without_kid() {
     publish(&provider, &[("one", &first_key), ("two", &second_key)]);
     let issuer = issuer_trusting(&provider);
     let request_with_key = |key| request_signed_by(&provider, key, &json!({"alg": "ES256"}));
-    issuer.exchange(&request_with_key(&first_key)).await.assert_issued();
-    issuer.exchange(&request_with_key(&second_key)).await.assert_issued();
+    issuer
+        .exchange(&request_with_key(&first_key))
+        .await
+        .assert_issued();
+    issuer
+        .exchange(&request_with_key(&second_key))
+        .await
+        .assert_issued();
     let unknown_key_request = request_with_key(&SigningKey::p256());
     issuer
         .exchange(&unknown_key_request)

@@ -220,7 +220,8 @@ async fn explains_distributed_or_nested_group_claims() {
 
     // Keycloak puts roles in a nested claim.
     let roles = json!({"realm_access": {"roles": ["dev"]}});
-    let issuer_with_groups_claim = |claim: &'static str| TestIssuer::configured(move |yaml| yaml.replace("\"groups\"", claim));
+    let issuer_with_groups_claim =
+        |claim: &'static str| TestIssuer::configured(move |yaml| yaml.replace("\"groups\"", claim));
     let response = issuer_with_groups_claim("realm_access.roles")
         .exchange(&ExchangeRequest::with_claims(roles.clone()))
         .await;
@@ -378,7 +379,8 @@ async fn whois_matches_real_login() {
     let request = ExchangeRequest::new();
     let response = issuer.exchange(&request).await;
     let authenticators = &issuer.app.config.load().cluster.authenticators;
-    let (output, _) = crate::commands::whois::whois(authenticators, request.claims.as_object().unwrap()).unwrap();
+    let (output, _) =
+        crate::commands::whois::whois(authenticators, request.claims.as_object().unwrap()).unwrap();
     assert!(output.contains("yes  claims.sub != ''"), "{output}");
     assert!(
         output.contains(response.assert_issued()["uid"].as_str().unwrap()),

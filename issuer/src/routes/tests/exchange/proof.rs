@@ -112,7 +112,12 @@ async fn rejects_wrong_algorithm() {
 
 #[tokio::test]
 async fn rejects_crit_header() {
-    assert_refusal(with_proof_header(json!({"crit": ["htm"]})), 400, "malformed_proof").await;
+    assert_refusal(
+        with_proof_header(json!({"crit": ["htm"]})),
+        400,
+        "malformed_proof",
+    )
+    .await;
 }
 
 #[tokio::test]

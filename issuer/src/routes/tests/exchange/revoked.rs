@@ -8,7 +8,10 @@ use super::*;
 /// Inserts a revocation created at `NOW` into the cache, as the store would.
 fn revoke(issuer: &TestIssuer, spec: &RevocationSpec) {
     let revocation = ValidRevocation::new(spec, Some(NOW)).unwrap();
-    issuer.app.revocations.update(|view| view.insert("r", &revocation));
+    issuer
+        .app
+        .revocations
+        .update(|view| view.insert("r", &revocation));
 }
 
 fn spec(target: Target) -> RevocationSpec {

@@ -125,7 +125,12 @@ async fn rejects_nesting_deeper_than_32() {
 #[tokio::test]
 async fn rejects_array_longer_than_10000() {
     let claims_with_array = |count| json!({"list": vec![0; count]});
-    assert_refusal(ExchangeRequest::with_claims(claims_with_array(10_001)), 400, "malformed_token").await;
+    assert_refusal(
+        ExchangeRequest::with_claims(claims_with_array(10_001)),
+        400,
+        "malformed_token",
+    )
+    .await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(claims_with_array(10_000)))
         .await
@@ -302,7 +307,8 @@ async fn rejects_other_key_under_published_kid() {
 
 #[tokio::test]
 async fn rejects_mismatched_rsa_algorithm() {
-    let request = with_signer(|claims| IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string()));
+    let request =
+        with_signer(|claims| IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string()));
     assert_refusal(request, 401, "bad_signature").await;
 }
 
@@ -519,7 +525,10 @@ async fn max_token_age_is_configurable() {
         .exchange(&with_token_issued_at(NOW - 61))
         .await
         .assert_refused(401, "token_not_fresh");
-    issuer.exchange(&with_token_issued_at(NOW - 60)).await.assert_issued();
+    issuer
+        .exchange(&with_token_issued_at(NOW - 60))
+        .await
+        .assert_issued();
 }
 
 #[tokio::test]

@@ -36,10 +36,7 @@ async fn nonce_in_audience_binds_token() {
     // In a Kubernetes service account token, `aud` is a list.
     let list_audience_request = with_audience(|nonce| json!([format!("{CLIENT}/{nonce}")]));
     for request in [bound_request(), list_audience_request] {
-        assert_eq!(
-            issuer.exchange(&request).await.assert_issued()["bound"],
-            true
-        );
+        assert_eq!(issuer.exchange(&request).await.assert_issued()["bound"], true);
         assert_eq!(issuer.audit_sink.records().last().unwrap()["bound"], true);
     }
     let attacker_request = ExchangeRequest {
@@ -87,7 +84,10 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
         attacker_response.assert_issued()["session"],
         response.assert_issued()["session"]
     );
-    assert_eq!(issuer.exchange(&bound_request()).await.assert_issued()["bound"], true);
+    assert_eq!(
+        issuer.exchange(&bound_request()).await.assert_issued()["bound"],
+        true
+    );
     let attacker_request = ExchangeRequest {
         claims: bound_request().claims,
         ..ExchangeRequest::new()
@@ -118,7 +118,10 @@ async fn allows_any_azp_with_single_audience() {
     google_request.claims["azp"] = json!("113774264463038321964");
     issuer.exchange(&google_request).await.assert_issued();
     google_request.claims["aud"] = json!([google_request.claims["aud"], "other"]);
-    issuer.exchange(&google_request).await.assert_refused(401, "wrong_party");
+    issuer
+        .exchange(&google_request)
+        .await
+        .assert_refused(401, "wrong_party");
 }
 
 #[tokio::test]

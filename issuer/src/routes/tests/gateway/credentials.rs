@@ -67,7 +67,12 @@ impl GatewayFixture {
         ClientCredential::from_outcome(&self.issuer.exchange(&request).await)
     }
 
-    async fn start_request_on(&self, mut request: Builder, connection: &Connection, token: Option<&str>) -> Response {
+    async fn start_request_on(
+        &self,
+        mut request: Builder,
+        connection: &Connection,
+        token: Option<&str>,
+    ) -> Response {
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
@@ -116,7 +121,9 @@ async fn every_method_yields_the_same_identity() {
     });
     let fixture = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
     let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
-    let expected = fixture.list_pods_on(&credential.mtls_connection(), Some(credential.gateway_token())).await;
+    let expected = fixture
+        .list_pods_on(&credential.mtls_connection(), Some(credential.gateway_token()))
+        .await;
     assert_eq!(
         (expected.0, &expected.1["impersonate-user"]),
         (200, &json!(["idp:alice"]))
@@ -125,9 +132,20 @@ async fn every_method_yields_the_same_identity() {
         expected.1["impersonate-extra-example.com%2fteam"],
         json!(["subject-1"])
     );
-    assert_eq!(fixture.list_pods_on(&credential.mtls_connection(), None).await, expected);
-    assert_eq!(fixture.list_pods_on(&credential.mtls_connection(), Some("")).await, expected);
-    assert_eq!(fixture.list_pods_as_bearer(credential.bearer_token()).await, expected);
+    assert_eq!(
+        fixture.list_pods_on(&credential.mtls_connection(), None).await,
+        expected
+    );
+    assert_eq!(
+        fixture
+            .list_pods_on(&credential.mtls_connection(), Some(""))
+            .await,
+        expected
+    );
+    assert_eq!(
+        fixture.list_pods_as_bearer(credential.bearer_token()).await,
+        expected
+    );
 }
 
 #[tokio::test]
@@ -143,7 +161,10 @@ async fn issuer_advertises_its_methods() {
     let default_methods = json!({"certificateAlone": true, "bearerTokens": "off"});
     assert_eq!(advertised_methods(&sudo::issuer()).await, default_methods);
     // Helm turns `off` into `false`.
-    assert_eq!(advertised_methods(&fixture_with_mode("false").await.issuer).await, default_methods);
+    assert_eq!(
+        advertised_methods(&fixture_with_mode("false").await.issuer).await,
+        default_methods
+    );
     for mode in BEARER_MODES {
         assert_eq!(
             advertised_methods(&fixture_with_mode(mode).await.issuer).await["bearerTokens"],
@@ -155,7 +176,10 @@ async fn issuer_advertises_its_methods() {
 #[tokio::test]
 async fn expired_certificate_needs_a_current_token() {
     let fixture = fixture_with_mode("off").await;
-    let connection = fixture.obtain_credential(ExchangeRequest::new()).await.mtls_connection();
+    let connection = fixture
+        .obtain_credential(ExchangeRequest::new())
+        .await
+        .mtls_connection();
     fixture.issuer.set_clock_offset(599);
     assert_eq!(fixture.list_pods_on(&connection, None).await.0, 200);
     fixture.issuer.set_clock_offset(600);
@@ -165,7 +189,13 @@ async fn expired_certificate_needs_a_current_token() {
     let mut renewal = ExchangeRequest::with_claims(json!({"iat": NOW + 600}));
     renewal.proof_claims = json!({"iat": NOW + 600});
     let renewed = ClientCredential::from_outcome(&fixture.issuer.exchange(&renewal).await);
-    assert_eq!(fixture.list_pods_on(&connection, Some(renewed.gateway_token())).await.0, 200);
+    assert_eq!(
+        fixture
+            .list_pods_on(&connection, Some(renewed.gateway_token()))
+            .await
+            .0,
+        200
+    );
     // The token of the previous request does not authenticate the connection.
     assert_unauthorized(fixture.list_pods_on(&connection, None).await, advice);
 }
@@ -176,16 +206,25 @@ async fn scoped_certificates_need_their_token() {
     let mut user = sudo::test_user(&fixture.issuer, "alice", &["dev"]);
     let request_id = user.request_role("debug").await;
     let elevated = ClientCredential::from_outcome(&user.request_token(&request_id).await);
-    for scoped in [fixture.obtain_credential(delegation::delegation_request()).await, elevated] {
+    for scoped in [
+        fixture.obtain_credential(delegation::delegation_request()).await,
+        elevated,
+    ] {
         assert_eq!(scoped.response["gateway"]["certificateAlone"], false);
         // The gateway token of a scoped credential is itself a certificate for the same key, so a client could present it in the TLS
         // handshake.
         let token = BASE64URL_NOPAD.decode(scoped.gateway_token().as_bytes()).unwrap();
         for connection in [scoped.mtls_connection(), connection(Some(&token))] {
-            assert_unauthorized(fixture.list_pods_on(&connection, None).await, CredentialError::NeedsToken);
+            assert_unauthorized(
+                fixture.list_pods_on(&connection, None).await,
+                CredentialError::NeedsToken,
+            );
         }
         assert_eq!(
-            fixture.list_pods_on(&scoped.mtls_connection(), Some(scoped.gateway_token())).await.0,
+            fixture
+                .list_pods_on(&scoped.mtls_connection(), Some(scoped.gateway_token()))
+                .await
+                .0,
             200
         );
     }
@@ -203,14 +242,20 @@ async fn gateway_token_needs_its_key_in_every_mode() {
         for token in [standard.gateway_token(), delegated.gateway_token(), &certificate] {
             assert_unauthorized(fixture.list_pods_as_bearer(token).await, "kubectl gatepass setup");
             let disguised_token = format!("gatepass-bearer.{token}.AA");
-            assert_unauthorized(fixture.list_pods_as_bearer(&disguised_token).await, CredentialError::Forged);
+            assert_unauthorized(
+                fixture.list_pods_as_bearer(&disguised_token).await,
+                CredentialError::Forged,
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn credentials_of_another_cluster_are_refused() {
-    let (fixture, other_cluster) = (fixture_with_mode("always").await, fixture_with_mode("always").await);
+    let (fixture, other_cluster) = (
+        fixture_with_mode("always").await,
+        fixture_with_mode("always").await,
+    );
     let (own_credential, foreign_credential) = (
         fixture.obtain_credential(ExchangeRequest::new()).await,
         other_cluster.obtain_credential(ExchangeRequest::new()).await,
@@ -231,7 +276,10 @@ async fn credentials_of_another_cluster_are_refused() {
 #[tokio::test]
 async fn token_takes_precedence_over_certificate() {
     let fixture = fixture_with_mode("off").await;
-    let connection = fixture.obtain_credential(ExchangeRequest::new()).await.mtls_connection();
+    let connection = fixture
+        .obtain_credential(ExchangeRequest::new())
+        .await
+        .mtls_connection();
     assert_eq!(fixture.list_pods_on(&connection, None).await.0, 200);
     let service_account = IDP.sign("ES256", &json!({"sub": "system:serviceaccount:a:deployer"}));
     for token in [&*service_account, "abcdef.0123456789abcdef", "opaque", "é"] {
@@ -249,8 +297,15 @@ async fn token_takes_precedence_over_certificate() {
 #[tokio::test]
 async fn certificate_alone_can_impersonate_and_list_active_users() {
     let fixture = fixture_with_mode("off").await;
-    let connection = fixture.obtain_credential(ExchangeRequest::new()).await.mtls_connection();
-    let get = async |request| read_json(fixture.start_request_on(request, &connection, None).await).await.1;
+    let connection = fixture
+        .obtain_credential(ExchangeRequest::new())
+        .await
+        .mtls_connection();
+    let get = async |request| {
+        read_json(fixture.start_request_on(request, &connection, None).await)
+            .await
+            .1
+    };
     let upstream_headers = get(Request::get(PODS).header("impersonate-user", "bob")).await;
     assert_eq!(upstream_headers["impersonate-user"], json!(["bob"]));
     assert_eq!(
@@ -294,7 +349,10 @@ async fn revocation_applies_to_every_method() {
         fixture.reauthorize_streams().await;
         for (connection, token) in &clients {
             assert!(connection.cancel_handle().is_cancelled(), "{member} {token:?}");
-            assert_unauthorized(fixture.list_pods_on(connection, *token).await, "access was revoked");
+            assert_unauthorized(
+                fixture.list_pods_on(connection, *token).await,
+                "access was revoked",
+            );
         }
     }
 }
@@ -312,7 +370,11 @@ async fn revocation_is_401_only_if_the_plugin_can_replace_the_credential() {
         fixture
             .revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": is_blocked, "reason": reason}));
         let response = fixture
-            .start_request_on(Request::get("/api"), &credential.mtls_connection(), Some(credential.gateway_token()))
+            .start_request_on(
+                Request::get("/api"),
+                &credential.mtls_connection(),
+                Some(credential.gateway_token()),
+            )
             .await;
         assert_eq!(response.status(), status);
         let expected_warning = r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}""#;
@@ -338,7 +400,11 @@ async fn bearer_token_is_issued_only_if_requested_and_allowed() {
         {
             assert!(fixture.issuer.exchange(&request).await.assert_issued()["bearerToken"].is_null());
             let credential = fixture.obtain_credential(request).await;
-            assert_eq!(credential.response["bearerToken"].is_string(), is_expected, "{mode}");
+            assert_eq!(
+                credential.response["bearerToken"].is_string(),
+                is_expected,
+                "{mode}"
+            );
             let record = fixture.issuer.audit_sink.records().pop().unwrap();
             assert_eq!(record["bearerToken"], json!(is_expected.then_some(true)));
         }
@@ -368,7 +434,10 @@ async fn bearer_token_keeps_certificate_limits() {
     assert_eq!(fixture.list_pods_as_bearer(delegated_token).await.0, 401);
     assert_eq!(fixture.list_pods_as_bearer(standard_token).await.0, 200);
     fixture.issuer.set_clock_offset(600);
-    assert_unauthorized(fixture.list_pods_as_bearer(standard_token).await, "bearer token has expired");
+    assert_unauthorized(
+        fixture.list_pods_as_bearer(standard_token).await,
+        "bearer token has expired",
+    );
 }
 
 #[tokio::test]
@@ -382,17 +451,22 @@ async fn stricter_mode_invalidates_bearer_tokens() {
         let (mtls_connection, bearer_connection) = (credential.mtls_connection(), connection(None));
         let watch = || Request::get(format!("{PODS}?watch=1"));
         let _watches = [
-            fixture.start_request_on(watch(), &mtls_connection, Some(credential.gateway_token())).await,
+            fixture
+                .start_request_on(watch(), &mtls_connection, Some(credential.gateway_token()))
+                .await,
             fixture
                 .start_request_on(watch(), &bearer_connection, Some(credential.bearer_token()))
                 .await,
         ];
         fixture.issuer.reload(|yaml| with_mode(&yaml, mode));
-        let refusal = fixture.list_pods_on(&bearer_connection, Some(credential.bearer_token())).await;
+        let refusal = fixture
+            .list_pods_on(&bearer_connection, Some(credential.bearer_token()))
+            .await;
         assert_unauthorized(refusal, "no longer allows this bearer token");
         fixture.reauthorize_streams().await;
         assert!(
-            bearer_connection.cancel_handle().is_cancelled() && !mtls_connection.cancel_handle().is_cancelled(),
+            bearer_connection.cancel_handle().is_cancelled()
+                && !mtls_connection.cancel_handle().is_cancelled(),
             "{mode}"
         );
     }
@@ -431,18 +505,33 @@ async fn hmac_key_cannot_forge_a_bearer_token() {
         format!("{message}."),
         message.clone(),
     ] {
-        assert_unauthorized(fixture.list_pods_as_bearer(&forged).await, CredentialError::Forged);
+        assert_unauthorized(
+            fixture.list_pods_as_bearer(&forged).await,
+            CredentialError::Forged,
+        );
     }
     // With the CA's signature the same message is accepted, which shows that the forgeries failed only because they lacked it.
-    assert_eq!(fixture.list_pods_as_bearer(&token_signed_by(&active).await).await.0, 200);
+    assert_eq!(
+        fixture
+            .list_pods_as_bearer(&token_signed_by(&active).await)
+            .await
+            .0,
+        200
+    );
 }
 
 #[tokio::test]
 async fn audit_records_include_auth_method() {
     let fixture = fixture_with_mode("always").await;
     let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
-    for token in [Some(credential.gateway_token()), None, Some(credential.bearer_token())] {
-        fixture.start_request_on(Request::delete(PODS), &credential.mtls_connection(), token).await;
+    for token in [
+        Some(credential.gateway_token()),
+        None,
+        Some(credential.bearer_token()),
+    ] {
+        fixture
+            .start_request_on(Request::delete(PODS), &credential.mtls_connection(), token)
+            .await;
     }
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     fixture.obtain_credential(ExchangeRequest::new()).await;
@@ -463,7 +552,8 @@ async fn access_reviews_count_as_open_requests() {
         std::future::pending::<()>().await;
     };
     let fixture = Arc::new(
-        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))).await,
+        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds)))
+            .await,
     );
     let (standard, delegated) = (
         fixture.obtain_credential(ExchangeRequest::new()).await,
@@ -478,7 +568,11 @@ async fn access_reviews_count_as_open_requests() {
         let fixture = Arc::clone(&fixture);
         pending_requests.push(tokio::spawn(async move {
             let response = fixture
-                .start_request_on(request, &credential.mtls_connection(), Some(credential.gateway_token()))
+                .start_request_on(
+                    request,
+                    &credential.mtls_connection(),
+                    Some(credential.gateway_token()),
+                )
                 .await;
             response.status().as_u16()
         }));

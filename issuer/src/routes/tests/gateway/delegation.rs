@@ -21,7 +21,10 @@ async fn issues_audited_delegation_only_with_gateway() {
     let refusal = TestIssuer::new().exchange(&delegation_request()).await;
     assert!(refusal.body["detail"].as_str().unwrap().contains("gateway"));
     let fixture = with_delegation(GatewayFixture::new().await).await;
-    assert_eq!(fixture.issuer.audit_sink.records().last().unwrap()["lentTo"], "agent");
+    assert_eq!(
+        fixture.issuer.audit_sink.records().last().unwrap()["lentTo"],
+        "agent"
+    );
 }
 
 #[tokio::test]
@@ -31,7 +34,10 @@ async fn delegation_allows_only_plain_reads() {
     let pods = "/api/v1/namespaces/a/pods";
     let (status, upstream_headers) = fixture.get_with_key(pods, Some(&fixture.key_id), &[]).await;
     let delegation_header = &upstream_headers["impersonate-extra-gatepass.dev%2flent"];
-    assert_eq!((status, delegation_header), (200, &json!(["agent, for reading in a, b"])));
+    assert_eq!(
+        (status, delegation_header),
+        (200, &json!(["agent, for reading in a, b"]))
+    );
     for (path, headers) in [
         ("/api/v1/namespaces/a/secrets", &[][..]),
         (pods, &[("upgrade", "websocket")]),
@@ -46,7 +52,10 @@ async fn delegation_allows_only_plain_reads() {
 async fn access_reviews_reflect_delegation() {
     let rules_handler = async || Json(json!({"status": {"incomplete": false}}));
     let fixture = with_delegation(
-        GatewayFixture::with_api_routes(|_| authorizing_api_server(|_| true).route(RULES_REVIEWS, post(rules_handler))).await,
+        GatewayFixture::with_api_routes(|_| {
+            authorizing_api_server(|_| true).route(RULES_REVIEWS, post(rules_handler))
+        })
+        .await,
     )
     .await;
     for (resource, is_allowed) in [("pods", true), ("secrets", false)] {

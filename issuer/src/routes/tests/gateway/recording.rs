@@ -113,7 +113,8 @@ async fn stores_user_role_and_reason_before_forwarding() {
     assert_eq!(metadata["sudo"]["role"], "debug");
     assert_eq!(metadata["sudo"]["reason"], final_record["sudo"]["reason"]);
     assert_eq!(upstream_headers["audit-id"][0], final_record["requestId"]);
-    let expected_segment = json!({"recording": final_record["recording"], "number": 0, "sha256": hash(&segment)});
+    let expected_segment =
+        json!({"recording": final_record["recording"], "number": 0, "sha256": hash(&segment)});
     assert_eq!(records[0]["segment"], expected_segment);
 }
 
@@ -125,7 +126,11 @@ async fn applies_only_to_selected_shells() {
         (&regular_fixture, json!(null), [403, 403]),
         (&regular_fixture, json!({"namespaces": ["shop"]}), [403, 403]),
         (&regular_fixture, json!({"namespaces": ["payments"]}), [200, 403]),
-        (&regular_fixture, json!({"sudo": true, "breakGlass": true}), [200, 200]),
+        (
+            &regular_fixture,
+            json!({"sudo": true, "breakGlass": true}),
+            [200, 200],
+        ),
         (&elevated_fixture, json!({"sudo": true}), [403, 403]),
         (&elevated_fixture, json!({"breakGlass": true}), [200, 200]),
     ] {
@@ -193,7 +198,10 @@ async fn strips_undecodable_handshake_options() {
     let (_, upstream_headers) = fixture
         .send_and_read(Request::get(EXEC), Some(&fixture.key_id), &headers, body)
         .await;
-    assert_eq!(upstream_headers["sec-websocket-protocol"], json!(["v4.channel.k8s.io"]));
+    assert_eq!(
+        upstream_headers["sec-websocket-protocol"],
+        json!(["v4.channel.k8s.io"])
+    );
     for name in ["sec-websocket-extensions", "content-length", "transfer-encoding"] {
         assert!(upstream_headers[name].is_null(), "{upstream_headers}");
     }
@@ -256,7 +264,10 @@ async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
     let recordings = Recordings::enable(&fixture, &json!({}));
     for upgrade in [WEBSOCKET, SPDY] {
         let (status, upstream_headers) = fixture.get(EXEC, &[upgrade, ("connection", "upgrade")]).await;
-        assert_eq!((status, &upstream_headers["impersonate-user"]), (403, &json!(["idp:alice"])));
+        assert_eq!(
+            (status, &upstream_headers["impersonate-user"]),
+            (403, &json!(["idp:alice"]))
+        );
         assert!(
             upstream_headers["upgrade"].is_null() && upstream_headers["connection"].is_null(),
             "{upstream_headers}"
@@ -286,7 +297,8 @@ async fn records_input_unless_a_terminal_echoes_it() {
                 &[WEBSOCKET],
             )
             .await;
-        let (_, metadata) = recordings.first_segment(&fixture.take_record("gateway.passed").await["recording"]);
+        let (_, metadata) =
+            recordings.first_segment(&fixture.take_record("gateway.passed").await["recording"]);
         assert_eq!(metadata["inputRecorded"], is_recorded, "{path_and_query}");
     }
 }

@@ -38,7 +38,9 @@ async fn audits_plain_reads_only_under_sudo() {
     fixture
         .post("/api/v1/secrets", &[("x-status", "201")], &json!({}))
         .await;
-    fixture.get_with_key("/api/v1/nodes?watch=1", Some(&fixture.key_id), &[]).await;
+    fixture
+        .get_with_key("/api/v1/nodes?watch=1", Some(&fixture.key_id), &[])
+        .await;
     assert_eq!(
         fixture.audited_requests().await,
         ["POST /api/v1/secrets 201", "GET /api/v1/nodes 200"]
@@ -73,7 +75,9 @@ async fn counts_refusals_separately_from_failures() {
 #[tokio::test]
 async fn reports_user_activity() {
     let fixture = GatewayFixture::new().await;
-    let watch = fixture.start_request(Request::get("/api/v1/%6eodes?watch=1"), &[]).await;
+    let watch = fixture
+        .start_request(Request::get("/api/v1/%6eodes?watch=1"), &[])
+        .await;
     let session = fixture.gateway.activity().sessions.remove(0);
     assert_eq!(
         (&*session.user, &*session.by, &session.open[..]),

@@ -35,7 +35,10 @@ impl Proxy {
         .await;
 
         let server_identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let (certificate, key) = (server_identity.cert.pem(), server_identity.signing_key.serialize_pem());
+        let (certificate, key) = (
+            server_identity.cert.pem(),
+            server_identity.signing_key.serialize_pem(),
+        );
         let tls =
             server::server_config(&certificate, &key, TlsVersion::V1_3, ClientAuthMode::Disabled).unwrap();
         let trusted_proxies = TrustedProxies::new(vec!["127.0.0.1/32".parse().unwrap()]);
@@ -86,7 +89,12 @@ impl Proxy {
             .to_owned()
     }
 
-    async fn open(&mut self, path: &str, token: &str, client_ip: &str) -> (u16, RecvStream, SendStream<Bytes>) {
+    async fn open(
+        &mut self,
+        path: &str,
+        token: &str,
+        client_ip: &str,
+    ) -> (u16, RecvStream, SendStream<Bytes>) {
         let request = Request::get(format!("https://h{path}"))
             .header("authorization", format!("Bearer {token}"))
             .header("x-forwarded-for", client_ip);
@@ -105,7 +113,10 @@ impl Proxy {
             return Err(status);
         }
         let upstream_headers: Value = serde_json::from_slice(&body.data().await.unwrap().unwrap()).unwrap();
-        Ok(json!([upstream_headers["impersonate-user"][0], upstream_headers["x-forwarded-for"][0]]))
+        Ok(json!([
+            upstream_headers["impersonate-user"][0],
+            upstream_headers["x-forwarded-for"][0]
+        ]))
     }
 }
 
@@ -166,9 +177,7 @@ async fn connection_counts_against_its_latest_user() {
     let mut connect_until_limit = async |proxy: &Proxy| loop {
         let connection = connection_with_key(None);
         let request = Request::get("/api").header("authorization", format!("Bearer {alice_token}"));
-        let response = proxy
-            .fixture
-            .send_on(request, connection.clone(), Body::empty());
+        let response = proxy.fixture.send_on(request, connection.clone(), Body::empty());
         if read_json(response.await).await.0 != 200 {
             return direct_connections.len();
         }

@@ -24,7 +24,9 @@ impl GatewayFixture {
 #[tokio::test]
 async fn open_record_nests_request_members_under_stream() {
     let fixture = GatewayFixture::new().await;
-    let watch = fixture.start_request(Request::get("/api/v1/pods?watch=1"), &[]).await;
+    let watch = fixture
+        .start_request(Request::get("/api/v1/pods?watch=1"), &[])
+        .await;
     let [open_record] = fixture.take_records().await.try_into().unwrap();
     assert_eq!(open_record["event"], "gateway.opened");
     let members: Vec<_> = open_record.as_object().unwrap().keys().collect();
@@ -33,7 +35,10 @@ async fn open_record_nests_request_members_under_stream() {
     let [final_record] = fixture.take_records().await.try_into().unwrap();
     assert_eq!(final_record["event"], "gateway.passed");
     for member in ["username", "session", "credentialId", "path", "status"] {
-        assert!(!final_record[member].is_null() && open_record[member].is_null(), "{member}");
+        assert!(
+            !final_record[member].is_null() && open_record[member].is_null(),
+            "{member}"
+        );
         assert_eq!(open_record["stream"][member], final_record[member]);
     }
 
@@ -50,11 +55,17 @@ async fn audits_pod_container_and_command() {
     let fixture = GatewayFixture::new().await;
     let audited_members = async |subresource: &str| {
         let path = format!("/api/v1/namespaces/shop/pods/w%65b/{subresource}");
-        fixture.get_with_key(&path, Some(&fixture.key_id), &WEBSOCKET).await;
+        fixture
+            .get_with_key(&path, Some(&fixture.key_id), &WEBSOCKET)
+            .await;
         let [open_record, final_record] = fixture.take_records().await.try_into().unwrap();
         assert_eq!(open_record["requestId"], final_record["requestId"]);
         let members = ["namespace", "pod", "container", "command", "tty"];
-        assert!(members.iter().all(|name| open_record["stream"][name] == final_record[name]));
+        assert!(
+            members
+                .iter()
+                .all(|name| open_record["stream"][name] == final_record[name])
+        );
         json!(members.map(|name| &final_record[name]))
     };
     assert_eq!(

@@ -10,7 +10,10 @@ fn notifying_issuer() -> TestIssuer {
 async fn notifies_of_request_and_last_approval() {
     let mut issuer = notifying_issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
-    alice.send_action(&role_request(json!({}))).await.assert_state("waiting");
+    alice
+        .send_action(&role_request(json!({})))
+        .await
+        .assert_state("waiting");
     let id = alice.request_role("root").await;
     assert_eq!(alice.request_role("root").await, id);
     bob.approve(&id).await.assert_state("waiting");
@@ -30,8 +33,13 @@ async fn notifies_of_denial_but_not_withdrawal() {
         alice.request_role("admin").await,
         alice.request_role("root").await,
     );
-    bob.send_action(&json!({"deny": denied_id})).await.assert_state("denied");
-    alice.send_action(&json!({"deny": withdrawn_id})).await.assert_state("withdrawn");
+    bob.send_action(&json!({"deny": denied_id}))
+        .await
+        .assert_state("denied");
+    alice
+        .send_action(&json!({"deny": withdrawn_id}))
+        .await
+        .assert_state("withdrawn");
     assert_eq!(
         issuer.outbox.drain(),
         ["sudo.requested", "sudo.requested", "sudo.denied"]

@@ -104,8 +104,14 @@ async fn escapes_viewer_and_suggested_names() {
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let auditor_page = auditor.open("/v1/people").await;
     let (_, warning_page) = carol.block("pia<i>", "same-origin").await;
-    assert!(auditor_page.contains("logged in as idp:auditor&lt;i&gt;"), "{auditor_page}");
-    assert!(warning_page.contains("Similar names: idp:pia&lt;i&gt;"), "{warning_page}");
+    assert!(
+        auditor_page.contains("logged in as idp:auditor&lt;i&gt;"),
+        "{auditor_page}"
+    );
+    assert!(
+        warning_page.contains("Similar names: idp:pia&lt;i&gt;"),
+        "{warning_page}"
+    );
 }
 
 #[tokio::test]

@@ -119,7 +119,10 @@ async fn reserves_queue_space_for_certificates() {
         log.record_best_effort(&record_with_id("", &audit_context));
     }
     let mut login = std::pin::pin!(write_record(&log, "login"));
-    assert!(login.as_mut().now_or_never().is_none(), "the record should be queued, not rejected");
+    assert!(
+        login.as_mut().now_or_never().is_none(),
+        "the record should be queued, not rejected"
+    );
     drop(release);
     login.await.unwrap();
 }

@@ -21,7 +21,9 @@ pub(super) fn open(configured: Option<&[String]>, browser_env: Option<&str>, url
     }
     match configured {
         Some([program, arguments @ ..]) => launch_browser(program, arguments, url.as_str(), LAUNCH_TIMEOUT),
-        _ if browser_env.is_some_and(|commands| try_commands(commands, url.as_str(), LAUNCH_TIMEOUT)) => Ok(()),
+        _ if browser_env.is_some_and(|commands| try_commands(commands, url.as_str(), LAUNCH_TIMEOUT)) => {
+            Ok(())
+        }
         _ => open::that_detached(url.as_str()),
     }
 }
@@ -79,8 +81,14 @@ mod tests {
         let (url, args_file) = ("https://idp.example/?a=%73&b=$(id)", dir.path().join("opened"));
         for (browser_env, expected) in [
             (with_space.to_string(), url.to_owned()),
-            (format!("{without_space} --new-window"), format!("--new-window {url}")),
-            (format!("{without_space} '--app=%s' -x"), format!("--app={url} -x")),
+            (
+                format!("{without_space} --new-window"),
+                format!("--new-window {url}"),
+            ),
+            (
+                format!("{without_space} '--app=%s' -x"),
+                format!("--app={url} -x"),
+            ),
             (format!("/nonexistent %s::false:{without_space}"), url.to_owned()),
         ] {
             assert!(

@@ -123,7 +123,8 @@ impl PendingResponse {
     /// Responds with an HTML page and waits briefly for the browser to receive it.
     pub(super) async fn respond(mut self, page: String) {
         if self.page_sender.send(page).is_ok() {
-            let delivery = async { while let Some(Ok(false) | Err(_)) = self.connections.join_next().await {} };
+            let delivery =
+                async { while let Some(Ok(false) | Err(_)) = self.connections.join_next().await {} };
             let _ = tokio::time::timeout(RESPONSE_TIMEOUT, delivery).await;
         }
     }
@@ -167,7 +168,8 @@ impl ExpectedRequest {
     /// Parses the redirect if the request matches this login.
     fn parse_redirect(&self, request: &Request<Incoming>) -> Option<Redirect> {
         let host = request.headers().get(header::HOST)?.to_str().ok()?;
-        let is_callback = request.method() == Method::GET && request.uri().path() == PATH && host == self.host;
+        let is_callback =
+            request.method() == Method::GET && request.uri().path() == PATH && host == self.host;
         is_callback.then(|| Redirect::parse(request.uri().query()?, &self.state))?
     }
 

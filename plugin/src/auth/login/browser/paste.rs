@@ -58,7 +58,10 @@ fn extract_query(text: &str, redirect_uri: &Url) -> Option<String> {
     }
     // Strip surrounding punctuation and the fragment, which a browser would not send.
     let ends_url = |c: char| !c.is_ascii_graphic() || "<>\"'`]#".contains(c);
-    let query = query.split(ends_url).next()?.trim_end_matches(['/', '.', ',', ')']);
+    let query = query
+        .split(ends_url)
+        .next()?
+        .trim_end_matches(['/', '.', ',', ')']);
     Some(query.replace("&amp;", "&"))
 }
 

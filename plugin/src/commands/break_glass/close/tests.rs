@@ -8,7 +8,7 @@ use crate::{
     break_glass::{
         session::{
             State,
-            tests::{NOW, certificate_and_key, paths_and_stores, open_session, session_for, test_kit_hash},
+            tests::{NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash},
         },
         terminal::CeremonyTerminal,
     },

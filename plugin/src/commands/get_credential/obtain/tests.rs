@@ -31,7 +31,10 @@ fn fallback_does_not_undo_logout() {
     assert!(ctx.credential().is_some());
     // Another process logs out while the renewal is failing.
     let other_process = home.context();
-    other_process.store.delete(&other_process.credential_entry()).unwrap();
+    other_process
+        .store
+        .delete(&other_process.credential_entry())
+        .unwrap();
     assert!(fall_back_to_cached(&ctx, &trusted, &FAILURE).is_none());
     assert!(ctx.credential().is_none());
 }
@@ -114,7 +117,8 @@ async fn shares_failure_of_concurrent_login() {
     let login = || login::log_in_once(&ctx, &trusted, "there is no session", None);
     let outcomes = tokio::join!(login(), login());
     let errors = [outcomes.0, outcomes.1].map(|outcome| outcome.map(|_| ()).unwrap_err());
-    let [first_is_shared, second_is_shared] = errors.map(|error| matches!(error, Error::RecentFailure { .. }));
+    let [first_is_shared, second_is_shared] =
+        errors.map(|error| matches!(error, Error::RecentFailure { .. }));
     assert!(
         first_is_shared != second_is_shared,
         "one login is attempted, and the other shares its failure"
@@ -142,9 +146,16 @@ async fn reports_revocation_without_starting_login() {
         let Err(error) = obtain(&machine.home.context()).await else {
             panic!("a revoked credential was served")
         };
-        assert!(matches!(error, Error::Issuer(_)), "expected the issuer's error and no login attempt: {error}");
+        assert!(
+            matches!(error, Error::Issuer(_)),
+            "expected the issuer's error and no login attempt: {error}"
+        );
         assert!(error.to_string().contains("laptop stolen"), "{error}");
-        assert!(error.hint().unwrap().contains(expected_hint), "{:?}", error.hint());
+        assert!(
+            error.hint().unwrap().contains(expected_hint),
+            "{:?}",
+            error.hint()
+        );
         machine.assert_only_credential_deleted();
     }
 }

@@ -220,15 +220,16 @@ impl RawEntry {
         let Self { name, url, .. } = self;
         check_name(&name.value)
             .map_err(|error| error_at_line(name, format!("the name {:?} {error}", name.value)))?;
-        let ca_hash = self
-            .ca_hash
-            .as_ref()
-            .map(|hash| parse_ca_hash(&hash.value).map_err(|error| error_at_line(hash, format!("caHash {error}"))));
+        let ca_hash = self.ca_hash.as_ref().map(|hash| {
+            parse_ca_hash(&hash.value).map_err(|error| error_at_line(hash, format!("caHash {error}")))
+        });
         let mut labels = Labels::new();
         for (key, value) in self.labels.iter().flatten() {
-            check_label_key(key).map_err(|error| error_at_line(value, format!("the label key {key:?} {error}")))?;
-            check_label_value(&value.value)
-                .map_err(|error| error_at_line(value, format!("the label value {:?} {error}", value.value)))?;
+            check_label_key(key)
+                .map_err(|error| error_at_line(value, format!("the label key {key:?} {error}")))?;
+            check_label_value(&value.value).map_err(|error| {
+                error_at_line(value, format!("the label value {:?} {error}", value.value))
+            })?;
             if labels.len() == MAX_LABELS {
                 return Err(error_at_line(
                     name,

@@ -50,7 +50,8 @@ impl<'a> Ownership<'a> {
         };
         for list in List::ALL {
             let entries = kubeconfig.entries(list).into_iter();
-            ownership.settings
+            ownership
+                .settings
                 .extend(entries.map(|(name, settings)| ((list, name), settings)));
         }
         for (name, context) in kubeconfig.entries(List::Contexts) {
@@ -61,8 +62,9 @@ impl<'a> Ownership<'a> {
             }
             // If the user has changed a context to use another cluster or user entry, the fleet no longer owns that context.
             let is_intact = |cluster_name: &&str| {
-                let is_usable =
-                    |&(list, name): &(List, &str)| !name.is_empty() && ownership.may_write(list, name, cluster_name);
+                let is_usable = |&(list, name): &(List, &str)| {
+                    !name.is_empty() && ownership.may_write(list, name, cluster_name)
+                };
                 referenced_entries.iter().all(is_usable)
             };
             // The fleet still owns a context that the user renamed. If the user copied a context, prefer the original, which has the same
@@ -104,7 +106,8 @@ impl<'a> Ownership<'a> {
         let mut name = cluster_name.to_owned();
         loop {
             let user = user_name(&name);
-            let is_free = |list, name| self.references(list, name) == 0 && self.may_write(list, name, cluster_name);
+            let is_free =
+                |list, name| self.references(list, name) == 0 && self.may_write(list, name, cluster_name);
             if !self.settings.contains_key(&(List::Contexts, name.as_str()))
                 && is_free(List::Clusters, &name)
                 && is_free(List::Users, &user)
@@ -143,7 +146,9 @@ impl<'a> Ownership<'a> {
     /// If this fleet wrote these settings, returns the name of their cluster in the fleet file.
     fn fleet_cluster_name<'s>(&self, settings: &'s Value) -> Option<&'s str> {
         let fleet_extension = extension(settings, EXTENSION);
-        fleet_extension["name"].as_str().filter(|_| fleet_extension["source"] == self.source)
+        fleet_extension["name"]
+            .as_str()
+            .filter(|_| fleet_extension["source"] == self.source)
     }
 
     fn may_write(&self, list: List, name: &str, cluster_name: &str) -> bool {

@@ -75,7 +75,9 @@ impl Pins {
         Self {
             url: Some(url.into()),
             ca: Some(fingerprint(ca.as_deref())),
-            api_server: cluster["server"].as_str().map(|server| api_server_pin(server, url)),
+            api_server: cluster["server"]
+                .as_str()
+                .map(|server| api_server_pin(server, url)),
             ..Self::default()
         }
     }
@@ -92,11 +94,7 @@ impl Pins {
                 to: new_value.clone(),
             })
         };
-        self.fields()
-            .into_iter()
-            .enumerate()
-            .filter_map(change)
-            .collect()
+        self.fields().into_iter().enumerate().filter_map(change).collect()
     }
 
     fn fields(&self) -> [Field<'_>; 8] {

@@ -112,7 +112,8 @@ impl<'a> Planner<'a> {
         let mut row = Row::new(&entry.name, Action::Fail, entry.labels.clone());
         row.url = Some(entry.url.to_string());
         row.context = owned_names.as_ref().map(|names| names.context.clone());
-        if let Err(error) = response.and_then(|response| self.try_add(entry, owned_names, response, &mut row)) {
+        if let Err(error) = response.and_then(|response| self.try_add(entry, owned_names, response, &mut row))
+        {
             (row.error, row.next) = (Some(error.to_string()), error.hint());
         }
         self.plan.rows.push(row);
@@ -143,7 +144,10 @@ impl<'a> Planner<'a> {
         });
         let replaced_url = self.claim_cluster_id(entry, &issuer, accepted_pins.url.as_deref())?;
         let trusted = self.trusted.get(entry.url.as_str()).copied();
-        row.changes = pins.changes_from(&[&accepted_pins, &trusted.map(Pins::from_issuer).unwrap_or_default()]);
+        row.changes = pins.changes_from(&[
+            &accepted_pins,
+            &trusted.map(Pins::from_issuer).unwrap_or_default(),
+        ]);
 
         let is_known = owned_names.is_some() && recorded_pins.is_some() && trusted.is_some();
         let names = owned_names.unwrap_or_else(|| self.ownership.reserve(&entry.name));
@@ -151,7 +155,11 @@ impl<'a> Planner<'a> {
         self.ownership.add_extension(&mut update, entry, &names);
         // Keep the user entry if the user has customized its command, for example with `--profile`.
         let user = self.ownership.settings(List::Users, &names.user);
-        if is_known && row.changes.is_empty() && !user.is_null() && !is_user_entry_for_issuer(user, &issuer.url) {
+        if is_known
+            && row.changes.is_empty()
+            && !user.is_null()
+            && !is_user_entry_for_issuer(user, &issuer.url)
+        {
             update[List::Users.key()] = json!([]);
         }
         let is_up_to_date = self.is_up_to_date(&update);
@@ -187,7 +195,11 @@ impl<'a> Planner<'a> {
         let other_url = self.cluster_ids.get(&issuer.cluster_id);
         let other_url = other_url.filter(|other_url| **other_url != issuer.url).cloned();
         if let Some(other_url) = &other_url
-            && (previous_url != Some(other_url) || self.fleet_entries.iter().any(|listed_entry| listed_entry.url.as_str() == other_url))
+            && (previous_url != Some(other_url)
+                || self
+                    .fleet_entries
+                    .iter()
+                    .any(|listed_entry| listed_entry.url.as_str() == other_url))
         {
             return Err(TrustError::DuplicateClusterId {
                 url: entry.url.clone(),
@@ -217,7 +229,11 @@ impl<'a> Planner<'a> {
     /// Plans the removal of the fleet's contexts that match the selector and are no longer in the fleet file. A cluster or user entry is
     /// kept if another context uses it.
     pub(super) fn prune(&mut self, args: &FleetArgs) {
-        let listed_names: HashSet<_> = self.fleet_entries.iter().map(|entry| entry.name.as_str()).collect();
+        let listed_names: HashSet<_> = self
+            .fleet_entries
+            .iter()
+            .map(|entry| entry.name.as_str())
+            .collect();
         for (name, names) in &self.ownership.owned {
             let labels = labels(self.ownership.settings(List::Contexts, &names.context));
             if listed_names.contains(name) || !args.selects(&labels) {

@@ -182,8 +182,15 @@ impl Report<'_> {
             lines.push(String::from_utf8_lossy(&text).into());
         }
         let rows_to_trust = self.rows_with(Action::Add).chain(self.rows_with(Action::Change));
-        lines.extend(rows_to_trust.filter_map(Row::describe_login).collect::<BTreeSet<_>>());
-        for row in self.rows_with(Action::Add).filter(|row| row.display_name() != row.name) {
+        lines.extend(
+            rows_to_trust
+                .filter_map(Row::describe_login)
+                .collect::<BTreeSet<_>>(),
+        );
+        for row in self
+            .rows_with(Action::Add)
+            .filter(|row| row.display_name() != row.name)
+        {
             lines.push(format!(
                 "the context for cluster {} is named {}",
                 row.name,

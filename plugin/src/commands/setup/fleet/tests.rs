@@ -167,7 +167,13 @@ async fn prompts_once_and_skips_failed_clusters() {
     let mut forged = entry("forged", &a);
     let (impostor, duplicate_id) = (issuer("impostor"), issuer("a"));
     forged["url"] = impostor.url.as_str().into();
-    let fleet = [unreachable, entry("a", &a), forged, entry("twin", &duplicate_id), entry("b", &b)];
+    let fleet = [
+        unreachable,
+        entry("a", &a),
+        forged,
+        entry("twin", &duplicate_id),
+        entry("b", &b),
+    ];
     let run = machine.setup(&fleet, &[]).await;
     assert_eq!(run.actions(), ["fail", "add", "fail", "fail", "add"]);
     assert_eq!((run.exit_code, machine.prompt_count()), (1, 1));
@@ -255,7 +261,13 @@ async fn changed_pin_needs_allow_changed() {
         machine.setup(&fleet, &["--yes"]).await;
         let run = machine.setup_fails(&fleet, &["--yes", "--allow-new"]).await;
         assert_eq!(run.changed_pins(), [pin]);
-        assert_eq!(machine.setup(&fleet, &["--yes", "--allow-changed"]).await.exit_code, 0);
+        assert_eq!(
+            machine
+                .setup(&fleet, &["--yes", "--allow-changed"])
+                .await
+                .exit_code,
+            0
+        );
         assert_eq!(
             machine.setup(&fleet, &["--yes"]).await.actions(),
             ["keep"],

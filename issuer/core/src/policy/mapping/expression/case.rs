@@ -22,7 +22,10 @@ pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'
     if !IGNORE_CASE_FLAG.is_match(pattern) || pattern.is_ascii() && text.is_ascii() {
         return unchanged;
     }
-    if CODE_POINT_ESCAPE.is_match(pattern) || pattern.contains(FOLDS_TO_ASCII) || text.contains(FOLDS_TO_ASCII) {
+    if CODE_POINT_ESCAPE.is_match(pattern)
+        || pattern.contains(FOLDS_TO_ASCII)
+        || text.contains(FOLDS_TO_ASCII)
+    {
         return None;
     }
     if pattern.is_ascii() {

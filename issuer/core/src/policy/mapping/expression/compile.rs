@@ -155,7 +155,9 @@ impl Rewriter {
             Expr::Select(select) if select.test => {
                 self.rewrite_member(functions::HAS, *select.operand, string_literal(select.field))?
             }
-            Expr::Select(select) => self.rewrite_member(op::INDEX, *select.operand, string_literal(select.field))?,
+            Expr::Select(select) => {
+                self.rewrite_member(op::INDEX, *select.operand, string_literal(select.field))?
+            }
             Expr::List(mut list) => {
                 list.elements = self.rewrite_all(list.elements)?;
                 Expr::List(list)
@@ -173,7 +175,8 @@ impl Rewriter {
             Expr::Comprehension(mut comprehension) => {
                 comprehension.iter_range = charge_to_budget(self.rewrite(comprehension.iter_range)?);
                 let outer_locals_len = self.locals.len();
-                self.locals.extend([comprehension.accu_var.clone(), comprehension.iter_var.clone()]);
+                self.locals
+                    .extend([comprehension.accu_var.clone(), comprehension.iter_var.clone()]);
                 comprehension.loop_cond = self.rewrite(comprehension.loop_cond)?;
                 comprehension.loop_step = self.rewrite(comprehension.loop_step)?;
                 comprehension.result = self.rewrite(comprehension.result)?;
@@ -190,7 +193,12 @@ impl Rewriter {
     }
 
     /// Rewrites `operand.key`, `operand[key]`, `operand.?key` or `has(operand.key)`, depending on `function`.
-    fn rewrite_member(&mut self, function: &str, operand: IdedExpr, key: IdedExpr) -> Result<Expr, CompileError> {
+    fn rewrite_member(
+        &mut self,
+        function: &str,
+        operand: IdedExpr,
+        key: IdedExpr,
+    ) -> Result<Expr, CompileError> {
         let name = match &key.expr {
             Expr::Literal(LiteralValue::String(name)) => Some(name.inner().to_owned()),
             _ => None,
@@ -199,8 +207,7 @@ impl Rewriter {
         if let Some(name) = name.as_ref().filter(|name| name.contains("__")) {
             return Err(CompileError::EscapedName(name.clone()));
         }
-        let is_variable =
-            matches!(&operand.expr, Expr::Ident(name) if *name == self.variable && !self.locals.contains(name));
+        let is_variable = matches!(&operand.expr, Expr::Ident(name) if *name == self.variable && !self.locals.contains(name));
         let operand = if is_variable {
             self.claims.extend(name.clone());
             operand
@@ -236,12 +243,15 @@ impl Rewriter {
         let is_generated = |arg: &IdedExpr| matches!(&arg.expr, Expr::Ident(name) if name.starts_with('@'));
         let is_free = LOGIC_OPERATORS.contains(&name) || call.args.iter().any(is_generated);
         let charge_unless_free = |node| if is_free { node } else { charge_to_budget(node) };
-        call.args = self.rewrite_all(call.args)?.into_iter().map(charge_unless_free).collect();
+        call.args = self
+            .rewrite_all(call.args)?
+            .into_iter()
+            .map(charge_unless_free)
+            .collect();
         if let Some(target) = call.target.take() {
             call.target = Some(Box::new(charge_unless_free(self.rewrite(*target)?)));
         }
-        if ["hasValue", "or", "orValue"].contains(&name) && !call.target.as_deref().is_some_and(is_optional)
-        {
+        if ["hasValue", "or", "orValue"].contains(&name) && !call.target.as_deref().is_some_and(is_optional) {
             return Err(CompileError::NotOptional {
                 name: name.to_owned(),
                 variable: self.variable,
@@ -253,8 +263,7 @@ impl Rewriter {
             "replace" => functions::REPLACE,
             "string" => functions::STRING,
             "matches" => {
-                let Some(Expr::Literal(LiteralValue::String(regex))) =
-                    call.args.last().map(|arg| &arg.expr)
+                let Some(Expr::Literal(LiteralValue::String(regex))) = call.args.last().map(|arg| &arg.expr)
                 else {
                     return Err(CompileError::DynamicPattern);
                 };
@@ -365,10 +374,7 @@ fn common_prefix(nodes: &[IdedExpr]) -> Option<String> {
         .iter()
         .filter_map(static_prefix)
         .reduce(|mut prefix, other| {
-            let matching_chars = prefix
-                .chars()
-                .zip(other.chars())
-                .take_while(|(a, b)| a == b);
+            let matching_chars = prefix.chars().zip(other.chars()).take_while(|(a, b)| a == b);
             prefix.truncate(matching_chars.map(|(c, _)| c.len_utf8()).sum());
             prefix
         })

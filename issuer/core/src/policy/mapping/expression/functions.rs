@@ -137,7 +137,8 @@ fn sum<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 /// `x in y`. The crate's version fails if `y` is a map and `x` cannot be a key.
 fn is_in<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let (element, container) = (args[0].as_ref(), args[1].as_ref());
-    let can_be_key = !matches!(element.as_builtin(), BuiltinRef::List(_) | BuiltinRef::Map(_)) && !is_null(element);
+    let can_be_key =
+        !matches!(element.as_builtin(), BuiltinRef::List(_) | BuiltinRef::Map(_)) && !is_null(element);
     if matches!(container.as_builtin(), BuiltinRef::Map(_)) && !can_be_key {
         return Ok(CowVal::owned(CelBool::from(false)));
     }

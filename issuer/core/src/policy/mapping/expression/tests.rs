@@ -201,7 +201,8 @@ fn stops_expensive_expressions() {
     // The accumulated list is not charged again at each step.
     let single_pass = "claims.groups.map(g, 'idp:' + g).size() == 3000";
     assert_eq!(evaluate(single_pass, &claims), Ok(Value::Bool(true)));
-    let small_nested_loop = "claims.groups.filter(g, g.endsWith('7')).exists(a, claims.groups.exists(b, a == b))";
+    let small_nested_loop =
+        "claims.groups.filter(g, g.endsWith('7')).exists(a, claims.groups.exists(b, a == b))";
     assert_eq!(evaluate(small_nested_loop, &claims), Ok(Value::Bool(true)));
 }
 
@@ -231,7 +232,12 @@ fn deep_expressions_do_not_overflow_stack() {
         (vec!["claims.sub"; 64].join(" + "), false),
         (format!("{}claims.sub{}", "(".repeat(40), ")".repeat(40)), true),
     ] {
-        assert_eq!(value_of(&text, &claims()).is_some(), is_accepted, "{}", &text[..60]);
+        assert_eq!(
+            value_of(&text, &claims()).is_some(),
+            is_accepted,
+            "{}",
+            &text[..60]
+        );
     }
 }
 

@@ -53,7 +53,10 @@ fn tries_limited_number_of_keys_without_kid() {
     assert_eq!(count_candidates(&keys, Algorithm::Es256, None), 2);
     assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("1")), 1);
     let many_keys: Vec<_> = (0..100).map(key).collect();
-    assert_eq!(count_candidates(&key_set(&many_keys), Algorithm::Es256, None), MAX_CANDIDATES);
+    assert_eq!(
+        count_candidates(&key_set(&many_keys), Algorithm::Es256, None),
+        MAX_CANDIDATES
+    );
 }
 
 #[test]
@@ -145,7 +148,11 @@ proptest! {
 
 #[test]
 fn skips_2047_bit_modulus() {
-    let key_set_for =
-        |first_byte| key_set(&[json!({"kty": "RSA", "e": "AQAB", "n": b64([&[first_byte][..], &[255; 255]].concat())})]);
-    assert_eq!([127, 128].map(|first_byte| key_set_for(first_byte).is_empty()), [true, false]);
+    let key_set_for = |first_byte| {
+        key_set(&[json!({"kty": "RSA", "e": "AQAB", "n": b64([&[first_byte][..], &[255; 255]].concat())})])
+    };
+    assert_eq!(
+        [127, 128].map(|first_byte| key_set_for(first_byte).is_empty()),
+        [true, false]
+    );
 }

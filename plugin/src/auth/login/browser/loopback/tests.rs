@@ -110,7 +110,9 @@ async fn responds_404_to_unexpected_requests() {
             format!("{host}:{port}")
         };
         let response = login
-            .send_raw(&format!("GET {valid_target} HTTP/1.1\r\nHost: {host_header}\r\n\r\n"))
+            .send_raw(&format!(
+                "GET {valid_target} HTTP/1.1\r\nHost: {host_header}\r\n\r\n"
+            ))
             .await;
         assert!(response.starts_with("HTTP/1.1 404"), "{host}: {response}");
     }
@@ -123,7 +125,9 @@ async fn responds_404_to_unexpected_requests() {
             .await;
         assert!(response.starts_with("HTTP/1.1 404"), "{method}: {response}");
     }
-    let response = login.send_raw(&format!("GET {valid_target} HTTP/1.0\r\n\r\n")).await;
+    let response = login
+        .send_raw(&format!("GET {valid_target} HTTP/1.0\r\n\r\n"))
+        .await;
     assert!(response.contains(" 404 Not Found\r\n"), "no host: {response}");
     let huge = "x".repeat(100_000);
     login
@@ -148,7 +152,10 @@ async fn ignores_second_code() {
     browser.write_all(request("first").as_bytes()).await.unwrap();
     let (redirect, _pending) = task.await.unwrap().unwrap();
     assert_eq!(redirect.outcome.as_deref(), Ok("first"));
-    second_connection.write_all(request("second").as_bytes()).await.unwrap();
+    second_connection
+        .write_all(request("second").as_bytes())
+        .await
+        .unwrap();
     let mut response = String::new();
     second_connection.read_to_string(&mut response).await.unwrap();
     assert!(response.starts_with("HTTP/1.1 404"), "{response}");

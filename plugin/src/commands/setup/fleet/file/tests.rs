@@ -88,7 +88,10 @@ fn errors_name_the_line() {
         ("name: dev", "name: d\0v", 8),
     ] {
         let error = parse_error(&VALID_FILE.replace(original, replacement));
-        assert!(error.contains(&format!("line {line}")), "{replacement:?}: {error}");
+        assert!(
+            error.contains(&format!("line {line}")),
+            "{replacement:?}: {error}"
+        );
     }
     let latin1 = [VALID_FILE.as_bytes(), b"- name: z\xfcrich\n  url: https://z\n"].concat();
     assert!(parse(latin1).unwrap_err().starts_with("line 10:"));
@@ -129,7 +132,12 @@ fn stops_reading_endless_file() {
 #[tokio::test]
 async fn download_requires_trusted_server_and_success() {
     let too_long = " ".repeat(MAX_FILE_BYTES + 1);
-    let responses = [(200, VALID_FILE), (404, VALID_FILE), (302, VALID_FILE), (200, &too_long)];
+    let responses = [
+        (200, VALID_FILE),
+        (404, VALID_FILE),
+        (302, VALID_FILE),
+        (200, &too_long),
+    ];
     let server = fake_server(responses.map(|(status, body)| (status, body.into())).into());
     let url = Url::parse(&server.url).unwrap();
     let get = || download(&url, Trust::only(Some(&server.ca)));
