@@ -173,7 +173,7 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         recording: config.recording,
         notifications: config.notifications,
         jwks: Arc::new(keys),
-        webhook_clients: Arc::clone(&webhooks.names),
+        webhook_clients: Arc::clone(&webhooks.client_names),
         rules: Arc::new(config.rules),
     }));
     let metrics = Arc::new(Metrics::default());
