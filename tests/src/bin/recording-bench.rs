@@ -22,6 +22,8 @@ static DIRS: TestDirs = TestDirs::new("recording-bench");
 const TYPING_TIME: Duration = Duration::from_secs(10);
 /// The goal for the ratio of recorded to unrecorded median latency.
 const MAX_RATIO: f64 = 1.1;
+/// The amounts of output after which memory is compared.
+const OUTPUT_MEGABYTES: [u32; 3] = [10, 100, 1000];
 
 fn main() -> ExitCode {
     run(measure)
@@ -49,6 +51,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
     setup.edit(|config| {
         config["recording"] = auditor.config_section();
         config["recording"]["only"] = json!({"namespaces": ["recorded"]});
+        config["recording"]["maxSize"] = json!("2Gi");
     });
     let issuer = setup.for_cluster(node).serve();
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
@@ -65,20 +68,20 @@ fn measure() -> Result<(), Box<dyn Error>> {
         ))?;
     }
     let idle_kb = issuer.memory();
-    let (small_peak_kb, large_peak_kb) = (
-        peak_memory(&alice, &issuer, 10)?,
-        peak_memory(&alice, &issuer, 100)?,
-    );
-    let ratio = f64::from(large_peak_kb) / f64::from(small_peak_kb);
-    print_line(format!(
-        "the issuer's memory: {idle_kb} KB idle, {small_peak_kb} KB for 10 MB of output, {large_peak_kb} KB for 100 MB: {ratio:.2} x"
-    ))?;
+    print_line(format!("the issuer's memory when idle: {idle_kb} KB"))?;
+    let peaks = peak_memory(&alice, &issuer)?;
+    for (megabytes, peak_kb) in OUTPUT_MEGABYTES.iter().zip(&peaks) {
+        let ratio = f64::from(*peak_kb) / f64::from(peaks[0]);
+        print_line(format!(
+            "peak memory after {megabytes} MB of output: {peak_kb} KB: {ratio:.2} x"
+        ))?;
+    }
     print_line(format!(
         "goals: at most {MAX_RATIO} x for the median, and no growth of memory with the output"
     ))?;
     // Check that the shells were really recorded, or the figures would be meaningless.
     auditor.wait_for_end("typing");
-    auditor.wait_for_end("100MB");
+    auditor.wait_for_end("printing");
     Ok(std::fs::remove_dir_all(dir.join("store"))?)
 }
 
@@ -123,16 +126,23 @@ fn echo_times(user: &Machine) -> io::Result<[Vec<Duration>; 2]> {
     Ok(times)
 }
 
-/// Returns the issuer's highest memory use, in KB, while a recorded shell prints `megabytes` of output.
-fn peak_memory(user: &Machine, issuer: &Issuer, megabytes: u32) -> io::Result<u32> {
+/// Returns the issuer's highest memory use so far, in KB, when one recorded shell has printed each of [`OUTPUT_MEGABYTES`].
+fn peak_memory(user: &Machine, issuer: &Issuer) -> io::Result<Vec<u32>> {
+    let [.., total] = OUTPUT_MEGABYTES;
     // `cat` keeps the stream open. Once the kubelet has closed it, a ping from kubectl resets it and discards unread output.
-    let script = format!("yes {} | head -c {megabytes}000000; cat", "x".repeat(79));
-    let mut shell = exec(user, "recorded", &script, &format!("{megabytes}MB"))?;
-    let (mut output, mut chunk, mut peak) = (shell.stdout.take().expect("a pipe"), vec![0; 100_000], 0);
-    for _ in 0..megabytes * 10 {
-        output.read_exact(&mut chunk)?;
-        peak = peak.max(issuer.memory());
+    let script = format!("yes {} | head -c {total}000000; cat", "x".repeat(79));
+    let mut shell = exec(user, "recorded", &script, "printing")?;
+    let (mut output, mut chunk) = (shell.stdout.take().expect("a pipe"), vec![0; 100_000]);
+    let (mut peak, mut peaks) = (0, Vec::new());
+    for megabytes in 1..=total {
+        for _ in 0..10 {
+            output.read_exact(&mut chunk)?;
+            peak = peak.max(issuer.memory());
+        }
+        if OUTPUT_MEGABYTES.contains(&megabytes) {
+            peaks.push(peak);
+        }
     }
     shell.wait()?;
-    Ok(peak)
+    Ok(peaks)
 }
