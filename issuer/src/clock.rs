@@ -1,4 +1,4 @@
-//! The only place that reads the clock. Everything else takes `now`, in Unix seconds, as an argument.
+//! The only place that reads the clock. Everything else is given a [`Clock`], or `now` in Unix seconds.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};

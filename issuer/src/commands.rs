@@ -57,7 +57,7 @@ pub enum CommandError {
     /// The HTTPS client for an identity provider could not be built.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Connecting to the revocation store failed.
+    /// A client for the API server could not be built from `revocation.kubeconfig` or the pod's service account.
     #[error("revocation: {0}")]
     Store(#[from] ConnectError),
     /// `check` found problems and has already printed them.

@@ -1,7 +1,7 @@
 //! The configuration. [`Configuration`] is `issuer.yaml` as plain data, and [`RuntimeConfig`] holds the objects that are built from it.
 //!
-//! Requests read the [`active`] configuration, which [`reload`] replaces when a file changes. [`kubeconfig`] renders the kubeconfig and the
-//! setup command for users, and `headlamp` loads the dashboard's files.
+//! Request handlers use the [`active`] configuration, which [`reload`] replaces when a file changes. [`kubeconfig`] renders the kubeconfig
+//! and the setup command for users, and `headlamp` loads the dashboard's files.
 //!
 //! # Adding a key
 //!

@@ -69,7 +69,8 @@ pub struct Filter {
     /// Select the sessions in this pod, as NAME or NAMESPACE/NAME. A final `*` matches any suffix.
     #[arg(long, value_name = "NAME")]
     pub pod: Option<String>,
-    /// Select the sessions that were open at or after this time: a date in UTC, an RFC 3339 time, or a duration ago such as 12h or 7d.
+    /// Select the sessions that were open at or after this time: a date in UTC, an RFC 3339 time, or a duration such as 12h or 7d,
+    /// which counts back from now.
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Select the sessions that began at or before this time. A date includes that whole day.
@@ -87,8 +88,8 @@ pub struct OneSession {
     pub source: Source,
     #[command(flatten)]
     pub filter: Filter,
-    /// File with the issuer's audit log. Each segment of the recording is verified against its hash in this log. Without this option, a
-    /// recording that was forged by anyone with write access to the storage is not detected.
+    /// File with the issuer's audit log. Each segment of the recording is verified against its hash in this log. Without this option,
+    /// anyone with write access to the storage can forge a recording undetected.
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 }

@@ -116,7 +116,7 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
         .collect()
 }
 
-/// Writes a small object to the storage for recordings, if recording is configured.
+/// Tests `recording.storage` by writing a small object to it, if recording is configured.
 async fn check_recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult> {
     Some(match settings?.storage.probe(now).await {
         Ok(()) => Passed("recording.storage: accepts writes".into()),
@@ -193,7 +193,7 @@ async fn check_api_server(configuration: &Configuration, cluster: &Cluster) -> C
 /// Whether the API server trusts this CA for client certificates, according to the CA names that it sends in the TLS handshake.
 async fn trusts_client_ca(server: &ApiServer, ca_pem: &str) -> Result<bool, Box<dyn Error>> {
     let chain = Certificate::load_pem_chain(ca_pem.as_bytes())?;
-    // Include the issuer names, because the API server may trust a parent CA instead of this CA.
+    // Match each certificate's X.509 issuer as well as its subject, because the API server may trust a parent CA instead of this CA.
     let names = chain.iter().map(Certificate::tbs_certificate);
     let names = names.flat_map(|certificate| [certificate.subject().to_der(), certificate.issuer().to_der()]);
     let ca_probe = Arc::new(CaProbe {

@@ -47,7 +47,7 @@ pub(super) fn render(
         ca_hash,
         labels,
     };
-    // By default, the serializer writes long strings as YAML block scalars.
+    // Write long strings inline too; by default they would become YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     Ok(serde_saphyr::to_string_with_options(&vec![entry], options).expect("strings can be written as YAML"))
 }

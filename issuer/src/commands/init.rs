@@ -69,7 +69,7 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
     if fs::read_dir(&options.dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(InitError::NotEmpty(options.dir.clone()));
     }
-    let idp_ca = options.idp_ca.as_deref().map(read_cas).transpose()?;
+    let idp_ca = options.idp_ca.as_deref().map(read_ca_bundle).transpose()?;
     let cluster_id = keys::unique_name(&options.cluster, random)?;
     let addresses = Addresses::new(options);
     let mut outputs = keys::generate(&addresses.webhook_host_port(), now, random)?;
@@ -127,14 +127,14 @@ pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<S
     }
 }
 
-/// Blocks on a future. Tokio runtimes cannot be nested, so one is created only when an option needs the network. Without such options,
-/// `init` can be called from async code.
+/// Runs a future on a new Tokio runtime. Runtimes cannot be nested, so async code can call `init` only without `--kubeconfig`, which is the
+/// only option that needs a runtime.
 fn run_blocking<T>(future: impl Future<Output = T>) -> Result<T, InitError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Ok(runtime.map_err(InitError::Runtime)?.block_on(future))
 }
 
-fn read_cas(path: &Path) -> Result<String, InitError> {
+fn read_ca_bundle(path: &Path) -> Result<String, InitError> {
     let bytes = fs::read(path).map_err(|error| InitError::Io(path.to_owned(), error))?;
     pki::extract_certificates(&bytes).ok_or_else(|| InitError::NoCertificate(path.to_owned()))
 }

@@ -18,8 +18,8 @@ use crate::ca::signer::{create_ca, matches_certificate};
 use crate::config::Configuration;
 use crate::config::sections::signer::key_header;
 
-/// How long running replicas need to copy and reload the Secret, with a safety margin.
-const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(12);
+/// The time that the other replicas need to copy and reload the Secret, plus a safety margin.
+const PROPAGATION_DELAY: Duration = Duration::from_secs(12);
 
 /// Writes the missing CAs to `secret` or, if there is no Secret, to their configured files. An invalid configuration is ignored
 /// here and reported when it is loaded.
@@ -28,7 +28,7 @@ pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: i64) ->
         return Ok(());
     };
     let mut was_missing = false;
-    // If another replica creates the CAs first, the next iteration finds nothing missing.
+    // Repeat until nothing is missing, because `append_to_files` appends nothing if another replica has changed the Secret in the meantime.
     loop {
         let mut missing = new_pod_ca(&configuration, now)?;
         missing.extend(new_signer_ca(&configuration, now).await?);
@@ -45,7 +45,7 @@ pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: i64) ->
     }
     if was_missing && secret.is_some() && configuration.signer.is_switching() {
         tracing::info!("waiting for the other replicas to load the new key");
-        tokio::time::sleep(PROPAGATION_TIMEOUT).await;
+        tokio::time::sleep(PROPAGATION_DELAY).await;
     }
     Ok(())
 }
@@ -81,7 +81,7 @@ async fn new_signer_ca(
             _ => Ok(None),
         };
     }
-    // The operator may have supplied a certificate signed by their own CA.
+    // Reuse the file's first certificate if it matches the key: the operator may have supplied one that their own CA signed.
     let mut pem = certificates(&text);
     if matches_certificate(&*service, &pem, now).await != Some(true) {
         pem = create_ca(service, unique_name("gatepass", &SystemRandom::new())?, now).await?;

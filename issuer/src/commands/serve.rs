@@ -43,7 +43,7 @@ use crate::telemetry::metrics::Metrics;
 
 /// The timeout for each of the TLS handshake, the request headers and the request body.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum age of a connection. Gateway connections stay open while they are in use.
+/// The maximum age of a connection. Authenticated gateway connections and those from a terminating proxy are exempt.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
 /// How long shutdown waits for queued notifications.
 const NOTIFICATION_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -97,8 +97,8 @@ pub(super) async fn serve(
     let revocations = Arc::new(RevocationCache::new(config.mode));
     let kubeconfig = configuration.revocation.kubeconfig.as_ref();
     let kubeconfig = kubeconfig.map(|file| file.path.as_path());
-    let api_server = store::client_config(kubeconfig).await?;
-    let store = Store::new(api_server.clone(), Arc::clone(&revocations), Arc::clone(&clock))?;
+    let client_config = store::client_config(kubeconfig).await?;
+    let store = Store::new(client_config.clone(), Arc::clone(&revocations), Arc::clone(&clock))?;
     let store = Arc::new(store);
     let (mut validities, tls) = (vec![config.validity], Arc::new(ArcSwap::new(config.tls)));
     let (mut webhook_clients, mut webhook_tls) = (Arc::default(), None);
@@ -145,7 +145,7 @@ pub(super) async fn serve(
     }
 
     if let Some(pod_ca) = config.pod_ca {
-        let client = api_server::client(&api_server).map_err(ConnectError::from)?;
+        let client = api_server::client(&client_config).map_err(ConnectError::from)?;
         let signer = PodSigner {
             ca: pod_ca,
             client,
@@ -181,7 +181,7 @@ pub(super) async fn serve(
     };
     let gateway = gateway.map(|settings| {
         let max_age = settings.streams.max_age.map(|age| age.0);
-        let gateway = Gateway::new(app.clone(), &api_server, settings.max_connections, max_age)?;
+        let gateway = Gateway::new(app.clone(), &client_config, settings.max_connections, max_age)?;
         let gateway = Arc::new(gateway);
         background_tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
         Ok::<_, ConnectError>(gateway)

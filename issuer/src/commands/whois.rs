@@ -50,7 +50,7 @@ pub(crate) fn read_claims(file: &Path) -> Result<Map<String, Value>, WhoisError>
     }
 }
 
-/// Finds the authenticator for `issuer`. Without `issuer`, returns the authenticator if there is exactly one.
+/// Finds the authenticator for an OIDC issuer URL. Without a URL, returns the authenticator if there is exactly one.
 fn authenticator_for<'a>(
     authenticators: &'a [JwtAuthenticator],
     issuer: Option<&str>,

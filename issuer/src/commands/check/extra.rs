@@ -36,6 +36,7 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
     join_all(keys.into_iter().map(check_key)).await
 }
 
+/// Sends one impersonated request, with `key` as an extra attribute if it is given.
 async fn impersonate(config: &kube::Config, key: Option<&str>) -> Result<(), kube::Error> {
     const NAME: &str = "gatepass-check";
     let mut config = config.clone();

@@ -16,14 +16,14 @@ use super::CheckResult::{self, Failed, Passed, Warning};
 use super::{CheckOutcome, check_result};
 use crate::oidc::jwks::{Fetcher, supported_scopes};
 
-/// The configuration key for browser logins.
+/// The configuration key of the web login.
 const WEB_KEY: &str = "web";
 /// The port in the redirect URI if the client has no `redirectPort`. The check does not listen on this port.
 const ANY_PORT: u16 = 49152;
 /// Replaces the random values in a probe login, which is never completed. It has the length of a PKCE challenge.
 const PLACEHOLDER: &str = "gatepass-issuer-check--online-0000000000000";
 
-/// Checks the provider that is configured at `key`.
+/// Checks one provider. `key` is its configuration key, such as `authentication.jwt[0]`.
 pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<CheckResult> {
     let idp = &authenticator.idp;
     let name = format!("identity provider {}", idp.issuer);
@@ -125,6 +125,7 @@ fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
     if supported_claims.contains(&claim) {
         return None;
     }
+    // Short names are too alike to suggest a typo. `groups` is always a candidate, because many providers do not list it.
     let is_similar = |other: &&&str| claim.len() > 4 && (1..=2).contains(&osa_distance(claim, other));
     Some(
         match supported_claims.iter().chain(&["groups"]).find(is_similar) {
@@ -141,7 +142,7 @@ fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
 
 /// Sends the same login requests as the plugin, but never completes the login.
 struct LoginProbe<'a> {
-    /// The path of the client's configuration key, for error messages.
+    /// The client's configuration key, such as `authentication.jwt[0].clients[0]`, or [`WEB_KEY`] for the web login.
     key: &'a str,
     client: &'a Client,
     secret: Option<&'a str>,
@@ -244,7 +245,7 @@ impl LoginProbe<'_> {
         Ok(url)
     }
 
-    /// Redeems a made-up authorization code. The provider's error reveals whether it requires a client secret.
+    /// Tries to redeem a made-up authorization code. The provider's error reveals whether the client secret is missing or wrong.
     async fn check_client_auth(&self) -> Result<(), Box<dyn Error>> {
         let form = [
             ("grant_type", "authorization_code"),
@@ -266,9 +267,9 @@ impl LoginProbe<'_> {
         };
         let body = request.send().await?.text().await?;
         let error: Value = serde_json::from_str(&body).unwrap_or_default();
-        let requires_secret = error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
+        let is_client_rejected = error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
         // Google uses neither error code, but its error message mentions `client_secret`.
-        if requires_secret || body.contains("client_secret") {
+        if is_client_rejected || body.contains("client_secret") {
             if self.secret.is_some() {
                 Err("the provider rejected the client secret")?;
             } else if self.key == WEB_KEY {

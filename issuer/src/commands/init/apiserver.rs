@@ -19,6 +19,7 @@ const DEFAULT_DIRECTORY: &str = "/etc/kubernetes/gatepass";
 pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Vec<OutputFile> {
     let authorization = |is_before_1_34: bool| {
         let lines = AUTHORIZATION.split_inclusive('\n');
+        // The substring matches both `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`.
         let supported_lines = lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
         let text = supported_lines.collect::<String>();
         let text = text.replace(DEFAULT_DIRECTORY, &options.apiserver_dir.display().to_string());

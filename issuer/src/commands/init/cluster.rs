@@ -93,7 +93,8 @@ pub(super) struct PreparedCluster {
     pub(super) is_before_1_34: bool,
 }
 
-/// Prepares the current cluster of `admin_kubeconfig`. Repeating the call only issues another token; earlier tokens stay valid.
+/// Prepares the current cluster of `admin_kubeconfig`. A repeated call updates the objects and issues another token; earlier tokens stay
+/// valid.
 pub(super) async fn prepare(
     admin_kubeconfig: &Path,
     options: &InitArgs,
@@ -116,7 +117,7 @@ pub(super) async fn prepare(
     })?;
     let minor = api_server::minor_version(&client).await?;
     // Keep existing impersonation permissions, because another issuer that shares this service account may be the cluster's gateway.
-    let is_gateway = options.gateway || can_impersonate(&client).await?;
+    let is_gateway = options.gateway || issuer_can_impersonate(&client).await?;
     let is_constrained = options.constrained_impersonation.unwrap_or(minor >= 36);
     let gateway_rule_set = is_gateway.then_some(if is_constrained {
         "gateway"
@@ -162,7 +163,7 @@ fn current_cluster(kubeconfig: &Kubeconfig) -> Result<Cluster, ClusterError> {
 }
 
 /// Whether an earlier `init --gateway` granted the service account impersonation permissions.
-async fn can_impersonate(client: &Client) -> Result<bool, kube::Error> {
+async fn issuer_can_impersonate(client: &Client) -> Result<bool, kube::Error> {
     let roles: Api<ClusterRole> = Api::all(client.clone());
     let role = roles.get_opt(ISSUER_NAME).await?.unwrap_or_default();
     let mut verbs = role.rules.iter().flatten().flat_map(|rule| &rule.verbs);
@@ -200,7 +201,8 @@ fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
         role("gatepass-revoker", rules_of("revoker")),
     ];
     if gateway_rule_set.is_some() {
-        // Binds the example sudo role in issuer.yaml. No user gets this group while the role is commented out.
+        // Grant cluster-admin to the group of the example sudo role in issuer.yaml. No user gets this group while that role is commented
+        // out.
         let group = "gatepass:sudo:cluster-admin";
         let binding = json!({
             "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": group},

@@ -175,7 +175,7 @@ gateway: {{}}
 # web: {{headlamp: DIRECTORY}}
 
 # Temporary permissions with `kubectl gatepass sudo`: see docs/sudo.md. A role grants the group gatepass:sudo:ROLE.
-# `init --kubeconfig` has bound this example's group to the ClusterRole cluster-admin.
+# `init --kubeconfig` binds this example's group to the ClusterRole cluster-admin.
 # sudo:
 # - role: cluster-admin
 #   for: [{requesters}]   # who may request the role

@@ -126,6 +126,7 @@ impl Archive {
             .ok_or(RecordingsError::NotFound)?
             .numbers;
         unread_segments.extend(hashes.iter().flat_map(Hashes::keys));
+        // Segment 0 is the header.
         unread_segments.remove(&0);
         Ok(Playback {
             header: self.read_header(&id, hashes.as_ref()).await?,
@@ -188,7 +189,8 @@ impl Archive {
     }
 }
 
-/// The events of one recording. Only one segment is in memory at a time. A marker event replaces each segment that cannot be read.
+/// The events of one recording. Only one segment is in memory at a time. An asciicast marker stands in for each gap: an unreadable
+/// segment, or a run of missing ones.
 pub(super) struct Playback {
     pub(super) header: Header,
     archive: Archive,

@@ -14,7 +14,7 @@ pub(super) struct Exporter<'a> {
     format: ExportFormat,
     out: &'a mut dyn Write,
     sanitizer: Sanitizer,
-    /// The content of the preceding [`Kind::Bytes`] event, which holds the exact bytes of the event that follows it.
+    /// The exact bytes of the next event, if the previous event was a [`Kind::Bytes`].
     exact_bytes: Option<Vec<u8>>,
     has_events: bool,
 }

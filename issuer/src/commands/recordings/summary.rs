@@ -20,7 +20,7 @@ const MAX_CELL_LEN: usize = 80;
 pub(super) struct Summary {
     #[serde(skip)]
     pub(super) id: RecordingId,
-    /// In Unix seconds.
+    /// The time of the last readable event, in Unix seconds.
     #[serde(skip)]
     pub(super) last_activity: i64,
     #[serde(flatten)]

@@ -74,7 +74,7 @@ impl Sanitizer {
         take(&mut self.screen.output)
     }
 
-    /// Returns a newline unless the output so far ends with one.
+    /// Returns a newline if the output so far ends in the middle of a line, and an empty string otherwise.
     pub(super) fn end_line(&mut self) -> String {
         self.screen.end_line();
         take(&mut self.screen.output)
@@ -128,6 +128,7 @@ impl Perform for Screen {
             (b"?", b'h' | b'l', [[mode]]) if ALLOWED_MODES.contains(mode) => "?",
             _ => return,
         };
+        // The parameter of a private mode is its number, such as 1049, so it must not be capped.
         let limit = if prefix.is_empty() {
             MAX_PARAMETER
         } else {
@@ -173,7 +174,7 @@ fn push_escaped(output: &mut String, c: char) {
     }
 }
 
-/// Serializes JSON that is safe to display. serde_json escapes only the ASCII control characters.
+/// Serializes JSON that is safe to display: it also escapes the control and format characters above U+001F, which serde_json leaves as is.
 pub(super) fn json(value: &impl Serialize) -> String {
     let mut json = String::new();
     for c in serde_json::to_string(value)

@@ -26,7 +26,7 @@ struct CallbackQuery {
     error: Option<String>,
 }
 
-/// Logs in at `issuer`, or at the only configured provider, and returns the ID token's claims.
+/// Logs in at the provider with this OIDC issuer URL, or at the only configured provider, and returns the ID token's claims.
 pub(crate) async fn log_in(
     authenticators: &[JwtAuthenticator],
     issuer: Option<&str>,
