@@ -8,7 +8,8 @@ use crate::policy::{delegation, mapping, sudo};
 use crate::token::id_token::LoginTokenError;
 use crate::token::{binding, csr, id_token, logout_token, proof};
 
-/// Why a request is refused. `Display` becomes the response's `detail`, so it contains no secrets and echoes nothing from the request.
+/// Why a request is refused. Unless the HTTP status is 5xx, `Display` becomes the response's `detail`. It must not contain secrets or
+/// echo anything from the request.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
@@ -58,7 +59,7 @@ pub enum Refusal {
     SessionExpiring,
     #[error("the issuer's CA certificate has expired or expires within 60 s; rotate the CA")]
     CaExpired,
-    /// The request was valid, but the issuer's signer or its revocation store failed.
+    /// The request was valid, but the issuer failed to process it, for example while signing or while writing to the cluster.
     #[error("{0}")]
     Internal(String),
     /// The external signing service failed. `cause` is logged, but is not sent to the client.

@@ -65,7 +65,7 @@ pub(crate) fn ten_year_validity(now: i64) -> (i64, i64) {
     (now - 300, now + 3650 * 24 * 3600)
 }
 
-/// The prefix of a key header: a comment line in the CA file that names the external signing key of the certificate that follows it.
+/// The prefix of a key header: a comment line before a CA certificate that names the CA's key in an SSH agent or a key service.
 pub(crate) const KEY_HEADER_PREFIX: &str = "# gatepass signer: ";
 
 /// Like [`extract_certificates`], but returns the whole file if it contains key headers.
@@ -103,7 +103,7 @@ pub(crate) fn self_signed_ca<K: SigningKey>(
     CertifiedIssuer::self_signed(params, key)
 }
 
-/// Issues a certificate for a new key. `validity` has the inclusive bounds in Unix seconds.
+/// Issues a certificate for a new key. `validity` is `(notBefore, notAfter)` in Unix seconds.
 pub(crate) fn issue_certificate(
     ca: &Issuer<'_, KeyPair>,
     name: &str,

@@ -32,7 +32,7 @@ const TRUST_BUNDLE_NAME: &str = "gatepass.dev:service:1";
 /// The certificate lifetime in seconds, which is the minimum that Kubernetes allows. It includes `BACKDATE` seconds for clock skew.
 const LIFETIME: i64 = 3600;
 const BACKDATE: i64 = 120;
-/// Seconds until the kubelet renews a certificate. The remaining 40 minutes of its lifetime let pods survive an issuer outage.
+/// Seconds from `notBefore` until the kubelet renews a certificate. The remaining 40 minutes let pods survive an issuer outage.
 const RENEW_AFTER: i64 = 1200;
 /// Seconds between full lists, which also retry requests that are still pending.
 const RELIST_INTERVAL: u32 = 60;

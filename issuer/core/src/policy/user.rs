@@ -23,7 +23,8 @@ impl UserSession {
         self.session.split('-').next().unwrap_or_default()
     }
 
-    /// The session ID of a scoped credential, which lets it be revoked on its own. It is stable for the same login and key.
+    /// The session ID for a scoped credential with the key ID `key`. It differs from the login's session ID, so that the credential can be
+    /// revoked on its own, and is stable for the same login and key.
     pub(crate) fn scoped_session_id(&self, key: &str) -> String {
         format!("{}-{}", self.subject_id(), ids::hash(&[&self.session, key]))
     }
@@ -46,7 +47,7 @@ impl UserSession {
     }
 
     /// The revocation that denies this user a certificate for `session`, which is the ID of their login session or of a `lend` or `sudo`
-    /// credential derived from it.
+    /// credential derived from it. A revocation of the login session also applies to such a credential.
     pub(crate) fn issuance_denial(
         &self,
         session: &str,

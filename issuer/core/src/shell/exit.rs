@@ -7,7 +7,7 @@ use super::frames::{Channel, Decoder};
 /// The maximum size of a `Status` object, in bytes. It can be large because it quotes the command, which may be as long as a URL.
 const MAX_STATUS_LEN: usize = 128 * 1024;
 
-/// Extracts the `Status` object from the data that the server sends, and skips all other channels.
+/// Extracts the `Status` object from the data that the API server sends, and skips all other channels.
 #[derive(Debug, Default)]
 pub struct ExitStatus {
     decoder: Decoder,

@@ -1,4 +1,4 @@
-//! Decodes one direction of an `exec` or `attach` stream: WebSocket frames (RFC 6455) whose first byte names a channel.
+//! Decodes one direction of an `exec` or `attach` stream: WebSocket frames (RFC 6455) whose payload starts with a channel number.
 //!
 //! The decoder buffers nothing but an incomplete header, so its memory use does not depend on the size of a frame.
 
@@ -16,7 +16,7 @@ pub const PROTOCOLS: [&str; 5] = [
     "channel.k8s.io",
 ];
 
-/// A frame that closes the connection with status 1000, "normal closure".
+/// A server's (unmasked) frame that closes the connection with status 1000, "normal closure".
 pub const CLOSE_FRAME: [u8; 4] = [0x88, 2, 0x03, 0xe8];
 
 /// The size of the chunks in which masked data is unmasked.

@@ -85,8 +85,8 @@ pub fn bind_ignoring_expiry(
     let max_session_age = i64::try_from(max_session_age.as_secs()).unwrap_or(i64::MAX);
     Ok(Binding {
         is_bound,
-        // For an unbound token, derive the session ID from the token's own ID. The client chooses the key and the salt freely, so it could
-        // otherwise evade a session revocation by changing them.
+        // The session ID is derived from this value. An unbound token works with any key and salt, so use the token's own ID: the client
+        // cannot change it to evade a session revocation.
         nonce: match is_bound {
             true => commitment,
             false => id_token.id(),
@@ -97,7 +97,7 @@ pub fn bind_ignoring_expiry(
 }
 
 impl Binding {
-    /// The binding for a login that the issuer itself has just completed. A browser has no key.
+    /// A browser login that the issuer, as the OIDC client, has just completed. It is unbound, because a browser has no session key.
     pub(crate) fn for_browser(nonce: &str, max_session_age: Duration, now: i64) -> Self {
         Self {
             is_bound: false,
@@ -112,7 +112,7 @@ impl Binding {
         self.is_bound
     }
 
-    /// The nonce as it appears in the token or, for an unbound token, the token's ID.
+    /// The value from which the session ID is derived: the token's nonce or, if it has none, the token's ID.
     pub fn nonce(&self) -> &str {
         &self.nonce
     }

@@ -51,7 +51,8 @@ impl VerifiedCsr {
         if key.algorithm.oid != EC || curve != Some(P256) {
             return Err(Error::WeakKey);
         }
-        // The API server's library reads only uncompressed points. Requiring them also gives each key a single encoding.
+        // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring them also gives each key a single
+        // encoding.
         if !matches!(key.subject_public_key.as_bytes(), Some([4, point @ ..]) if point.len() == 64) {
             return Err(Error::Malformed("its public key is not an uncompressed point"));
         }
@@ -70,8 +71,7 @@ impl VerifiedCsr {
         &self.key
     }
 
-    /// The whole request in DER, for a signer that verifies the signature itself. Names and extensions in it were not checked: do
-    /// not use them.
+    /// The whole request in DER. Names and extensions in it were not checked: do not use them.
     pub fn der(&self) -> &[u8] {
         &self.der
     }

@@ -62,7 +62,7 @@ pub enum Error {
 pub enum TokenUse {
     /// The token proves the user's current identity. It must not be expired or too old.
     Fresh,
-    /// The token identifies the login that started a session. It may be expired or old.
+    /// The token only identifies a session, as a login token or in a logout request. It may be expired or old.
     Login,
 }
 

@@ -40,7 +40,7 @@ impl IdentityProvider {
 pub struct Client {
     /// Gatepass's client ID at this provider.
     pub id: String,
-    /// The client secret, which is not confidential.
+    /// The client secret, for a provider that requires one even from a public client. It is not confidential: the plugin receives it.
     pub public_secret: Option<String>,
     /// The OAuth scopes that the plugin requests. If `None`, [`JwtAuthenticator::scopes`](crate::cluster::JwtAuthenticator::scopes)
     /// chooses them.

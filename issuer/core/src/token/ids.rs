@@ -41,7 +41,7 @@ pub fn subject_id(issuer: &str, subject: &str) -> String {
     hash(&[issuer, subject])
 }
 
-/// Identifies one login to one cluster. `nonce` is the ID token's nonce, exactly as it appears in the token.
+/// Identifies one login to one cluster. `nonce` is the value of [`Binding::nonce`](crate::token::binding::Binding::nonce).
 pub fn session_id(cluster_id: &str, issuer: &str, subject: &str, nonce: &str) -> String {
     let login = hash(&[cluster_id, issuer, subject, nonce]);
     format!("{}-{login}", subject_id(issuer, subject))

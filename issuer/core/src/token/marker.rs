@@ -17,17 +17,17 @@ pub const MIN_KEY_BYTES: usize = 32;
 /// The kinds of values, other than session markers, that the marker keys authenticate. A MAC for one kind is not valid for any other.
 #[derive(Clone, Copy, Debug)]
 pub enum MacDomain {
-    /// A gateway token that is not a certificate.
+    /// A gateway token that consists of claims and a MAC. The other form of gateway token is a certificate, which the CA signs.
     GatewayToken,
     /// The claims of a bearer token.
     BearerToken,
-    /// A stored role request.
+    /// A stored `sudo` request.
     SudoRequest,
-    /// The token with which a requester waits for approval of a role request.
+    /// The token with which a requester waits for approval of a `sudo` request.
     SudoTicket,
     /// A browser login in progress.
     BrowserLogin,
-    /// The hidden form field that records which role request an approver saw in the browser.
+    /// The hidden form field that records which `sudo` request an approver saw in the browser.
     ApprovalForm,
     /// A request from one replica to another.
     ReplicaRequest,
@@ -50,7 +50,7 @@ impl MacDomain {
     }
 }
 
-/// An HMAC key for session markers.
+/// An HMAC key for session markers and for the values in [`MacDomain`].
 pub struct MarkerKey(Key);
 
 impl MarkerKey {

@@ -11,7 +11,7 @@ use crate::token::id_token::keys::ec_point;
 use crate::token::jws::{self, UnverifiedJws};
 
 /// The maximum difference in seconds between a proof's `iat` and the issuer's clock, in either direction.
-const MAX_AGE: i64 = 60;
+const MAX_SKEW: i64 = 60;
 
 /// Why a proof is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -138,7 +138,7 @@ impl<'a> UnverifiedProof<'a> {
         if claims.body_hash != digest(&SHA256, expected.body).as_ref() {
             return Err(Error::WrongBody);
         }
-        if claims.issued_at.abs_diff(expected.now) > MAX_AGE.unsigned_abs() {
+        if claims.issued_at.abs_diff(expected.now) > MAX_SKEW.unsigned_abs() {
             return Err(Error::NotFresh);
         }
         Ok(Proof {

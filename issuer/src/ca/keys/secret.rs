@@ -92,14 +92,14 @@ impl KeySecret {
     }
 
     /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends nothing if the Secret has changed since it
-    /// was last copied.
+    /// was last copied, so the caller must check the local files and retry.
     pub(crate) async fn append_to_files(&self, additions: &[(PathBuf, String)]) -> Result<(), SecretError> {
         let (secret, mut files) = (self.secrets.get(&self.name).await?, self.read_local()?);
         if secret.data.as_ref() == Some(&files) {
             for (path, text) in additions {
                 let name = path
                     .strip_prefix(&self.directory)
-                    .map_err(|_| io::Error::other(format!("{} must be in this directory", path.display())))?;
+                    .map_err(|_| io::Error::other(format!("the configured path {} is outside that directory", path.display())))?;
                 files
                     .entry(name.display().to_string())
                     .or_default()

@@ -33,6 +33,7 @@ struct Client {
 }
 
 impl Agent {
+    /// Identifies the key in a comment line of the CA file.
     pub(crate) fn key_name(&self) -> String {
         format!("agent {}", self.key.as_deref().unwrap_or("key"))
     }
@@ -67,7 +68,7 @@ impl KeyService for Client {
             });
             let point = keys.pop().filter(|_| keys.is_empty()).and_then(|key| key.point);
             Ok(point.ok_or(format!(
-                "set signer.agent.key to one of the agent's P-256 keys: {fingerprints:?}"
+                "cannot select a signing key: set signer.agent.key to the fingerprint of one of the agent's P-256 keys: {fingerprints:?}"
             ))?)
         })
     }

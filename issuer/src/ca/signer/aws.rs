@@ -60,6 +60,7 @@ struct Credentials {
 }
 
 impl Aws {
+    /// Identifies the key in a comment line of the CA file.
     pub(crate) fn key_name(&self) -> String {
         format!("aws {}", self.key)
     }

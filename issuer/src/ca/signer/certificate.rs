@@ -79,7 +79,7 @@ impl CaCertificate {
     ) -> Result<SignedCertificate, SignError> {
         let subject = vec![rdn(COMMON_NAME, PLACEHOLDER_NAME)?];
         let draft = self.draft_with_subject(approved, subject.into(), None)?;
-        let to_error = |_| SignError("failed to generate a key".into());
+        let to_error = |_| SignError("failed to generate or use a throwaway signing key".into());
         let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(to_error)?;
         let signature = key
             .sign(&SystemRandom::new(), &draft.to_be_signed)

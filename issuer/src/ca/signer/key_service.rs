@@ -53,7 +53,7 @@ pub(super) async fn verified_signature(
         let public_key = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
             .map_err(|_| "the key is not ECDSA with P-256")?;
         let signature = service.sign(point(key), message).await?;
-        // Verify the signature, because the plugin would otherwise replace a working certificate with one signed by the wrong key.
+        // If the service signed with the wrong key, fail here, so that the plugin does not replace a working certificate with a broken one.
         public_key
             .verify_sig(message, &signature)
             .map_err(|_| "the signing key does not match the CA certificate; check the key and certificate under `signer`")?;
@@ -115,7 +115,7 @@ pub(crate) async fn create_ca(
     }
 
     let key = with_timeout(&*service, service.public_key()).await?;
-    // Try a signature first, because rcgen would hide the cause of a failure.
+    // Sign a test message first, to report why signing fails: rcgen's `RemoteKeyError` cannot carry the cause.
     verified_signature(&*service, &key, b"gatepass: a trial").await?;
     let ca = tokio::task::spawn_blocking(move || {
         pki::self_signed_ca(RcgenKey(service, key), &name, &[ClientAuth], now)

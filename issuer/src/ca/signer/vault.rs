@@ -50,6 +50,7 @@ struct Client {
 }
 
 impl Vault {
+    /// Identifies the key in a comment line of the CA file.
     pub(crate) fn key_name(&self) -> String {
         format!("vault {}/{} {}", self.mount(), self.key, self.version)
     }

@@ -62,7 +62,8 @@ fn rejects_valid_signature_with_other_hash() {
     let signing_key =
         EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &key.serialize_der()).unwrap();
     let mut request = CertReq::from_der(&csr_der(&key)).unwrap();
-    // Truncate the SHA-384 digest to the length of SHA-256, because the library does not sign P-256 with SHA-384.
+    // aws-lc-rs does not sign with P-256 and SHA-384. ECDSA on P-256 uses only the first 32 bytes of a digest, so signing those bytes as
+    // if they were a SHA-256 digest is equivalent.
     let hash = digest(&SHA384, &request.info.to_der().unwrap());
     let hash = Digest::import_less_safe(&hash.as_ref()[..32], &SHA256).unwrap();
     let signature = signing_key.sign_digest(&hash).unwrap();
@@ -107,7 +108,7 @@ fn rejects_malformed_der() {
     ] {
         assert!(matches!(error_for(&der), Some(Error::Malformed(_))));
     }
-    // A longer encoding of the same length, which is valid BER but not DER.
+    // Pad the length field with a leading zero, which is valid BER but not DER.
     let mut ber = valid_der.clone();
     assert_eq!(ber[1], 0x82, "the length should be encoded in two bytes");
     ber[1] = 0x83;

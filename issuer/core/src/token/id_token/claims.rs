@@ -30,7 +30,7 @@ impl Claims {
         if payload.contains_key("events") {
             return Err(Error::NotAnIdToken("claim `events`"));
         }
-        // Some providers put the kind of token into the payload: "ID", "Bearer", "Refresh".
+        // Some providers state the kind of token in the payload: "ID" for an ID token, and "Bearer" or "Refresh" for the others.
         if payload.get("typ").is_some_and(|typ| typ != "ID") {
             return Err(Error::NotAnIdToken("claim `typ`"));
         }
@@ -151,7 +151,7 @@ pub(crate) fn string_claim<'a>(
     match claims.get(name) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
-        // A claim of the wrong type is an error rather than absent, because `nonce` and `azp` control access.
+        // Treating a claim of the wrong type as absent would skip the checks on `nonce` and `azp`.
         Some(_) => Err(Error::Claim(name)),
     }
 }

@@ -41,7 +41,7 @@ fn rejects_token_of_other_provider() {
 }
 
 #[test]
-fn rounds_fractional_times_down() {
+fn rounds_fractional_iat_and_exp_down() {
     let idp = Idp::new("https://idp.test");
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
     let now = 1_790_000_000.0;

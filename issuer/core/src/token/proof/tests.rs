@@ -26,7 +26,7 @@ fn commitment_matches_test_vector() {
 }
 
 #[test]
-fn commitment_matches_second_implementation() {
+fn commitment_matches_nonce_of_fake_client() {
     let login = ClientSession::new(1_790_000_000);
     let text = login.proof("https://i/v1/certificates", "c", b"{}", 1);
     let expected = ExpectedRequest {
@@ -75,8 +75,8 @@ proptest! {
     fn arbitrary_claims_never_verify(
         salt in "[A-Za-z0-9_-]{0,50}", body in "[A-Za-z0-9_-]{43}", iat: i64, jti in ".{0,20}",
     ) {
-        let point = b64([3; 32]);
-        let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": point, "y": point}});
+        let coordinate = b64([3; 32]);
+        let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": coordinate, "y": coordinate}});
         let claims = json!({"htm": "POST", "htu": "u", "cluster": "c", "salt": salt, "body": body, "iat": iat, "jti": jti});
         assert_never_verifies(&with_zero_signature(&header.to_string(), &claims.to_string()));
     }
