@@ -1,4 +1,4 @@
-//! The HTTPS client for identity providers. It enforces timeouts and does not follow redirects.
+//! The HTTPS client for identity providers, signers, webhooks and the `check` command. It enforces timeouts and does not follow redirects.
 
 use std::error::Error;
 use std::io;
@@ -17,7 +17,7 @@ const USER_AGENT: &str = concat!("gatepass-issuer/", env!("CARGO_PKG_VERSION"));
 pub(crate) enum ClientError {
     /// The configured CA certificates are unusable.
     #[error(transparent)]
-    Authorities(#[from] tls::Error),
+    CaBundle(#[from] tls::Error),
     #[error("failed to create the HTTPS client: {0}")]
     Client(#[from] reqwest::Error),
 }

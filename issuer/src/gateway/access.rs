@@ -9,14 +9,15 @@ use super::rejection::Rejection;
 /// Maximum age of the revocation cache, in seconds. If the cache is older, the gateway closes open requests and rejects new ones.
 const MAX_CACHE_AGE: i64 = 30;
 
-/// Checks that the user is not revoked, their identity provider is still trusted, and their session has not expired.
+/// Checks that the credential is not revoked, that the current configuration still allows it, and that its scope and session have not
+/// expired. Except under break-glass, this ignores the expiry of the certificate or token, so that open watches and shells can outlive it.
 pub(super) fn authorize(
     credential: &GatewayCredential,
     cluster: &Cluster,
     revocations: &RevocationCache,
     now: i64,
 ) -> Result<(), Rejection> {
-    // Check the cache's age here, because in `best-effort` mode `query` would use a stale cache indefinitely.
+    // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would use a stale cache indefinitely.
     let is_cache_fresh = revocations.age(now).is_some_and(|age| age <= MAX_CACHE_AGE);
     let denial = revocations.query(now, |view| {
         let reason = credential.deny_reason(view, now)?;

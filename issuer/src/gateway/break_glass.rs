@@ -1,5 +1,5 @@
-//! Reports the use of break-glass certificates at the gateway. The API server never sees these certificates, because the gateway
-//! authenticates with the issuer's account, so its audit events cannot reveal their use.
+//! Reports the use of break-glass certificates at the gateway. The issuer normally detects their use in the API server's audit events,
+//! but for a gateway request, the authenticated user in those events is the issuer's own account.
 
 use std::net::SocketAddr;
 

@@ -28,7 +28,7 @@ pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, seconds: Op
     let cookie = format!("{PREFIX}{name}={value}; Path=/; Secure; HttpOnly; SameSite=Lax{max_age}");
     response.append(
         SET_COOKIE,
-        HeaderValue::try_from(cookie).expect("names and values are base64"),
+        HeaderValue::try_from(cookie).expect("names and values are printable ASCII"),
     );
 }
 

@@ -71,7 +71,7 @@ impl Impersonation {
     }
 
     /// Whether the request is `kubectl auth can-i --as` for a service account. [`Impersonation::review_service_account`] handles such a
-    /// request without impersonating the account.
+    /// request without impersonating the account. Rejects `can-i --list`, which cannot be answered that way.
     pub(super) fn is_service_account_review(&self, request: &Request) -> Result<bool, Rejection> {
         let is_service_account_post = self.service_account().is_some() && request.method() == Method::POST;
         match request.uri().path() {
@@ -134,29 +134,31 @@ impl Impersonation {
     }
 
     /// Builds one access review spec for each impersonated name.
-    fn review_specs(&self, group: &str, verb: &str) -> Vec<Value> {
-        let spec = |group: &str, resource: &str, namespace: &str, name: &str| {
-            let resource = json!({"verb": verb, "group": group, "resource": resource, "namespace": namespace, "name": name});
+    fn review_specs(&self, api_group: &str, verb: &str) -> Vec<Value> {
+        let spec = |api_group: &str, resource: &str, namespace: &str, name: &str| {
+            let resource = json!({"verb": verb, "group": api_group, "resource": resource, "namespace": namespace, "name": name});
             json!({"resourceAttributes": resource})
         };
         let mut specs = vec![match self.service_account() {
-            None => spec(group, "users", "", &self.user),
-            Some((namespace, account)) => spec(group, "serviceaccounts", namespace, account),
+            None => spec(api_group, "users", "", &self.user),
+            Some((namespace, account)) => spec(api_group, "serviceaccounts", namespace, account),
         }];
-        specs.extend(self.groups.iter().map(|name| spec(group, "groups", "", name)));
+        specs.extend(self.groups.iter().map(|name| spec(api_group, "groups", "", name)));
         if !self.uid.is_empty() {
             specs.push(spec(AUTHENTICATION_GROUP, "uids", "", &self.uid));
         }
         specs
     }
 
-    /// Handles `kubectl auth can-i` for a service account by sending a SubjectAccessReview as the issuer's own account.
+    /// Handles `kubectl auth can-i` for a service account by sending a SubjectAccessReview as the issuer's own account. The gateway
+    /// cannot impersonate the service account, because `system:` names are reserved.
     pub(super) async fn review_service_account(
         &self,
         api_server: &ApiServer,
         credential: &GatewayCredential,
         request: Request,
     ) -> Result<Response, Rejection> {
+        // Forward the review first, to get its `spec` back as JSON.
         let (status, self_review) = forward_review(api_server, credential, request).await?;
         if !status.is_success() {
             return Ok((status, Json(self_review)).into_response());

@@ -37,7 +37,7 @@ pub(super) struct RequestAttributes {
     method: Method,
     path: String,
     remote: RemoteAddr,
-    /// Whether the request is long-running: a watch, a followed log or a shell.
+    /// Whether the request is a watch, a followed log, a shell or a forwarded port.
     is_stream: bool,
     target: Option<Box<Target>>,
 }
@@ -109,7 +109,6 @@ impl OpenRequest {
         }
     }
 
-    /// Whether the request is long-running.
     pub(super) fn is_stream(&self) -> bool {
         self.attributes.is_stream
     }
@@ -271,6 +270,7 @@ fn sanitize_command(command: &[String]) -> Vec<String> {
             break;
         }
         let argument = sanitize(argument, remaining_len).into_owned();
+        // In JSON, each argument also needs two quotes and a comma.
         remaining_len = remaining_len.saturating_sub(argument.len() + r#""","#.len());
         arguments.push(argument);
     }

@@ -42,7 +42,7 @@ pub(crate) use budget::Budget;
 use recorder::Recorder;
 use report::{Failure, Reporter};
 
-/// An authorized request, just before it is forwarded.
+/// The sender of a request that the gateway is about to forward.
 pub(super) struct Caller<'a> {
     pub(super) credential: &'a GatewayCredential,
     /// The impersonation headers.
@@ -60,8 +60,8 @@ pub(super) struct Session {
     accept_key: Option<HeaderValue>,
 }
 
-/// Starts a recording if the configuration requires one for this request, and refuses such a request if it cannot be recorded. Returns
-/// `None` for all other requests.
+/// Starts a recording if the request opens a shell that the `recording` settings apply to, and refuses the shell if it cannot be recorded.
+/// Returns `None` for all other requests, and for a shell that the API server would refuse.
 pub(super) async fn start(
     gateway: &Gateway,
     caller: Caller<'_>,

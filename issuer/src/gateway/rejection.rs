@@ -37,7 +37,7 @@ impl Rejection {
         Self::new(StatusCode::UNAUTHORIZED, "Unauthorized", detail)
     }
 
-    /// The user is authenticated but not allowed to do this.
+    /// The user is authenticated but not allowed to do this. Unlike most constructors, this does not add the `Gatepass: ` prefix.
     pub(crate) fn forbidden(detail: impl Display) -> Self {
         Self {
             message: detail.to_string(),

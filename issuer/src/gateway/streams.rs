@@ -25,7 +25,7 @@ pub(super) struct Streams {
     connections_by_user: Mutex<HashMap<String, Weak<()>>>,
 }
 
-/// An open request.
+/// An open request of any kind, not only a long-running one.
 pub(super) struct Stream {
     pub(super) credential: Arc<GatewayCredential>,
     connection: CancelHandle,
@@ -65,7 +65,7 @@ impl Streams {
         Ok(user_slot)
     }
 
-    /// Registers a request. If its credential has lost permissions, closes the requests that the user opened with older credentials.
+    /// Registers a request, and closes the user's requests whose older credential has another username or a group that this one lacks.
     pub(super) fn add(
         &self,
         credential: Arc<GatewayCredential>,
@@ -94,7 +94,7 @@ impl Streams {
             ));
         }
         let index =
-            streams.partition_point(|other| credential_key(&other.credential) <= credential_key(&credential));
+            streams.partition_point(|other| sort_key(&other.credential) <= sort_key(&credential));
         streams.insert(index, Arc::clone(&stream));
         Ok((stream, PendingRejection(receiver)))
     }
@@ -178,12 +178,12 @@ impl PendingRejection {
 /// slow, and an IDE opens many watches with the same credential.
 fn by_credential(streams: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
     streams
-        .chunk_by(|previous, next| credential_key(&previous.credential) == credential_key(&next.credential))
+        .chunk_by(|previous, next| sort_key(&previous.credential) == sort_key(&next.credential))
 }
 
 /// Identifies a credential by its ID and auth method. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow
 /// the bearer token while the certificate and the gateway token remain valid.
-fn credential_key(credential: &GatewayCredential) -> (&str, AuthMethod) {
+fn sort_key(credential: &GatewayCredential) -> (&str, AuthMethod) {
     (&credential.credential_id, credential.method)
 }
 
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn lost_group_affects_only_the_same_user_or_job() {
-        // Each workload certificate has its own session.
+        // The two credentials have different sessions, because each workload certificate has its own.
         for (is_workload, key, has_lost) in [
             (false, "old", true),
             (false, "new", true),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn browser_loses_a_group_at_its_next_login() {
+    fn compares_browser_credentials_only_with_each_other() {
         let in_browser = |mut credential: GatewayCredential| {
             let scope = json!({"purpose": {"browser": "web"}, "session": credential.session_id()});
             credential.scope = serde_json::from_value(scope).unwrap();

@@ -100,7 +100,7 @@ impl ApiServer {
         )))
     }
 
-    /// Sends a request. The body of an object or list arrives in [batches](batch), and any other body as soon as possible.
+    /// Sends a request. A response that contains one object or list is read in [batches](batch). Any other is passed on as it arrives.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         let is_batched = batch::should_batch(&request);
         let response = self.0.clone().oneshot(request).await?;

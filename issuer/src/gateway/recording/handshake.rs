@@ -128,7 +128,7 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 ///
 /// The gateway needs this value if the kubelet refuses the handshake, for example because the container is not running. The gateway then
 /// accepts the handshake itself and reports the error on the status channel, as the API server does when it translates to SPDY. Otherwise
-/// kubectl would retry with SPDY, and show only the error that SPDY cannot be recorded.
+/// kubectl would retry with SPDY, and the user would see only the gateway's refusal of SPDY, not the real error.
 pub(super) fn accept_key(request: &HeaderMap) -> Option<HeaderValue> {
     protocols(request).find(|name| *name == V5_PROTOCOL)?;
     headers::websocket_accept(request)

@@ -70,7 +70,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     transcript: Transcript,
-    /// The number of bytes of input and output so far.
+    /// The number of recorded bytes, as counted toward `maxSize`.
     size: u64,
     /// When the write of the current segment began, if one is in progress.
     writing_since: Option<Instant>,
@@ -89,8 +89,8 @@ impl State {
     }
 }
 
-/// The buffers of the segment that is being stored. A shell with continuous output reuses them. Otherwise, the allocator would keep freed
-/// buffers for each thread that has handled a segment, and the issuer's memory use would rise with the amount of output.
+/// The buffers of the segment that is being stored. A shell with continuous output reuses them. Without reuse, the allocator would keep
+/// freed buffers for each thread that has handled a segment, and the issuer's memory use would rise with the amount of output.
 #[derive(Default)]
 struct Buffers {
     plaintext: Vec<u8>,
@@ -385,7 +385,8 @@ impl Shared {
         result.map_err(|error| Failure::storage(&error))
     }
 
-    /// Retries in both modes. Even if the failure closes the shell, the segment's data has already been forwarded and must be recorded.
+    /// Retries until the segment is stored. It does so even if the failure closes the shell, because the segment's data has already been
+    /// forwarded and must be recorded.
     async fn write_with_retries(&self, number: u32, segment: Bytes) {
         let Err(failure) = self.write(number, segment.clone()).await else {
             return;

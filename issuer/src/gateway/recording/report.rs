@@ -99,7 +99,7 @@ impl Reporter {
             Outcome::Closed => "closed",
             Outcome::Continued => "continued",
         };
-        // The metric omits failures that the client caused, because operators need no alert for those.
+        // The metric omits unsupported requests, invalid frames and the per-user limit, because operators need no alert for those.
         if matches!(
             failure,
             Failure::Storage | Failure::SlowStorage | Failure::Size(_) | Failure::Limit(Limit::Replica)

@@ -131,7 +131,7 @@ impl Fixture {
         self.server.shutdown().await.unwrap();
     }
 
-    /// Prints `len` bytes and exits. Returns the output and the status that the client received.
+    /// Sends `len` bytes of output as the server, and closes the stream. Returns the output and the status that the client received.
     async fn run_to_end(&mut self, len: usize) -> (String, String) {
         let (frame, mut received) = (Channel::Stdout.frame(&[b'x'; 32 << 10]), Vec::new());
         let Self { client, server, .. } = self;
@@ -181,7 +181,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn assert_failed(&self, outcome: &str) {
+    fn assert_failure_metric(&self, outcome: &str) {
         let metrics = self.app.metrics.render(&self.app.revocations, NOW);
         let failures = metrics
             .lines()
@@ -298,7 +298,7 @@ async fn required_shell_pauses_then_closes_when_storage_hangs() {
     assert_eq!(forwarded, b"");
     let (_, status) = shell.run_to_end(0).await;
     assert!(status.contains(&Failure::Storage.to_string()), "{status}");
-    shell.assert_failed("closed");
+    shell.assert_failure_metric("closed");
 
     shell.delay_writes(Duration::ZERO);
     let events = shell.stored_events(HOUR).await;
@@ -307,14 +307,14 @@ async fn required_shell_pauses_then_closes_when_storage_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn best_effort_shell_continues_and_marks_gap() {
+async fn best_effort_mode_continues_and_marks_gap() {
     let mut shell = Fixture::new(RecordingMode::BestEffort, "1Gi", false).await;
     shell.delay_writes(HOUR);
     let started = Instant::now();
     let (output, status) = shell.run_to_end(3 * MIB).await;
     assert_eq!((output.len(), &*status), (3 * MIB, ""));
     assert!(started.elapsed() < Duration::from_secs(5));
-    shell.assert_failed("continued");
+    shell.assert_failure_metric("continued");
 
     shell.delay_writes(Duration::ZERO);
     let events = shell.stored_events(HOUR).await;
@@ -329,17 +329,17 @@ async fn size_limit_closes_required_shell() {
     let (output, status) = shell.run_to_end(2 * MIB).await;
     assert!(status.contains("recording.maxSize") && output.len() < MIB + (64 << 10));
     assert!(event_data(&shell.stored_events(HOUR).await, Kind::Output) == output);
-    shell.assert_failed("closed");
+    shell.assert_failure_metric("closed");
 }
 
 #[tokio::test(start_paused = true)]
-async fn size_limit_leaves_gap_in_best_effort() {
+async fn best_effort_mode_leaves_gap_at_size_limit() {
     let mut shell = Fixture::new(RecordingMode::BestEffort, "1Mi", false).await;
     assert_eq!(shell.run_to_end(2 * MIB).await.0.len(), 2 * MIB);
     let events = shell.stored_events(HOUR).await;
     assert!(event_data(&events, Kind::Marker).contains("recording.maxSize"));
     assert!(event_data(&events, Kind::Output).len() < MIB + (64 << 10));
-    shell.assert_failed("continued");
+    shell.assert_failure_metric("continued");
 }
 
 #[tokio::test(start_paused = true)]

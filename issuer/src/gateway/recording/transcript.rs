@@ -100,6 +100,7 @@ impl Transcript {
         if bytes.is_empty() {
             return;
         }
+        // Event text must be UTF-8, so the exact bytes of anything else go into an extra event before the lossy text.
         if str::from_utf8(bytes).is_err() {
             self.write_event(Kind::Bytes, BASE64.encode(bytes));
         }

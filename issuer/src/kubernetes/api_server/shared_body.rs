@@ -13,8 +13,8 @@ use axum::body::{Body, Bytes};
 use futures_util::stream;
 use h2::RecvStream;
 
-/// The maximum chunk size passed to a client. A delivered chunk no longer counts against the flow-control window, but may still be in
-/// memory.
+/// The maximum chunk size passed to a client. This limits the memory that a slow client uses beyond the flow-control window, because a
+/// delivered chunk no longer counts against the window but may still be in memory.
 pub(super) const MAX_CHUNK: usize = 32 * 1024;
 
 /// Returns a body that releases flow-control capacity as the client consumes it. `guard` is dropped with the body.

@@ -95,7 +95,7 @@ async fn continues_after_timed_out_write_that_was_stored() {
     bucket.0.lock().unwrap().loses_next_response = true;
     shell.server_sends(Channel::Stdout, b"first").await;
     sleep(Duration::from_secs(30)).await;
-    shell.assert_failed("continued");
+    shell.assert_failure_metric("continued");
     shell.server_sends(Channel::Stdout, b"second").await;
     sleep(Duration::from_secs(30)).await;
     assert_eq!(bucket.segment_numbers(), [0, 1, 2]);
