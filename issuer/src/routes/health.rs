@@ -23,7 +23,7 @@ pub struct Health {
     pub config: SharedConfig,
     /// Whether this replica accepts requests.
     pub readiness: Readiness,
-    /// How the active configuration differs from the one on disk.
+    /// When the configuration was loaded, and whether a change to it was rejected or needs a restart.
     pub config_status: Arc<ArcSwap<ConfigurationStatus>>,
     /// This replica's cache of the revocations.
     pub revocations: Arc<RevocationCache>,
@@ -82,14 +82,14 @@ pub fn health_router(health: Health) -> Router {
 }
 
 /// Reports ready once the listeners are bound, the revocations are loaded, and the issuer has tried to fetch each identity provider's keys.
-/// Reports not ready once shutdown begins.
+/// Reports not ready once shutdown begins and, in strict mode, while the revocation cache is stale.
 ///
 /// The issuer stays ready while an identity provider is down: users of other providers can still get certificates, and existing
 /// certificates keep working. Only a new installation waits for its providers, so that `helm install --wait` fails if they are unreachable.
 /// Even a new installation does not wait if break-glass access is configured, because the gateway may be the only route to the cluster
-/// during the outage. The issuer also stays ready if a new configuration is rejected, because the previous one remains active.
+/// while a provider is down. The issuer also stays ready if a new configuration is rejected, because the previous one remains active.
 async fn serve_readiness(State(health): State<Health>) -> Response {
-    let has_revocations = health.revocations.query((health.clock)(), |_| ()).is_ok();
+    let is_cache_usable = health.revocations.query((health.clock)(), |_| ()).is_ok();
     let active = health.config.load();
     let providers_without_keys = active.jwks.without_keys();
     if providers_without_keys.is_empty() {
@@ -97,7 +97,7 @@ async fn serve_readiness(State(health): State<Health>) -> Response {
     }
     let waits_for_providers =
         health.is_new_installation.load(Ordering::Relaxed) && active.cluster.break_glass.is_empty();
-    let ready = health.readiness.is_ready() && has_revocations && !waits_for_providers;
+    let ready = health.readiness.is_ready() && is_cache_usable && !waits_for_providers;
     let status = if ready {
         StatusCode::OK
     } else {

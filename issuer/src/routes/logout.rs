@@ -49,7 +49,7 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
             if app
                 .audit
                 .rate_limiter
-                .allow("unread logouts", (app.clock)())
+                .allow("unreadable logout request", (app.clock)())
                 .is_some()
             {
                 tracing::warn!(code = %problem.code, "rejected a back-channel logout request");
@@ -85,8 +85,8 @@ async fn revoke_subject_sessions(
     Ok(app.store.put(&revocation.name, &revocation.spec).await?)
 }
 
-/// Formats an error response as in section 2.8 of OpenID Connect Back-Channel Logout 1.0. A failure in the issuer gets a 5xx status, so
-/// that the identity provider retries.
+/// Formats an error response as in section 2.8 of OpenID Connect Back-Channel Logout 1.0. A failure in the issuer or a rate limit gets a
+/// 5xx status, so that the identity provider retries.
 fn backchannel_error(problem: &Problem) -> Response {
     let (status, error) = match problem.code.status() {
         429 | 503 => (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable"),

@@ -53,7 +53,7 @@ pub(super) async fn landing_page(State(app): State<App>) -> Response {
     html_page(&format!("Cluster {name}"), &body)
 }
 
-/// Returns the name that `kubectl gatepass setup` gives the cluster's context, unless the kubeconfig already uses that name.
+/// Returns the default name that `kubectl gatepass setup` gives the cluster's context. `setup` picks another if this one is taken.
 fn context_name(cluster_name: &str) -> String {
     cluster_name.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "-")
 }

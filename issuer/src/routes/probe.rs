@@ -11,7 +11,8 @@ use hyper::upgrade::OnUpgrade;
 use crate::gateway::websocket_accept;
 use crate::server::{ClientName, Connection};
 
-/// The request is not authenticated, so the response must not echo any request header values.
+/// Accepts an upgrade request, or else describes what arrived. The request is not authenticated, so the response must not echo any request
+/// header values.
 pub(super) async fn probe(request: Request) -> Response {
     let (headers, extensions) = (request.headers(), request.extensions());
     if extensions.get::<OnUpgrade>().is_some() {

@@ -36,7 +36,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// a replica may have several addresses.
 static REPLICA_ID: LazyLock<u64> = LazyLock::new(|| HasherRng::new().next_u64());
 
-/// Returns this replica's active sessions and recent refusals to another replica.
+/// `GET /v1/people/here`: returns this replica's ID, active sessions and recent refusals to another replica.
 pub(super) async fn local_activity(
     State(app): State<App>,
     Extension(gateway): Extension<Arc<Gateway>>,

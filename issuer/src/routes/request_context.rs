@@ -37,9 +37,9 @@ impl RequestContext {
         };
         let (parts, body) = request.into_parts();
         let connection = parts.extensions.get::<Connection>().cloned();
-        let _body_guard = match &connection {
+        let _body_permit = match &connection {
             Some(connection) => match connection.acquire_body_permit().await {
-                Some(guard) => Some(guard),
+                Some(permit) => Some(permit),
                 None => {
                     // Free the headers so that they do not use memory while the body is drained.
                     drop(parts);
@@ -117,6 +117,7 @@ impl RequestContext {
         .await
     }
 
+    /// Builds an audit record for this request. The caller writes it.
     pub(super) fn record<'a>(
         &'a self,
         app: &App,
@@ -136,8 +137,8 @@ impl RequestContext {
         }
     }
 
-    /// Writes an audit record and a log line for a refused request. Above the rate limit, refusals are only counted, because anonymous
-    /// clients could otherwise fill the disk.
+    /// Audits and logs a refused request, and returns its error response. Above the rate limit, refusals are only counted, because
+    /// anonymous clients could otherwise fill the disk.
     pub(super) fn refuse(
         &self,
         app: &App,

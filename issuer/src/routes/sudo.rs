@@ -1,4 +1,4 @@
-//! `POST /v1/sudo`: creates, approves, denies, lists and waits for role requests.
+//! The routes for `sudo` role requests.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -34,6 +34,7 @@ pub(super) struct SudoHandler<'a> {
     pub(super) participant: Participant<'a>,
 }
 
+/// `POST /v1/sudo`: creates, approves, denies or lists role requests.
 pub(super) async fn handle(State(app): State<App>, request: extract::Request) -> Result<Response, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
     let mut audit_context = AuditContext::default();
@@ -41,7 +42,8 @@ pub(super) async fn handle(State(app): State<App>, request: extract::Request) ->
     result.map_err(|refusal| context.refuse(&app, Event::SudoRefused, &audit_context, refusal))
 }
 
-/// `POST /v1/sudo/wait`: waits for a pending role request to change, and returns it. Only refusals are audited.
+/// `POST /v1/sudo/wait`: waits up to a few seconds for a pending role request to change, and returns its current state. The caller
+/// authenticates with the ticket that it received when it made the request. Only refusals are audited.
 pub(super) async fn wait(
     State(app): State<App>,
     request: extract::Request,
@@ -117,8 +119,8 @@ impl<'a> SudoHandler<'a> {
         let step = self.participant.request_role(parameters, now)?;
         let (NextStep::Store(request) | NextStep::Confirm(request, _)) = &step;
         audit_context.add_sudo_request(&request.id(), request.terms());
-        // Check for a duplicate request and the daily limit before re-authentication as well as after it, so that the user does not log in
-        // again only to be refused.
+        // Check for a duplicate and the daily limit even if the user has yet to confirm the request by logging in again, so that they do
+        // not log in only to be refused.
         let previous_requests = requests.list(Some(request.requester()), cluster).await?;
         if let Some(duplicate) = previous_requests
             .iter()
@@ -135,13 +137,13 @@ impl<'a> SudoHandler<'a> {
             return Err(Error::DailyLimit(MAX_DAILY_REQUESTS).into());
         }
         match step {
-            NextStep::Confirm(request, login) => Ok(SudoRequest {
-                login,
+            NextStep::Confirm(request, login_parameters) => Ok(SudoRequest {
+                login: login_parameters,
                 ..self.to_api(&request)?
             }),
             NextStep::Store(request) => {
                 let api_request = self.to_api(&request)?;
-                self.record(Event::SudoRequested, audit_context).await?;
+                self.audit(Event::SudoRequested, audit_context).await?;
                 self.store(None, request, &api_request).await.map(|_| api_request)
             }
         }
@@ -178,9 +180,9 @@ impl<'a> SudoHandler<'a> {
             let stored = requests.get(id, cluster).await?;
             audit_context.add_sudo_request(id, stored.request.terms());
             let updated = match decide(&self.participant, &stored.request, (self.app.clock)())? {
-                NextStep::Confirm(request, login) => {
+                NextStep::Confirm(request, login_parameters) => {
                     return Ok(SudoRequest {
-                        login,
+                        login: login_parameters,
                         ..self.to_api(&request)?
                     });
                 }
@@ -188,7 +190,7 @@ impl<'a> SudoHandler<'a> {
             };
             let api_request = self.to_api(&updated)?;
             if attempt == 0 {
-                self.record(event, audit_context).await?;
+                self.audit(event, audit_context).await?;
             }
             if self.store(Some(stored), updated, &api_request).await? == WriteOutcome::Done {
                 return Ok(api_request);
@@ -247,7 +249,7 @@ impl<'a> SudoHandler<'a> {
     }
 
     /// Writes the audit record. The change must not be stored if this fails.
-    async fn record(&self, event: Event, audit_context: &AuditContext) -> Result<(), Refusal> {
+    async fn audit(&self, event: Event, audit_context: &AuditContext) -> Result<(), Refusal> {
         let record = self.context.record(self.app, event, audit_context);
         self.app
             .audit

@@ -1,6 +1,6 @@
 //! Fixtures for tests that go through the real router. Each way to reject a request has one test, which checks the exact status and error
-//! code. Behavior that several routes share is tested only once: JWS syntax in the JWS parser's unit tests, ID tokens in
-//! `exchange/token.rs`, and proofs of possession in `exchange/proof.rs`.
+//! code. Checks that several routes share are tested through `/v1/certificates`: ID tokens in `exchange/token.rs`, and proofs of possession
+//! in `exchange/proof.rs`. The JWS parser's unit tests cover JWS syntax in detail.
 
 mod audit;
 mod authorize;
@@ -280,6 +280,7 @@ impl Outcome {
 
 /// A request for a certificate. It is valid unless a test modifies it.
 pub(super) struct ExchangeRequest {
+    /// The session key, and the salt from which the nonce is derived.
     pub(super) login: ClientSession,
     /// Claims of the ID token.
     pub(super) claims: Value,

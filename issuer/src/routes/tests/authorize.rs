@@ -169,7 +169,7 @@ async fn treats_null_as_empty_list() {
     revoke(&issuer, Target::User("mallory".into()));
     for (groups, extra) in [
         (json!(null), json!(null)),
-        (json!([]), json!({"a": null, CREDENTIAL_ID.split_at(3).0: []})),
+        (json!([]), json!({"a": null, "b": []})),
         (
             json!([]),
             json!({"authentication.kubernetes.io/credential-id": null}),
@@ -215,6 +215,7 @@ async fn denies_reviews_above_size_limits() {
     assert!(!is_denied(&long_body).await);
     assert!(is_denied(&long_review(MIB + 1)).await);
     assert!(is_denied(&long_review(20 * MIB)).await);
+    // `LONG_REVIEWS` has 32 permits. Once they are taken, a long review is denied, but a short one is still evaluated.
     let (long_denials, is_short_denied) =
         tokio::join!(biased; join_all([&*long_body; 33].map(&is_denied)), is_denied(&short_body));
     assert!(long_denials.contains(&true) && !is_short_denied);

@@ -12,13 +12,14 @@ use crate::telemetry::audit::Receipt;
 
 pub(super) fn issuer() -> TestIssuer {
     TestIssuer::configured(|yaml| {
-        // `web` requires a certificate file. Any certificate works here.
+        // `web` requires a serving certificate file. Any certificate works here.
         let yaml = yaml.replace("authority: serving-ca.crt", "certificate: serving-ca.crt");
         yaml + "gateway: {}\nweb: {clientId: browsers}\n"
     })
 }
 
-/// Returns the gateway token for a login that started with `nonce`. `changes` is merged into the ID token's claims.
+/// Returns the gateway token for a login that started with `nonce`. `changes` is merged into the ID token's claims. `previous` is the
+/// credential in the browser's existing cookie.
 pub(super) async fn log_in(
     issuer: &TestIssuer,
     nonce: &str,

@@ -374,6 +374,7 @@ async fn denies_when_revoked_or_cache_is_stale() {
         .app
         .revocations
         .update(|view| view.remove("dev", &target));
+    // The cache was last synced at `NOW`, and the gateway trusts it for 30 s.
     fixture.issuer.clock.store(NOW + 30, Ordering::Relaxed);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
     fixture.issuer.clock.store(NOW + 31, Ordering::Relaxed);
@@ -783,7 +784,7 @@ async fn intercepts_only_service_account_reviews() {
             "{malformed_account}"
         );
     }
-    // With constrained impersonation, the API server accepts no groups for a service account.
+    // With constrained impersonation, the API server derives a service account's groups itself, so the client cannot add one.
     let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
     for (headers, status) in [
         (&[as_service_account][..], 201),

@@ -149,11 +149,12 @@ async fn allows_for_entra_backdating_iat() {
         request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
         issuer.exchange(&request).await
     };
+    // Entra ID backdates `iat` by five minutes, so the login time may be that much later than `iat`, plus 30 s of leeway.
     exchange(NOW, NOW - 330).await.assert_issued();
     exchange(NOW, NOW - 331)
         .await
         .assert_refused(401, "login_time_invalid");
-    // Entra ID backdates `iat` by five minutes. The issuer also corrects for that when it checks the maximum token age.
+    // The maximum token age is also extended by five minutes.
     exchange(NOW - 3600, NOW - 900).await.assert_issued();
     exchange(NOW - 3600, NOW - 901)
         .await

@@ -152,7 +152,7 @@ async fn refreshes_keys_on_bad_signature() {
 }
 
 #[tokio::test]
-async fn tries_all_keys_without_kid() {
+async fn tries_all_keys_if_token_has_no_kid() {
     let provider = FakeProvider::start().await;
     let (first_key, second_key) = (SigningKey::p256(), SigningKey::p256());
     publish(&provider, &[("one", &first_key), ("two", &second_key)]);

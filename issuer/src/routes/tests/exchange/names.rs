@@ -304,8 +304,8 @@ async fn rejects_unverified_email() {
 
 #[tokio::test]
 async fn requires_email_verified_from_entra() {
-    // Mapping the username from `email` is a valid configuration, but Entra ID does not report whether an address is verified, so a token
-    // without `email_verified` is refused.
+    // Other providers' tokens may omit `email_verified`. Entra ID omits it even for an unverified address, so its tokens are refused
+    // without it.
     let entra_url = "https://login.microsoftonline.com/0a1b/v2.0";
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(r#""preferred_username""#, "email")

@@ -77,7 +77,7 @@ async fn block_refusal_omits_login_after() {
 }
 
 #[tokio::test]
-async fn accepts_login_after_revocation_leeway() {
+async fn accepts_only_logins_over_a_minute_after_cutoff() {
     let outside_leeway = RevocationSpec {
         logged_in_before: Some("2026-09-21T14:12:19Z".into()),
         ..spec(Target::User("idp:alice".into()))
@@ -97,7 +97,7 @@ async fn accepts_login_after_revocation_leeway() {
 }
 
 #[tokio::test]
-async fn cache_staleness_limits_issuance_by_mode() {
+async fn stale_cache_prevents_issuance_only_in_strict_mode() {
     for (mode, is_issued) in [("best-effort", true), ("strict", false)] {
         let issuer =
             TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", &format!("mode: {mode}")));

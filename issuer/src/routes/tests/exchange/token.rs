@@ -11,7 +11,7 @@ fn header(alg: &str) -> Value {
 }
 
 /// A valid request, except that `sign` creates its ID token from the claims.
-fn with_signer(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
+fn with_raw_token(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
     let request = ExchangeRequest::new();
     let token = sign(&request.claims);
     ExchangeRequest {
@@ -21,9 +21,9 @@ fn with_signer(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
 }
 
 #[tokio::test]
-async fn reports_group_count_above_size_limit() {
+async fn rejects_too_many_groups_and_reports_count() {
     let issuer = TestIssuer::new();
-    // LDAP-style names. Each takes 88 bytes, including the per-group overhead.
+    // LDAP-style names. Each counts toward the limit with its length plus 12 bytes of overhead.
     let group =
         |number| format!("CN=app-{number:04}-administrators,OU=Groups,OU=Region West,DC=example,DC=com");
     let request_with_groups =
@@ -60,7 +60,7 @@ async fn rejects_token_with_two_parts() {
 #[tokio::test]
 async fn rejects_token_with_four_parts() {
     assert_refusal(
-        with_signer(|claims| format!("{}.e30", IDP.sign("ES256", claims))),
+        with_raw_token(|claims| format!("{}.e30", IDP.sign("ES256", claims))),
         400,
         "malformed_token",
     )
@@ -70,7 +70,7 @@ async fn rejects_token_with_four_parts() {
 #[tokio::test]
 async fn rejects_base64_padding() {
     assert_refusal(
-        with_signer(|claims| format!("{}==", IDP.sign("ES256", claims))),
+        with_raw_token(|claims| format!("{}==", IDP.sign("ES256", claims))),
         400,
         "malformed_token",
     )
@@ -80,7 +80,7 @@ async fn rejects_base64_padding() {
 #[tokio::test]
 async fn rejects_non_canonical_base64() {
     // 64 bytes of signature leave 4 unused bits in the last character.
-    let request = with_signer(|claims| {
+    let request = with_raw_token(|claims| {
         let mut token = IDP.sign("ES256", claims);
         let last_char = token.pop().unwrap();
         token.push(char::from(u8::try_from(last_char).unwrap() + 1));
@@ -91,7 +91,7 @@ async fn rejects_non_canonical_base64() {
 
 #[tokio::test]
 async fn rejects_duplicate_claim() {
-    let request = with_signer(|claims| {
+    let request = with_raw_token(|claims| {
         let payload = claims.to_string().replacen('{', r#"{"sub":"subject-2","#, 1);
         IDP.sign_text("ES256", &header("ES256").to_string(), &payload)
     });
@@ -100,7 +100,7 @@ async fn rejects_duplicate_claim() {
 
 #[tokio::test]
 async fn rejects_duplicate_header_member() {
-    let request = with_signer(|claims| {
+    let request = with_raw_token(|claims| {
         let header_json = header("ES256").to_string().replacen('{', r#"{"alg":"none","#, 1);
         IDP.sign_text("ES256", &header_json, &claims.to_string())
     });
@@ -143,7 +143,7 @@ async fn rejects_crit_header() {
     header["crit"] = json!(["exp"]);
     header["exp"] = json!(NOW + 60);
     assert_refusal(
-        with_signer(|claims| IDP.sign_with_header(&header, claims)),
+        with_raw_token(|claims| IDP.sign_with_header(&header, claims)),
         400,
         "malformed_token",
     )
@@ -160,7 +160,7 @@ async fn rejects_private_key_in_header() {
         let mut header = header("ES256");
         merge(&mut header, &private_key);
         assert_refusal(
-            with_signer(|claims| IDP.sign_with_header(&header, claims)),
+            with_raw_token(|claims| IDP.sign_with_header(&header, claims)),
             400,
             "malformed_token",
         )
@@ -172,7 +172,7 @@ async fn rejects_private_key_in_header() {
 async fn ignores_unknown_header_members() {
     let header = json!({"alg": "ES256", "kid": "p256", "typ": "jwt", "jku": "https://evil.test", "x5c": ["AA"],
         "jwk": SigningKey::p256().public_jwk(), "b64": false});
-    let request = with_signer(|claims| IDP.sign_with_header(&header, claims));
+    let request = with_raw_token(|claims| IDP.sign_with_header(&header, claims));
     TestIssuer::new().exchange(&request).await.assert_issued();
 }
 
@@ -181,7 +181,7 @@ async fn does_not_trust_embedded_jwk() {
     let key = SigningKey::p256();
     let header = json!({"alg": "ES256", "kid": "p256", "jwk": key.public_jwk()}).to_string();
     let request =
-        with_signer(|claims| compact(&header, &claims.to_string(), |message| key.sign("ES256", message)));
+        with_raw_token(|claims| compact(&header, &claims.to_string(), |message| key.sign("ES256", message)));
     assert_refusal(request, 401, "bad_signature").await;
 }
 
@@ -225,7 +225,7 @@ async fn rejects_null_nonce() {
 }
 
 #[tokio::test]
-async fn rejects_unknown_issuer() {
+async fn rejects_unknown_provider() {
     for issuer in ["https://evil.test", "https://idp.test/", "https://IDP.test", ""] {
         assert_refusal(
             ExchangeRequest::with_claims(json!({"iss": issuer})),
@@ -240,7 +240,7 @@ async fn rejects_unknown_issuer() {
 async fn rejects_alg_none() {
     for alg in ["none", "None", "NONE", ""] {
         assert_refusal(
-            with_signer(|claims| unsigned(&header(alg), claims)),
+            with_raw_token(|claims| unsigned(&header(alg), claims)),
             401,
             "unsupported_algorithm",
         )
@@ -254,7 +254,7 @@ async fn rejects_hs256_key_confusion() {
         IDP.key("RS256").1.public_der(),
         IDP.jwks()["keys"][0]["n"].as_str().unwrap().into(),
     ] {
-        let request = with_signer(|claims| {
+        let request = with_raw_token(|claims| {
             let header = json!({"alg": "HS256", "kid": "rsa"}).to_string();
             compact(&header, &claims.to_string(), |message| {
                 hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), message)
@@ -270,7 +270,7 @@ async fn rejects_hs256_key_confusion() {
 async fn rejects_unsupported_algorithms() {
     for alg in ["HS384", "ES521", "ES256K", "RS1", "rs256", "Ed25519", "RSA-OAEP"] {
         assert_refusal(
-            with_signer(|claims| unsigned(&header(alg), claims)),
+            with_raw_token(|claims| unsigned(&header(alg), claims)),
             401,
             "unsupported_algorithm",
         )
@@ -287,7 +287,7 @@ async fn rejects_kid_of_wrong_key_type() {
         ("ES256", "p384"),
         ("EdDSA", "p256"),
     ] {
-        let request = with_signer(|claims| IDP.sign_with_header(&json!({"alg": alg, "kid": kid}), claims));
+        let request = with_raw_token(|claims| IDP.sign_with_header(&json!({"alg": alg, "kid": kid}), claims));
         assert_refusal(request, 401, "unknown_key").await;
     }
 }
@@ -296,7 +296,7 @@ async fn rejects_kid_of_wrong_key_type() {
 async fn rejects_other_key_under_published_kid() {
     for alg in ["RS256", "PS384", "ES256", "ES384", "ES512", "EdDSA"] {
         let key = SigningKey::for_alg(alg);
-        let request = with_signer(|claims| {
+        let request = with_raw_token(|claims| {
             compact(&header(alg).to_string(), &claims.to_string(), |message| {
                 key.sign(alg, message)
             })
@@ -308,13 +308,13 @@ async fn rejects_other_key_under_published_kid() {
 #[tokio::test]
 async fn rejects_mismatched_rsa_algorithm() {
     let request =
-        with_signer(|claims| IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string()));
+        with_raw_token(|claims| IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string()));
     assert_refusal(request, 401, "bad_signature").await;
 }
 
 #[tokio::test]
 async fn rejects_tampered_claims() {
-    let request = with_signer(|claims| {
+    let request = with_raw_token(|claims| {
         let token = IDP.sign("ES256", claims);
         let mut parts: Vec<&str> = token.split('.').collect();
         let changed_payload = b64(claims.to_string().replace("alice", "admin"));
@@ -327,7 +327,7 @@ async fn rejects_tampered_claims() {
 #[tokio::test]
 async fn rejects_empty_signature() {
     assert_refusal(
-        with_signer(|claims| unsigned(&header("ES256"), claims)),
+        with_raw_token(|claims| unsigned(&header("ES256"), claims)),
         401,
         "bad_signature",
     )
@@ -339,7 +339,7 @@ async fn rejects_other_typ_in_header() {
     for typ in ["at+jwt", "application/at+jwt", "logout+jwt", "dpop+jwt", ""] {
         let header = json!({"alg": "ES256", "kid": "p256", "typ": typ});
         assert_refusal(
-            with_signer(|claims| IDP.sign_with_header(&header, claims)),
+            with_raw_token(|claims| IDP.sign_with_header(&header, claims)),
             401,
             "not_an_id_token",
         )
@@ -532,7 +532,7 @@ async fn max_token_age_is_configurable() {
 }
 
 #[tokio::test]
-async fn reports_size_of_time_error() {
+async fn reports_seconds_since_exp_or_until_nbf() {
     for (claims, expected) in [
         (json!({"exp": NOW - 100}), "expired 100 s ago"),
         (json!({"nbf": NOW + 100}), "valid in 100 s"),
