@@ -77,7 +77,8 @@ pub struct Gateway {
     streams: Streams,
     /// Permits for authenticated connections. These have a separate limit, so that they cannot use up the connections that logins need.
     connection_slots: Arc<Semaphore>,
-    /// The first [`MAX_DEDICATED_CONNECTIONS`] short requests each hold a permit until their response is complete.
+    /// Permits for [`MAX_DEDICATED_CONNECTIONS`]. A short request holds one until its response is complete. A read without a permit shares
+    /// an HTTP/2 connection.
     pub(crate) dedicated_slots: Arc<Semaphore>,
     /// Limits the memory that recorded shells use.
     pub(crate) recording_budget: recording::Budget,
@@ -89,13 +90,13 @@ impl Gateway {
         app: App,
         config: &kube::Config,
         max_connections: usize,
-        max_age: Option<Duration>,
+        max_stream_age: Option<Duration>,
     ) -> Result<Self, kube::Error> {
         app.store.issued_names.mark_enforced();
         Ok(Self {
             app,
             api_server: ApiServer::new(config)?,
-            streams: Streams::new(max_age),
+            streams: Streams::new(max_stream_age),
             connection_slots: Arc::new(Semaphore::new(max_connections)),
             dedicated_slots: Arc::new(Semaphore::new(MAX_DEDICATED_CONNECTIONS)),
             recording_budget: recording::Budget::default(),
@@ -226,7 +227,7 @@ impl Gateway {
         let is_safe = request.method().is_safe();
         let path = request.uri().path().to_owned();
         if source == CredentialSource::Cookie {
-            // The cookie contains the gateway token, which must not reach a pod's web page.
+            // The cookie contains the gateway token. The API server's `proxy` subresources would pass it on to a pod.
             request.headers_mut().remove(COOKIE);
         }
         headers::rewrite(request.headers_mut(), &path, identity, remote.0);
@@ -260,7 +261,8 @@ impl Gateway {
         }
     }
 
-    /// Authenticates a request, and checks that its user still has access.
+    /// Authenticates a request, and checks that its user still has access. Also counts the connection against the gateway's and the user's
+    /// connection limits.
     pub(crate) fn authenticate(
         &self,
         headers: &HeaderMap,
@@ -273,15 +275,15 @@ impl Gateway {
         if credential.emergency.is_some() {
             break_glass::report_use(&self.app, &credential, headers, remote, now);
         }
-        // Reject requests while revocations cannot be listed, because the cache could be missing one. An API server that has just started
-        // may store new revocations and serve users before it can list revocations.
+        // Reject requests while the revocation watch is disconnected and the cache is stale. A revocation could be missing from the cache:
+        // an API server that has just started may store revocations and serve users before it can list revocations.
         if let Some(reason) = self.app.revocations.disconnect_reason(now) {
             return Err(Rejection::revocations_unknown(reason));
         }
         authorize(&credential, &cluster, &self.app.revocations, now)
             .inspect_err(|rejection| self.record_denial(&credential, remote, rejection))?;
         if source == CredentialSource::Cookie {
-            // Check expiry after revocation, so that a revoked user sees the reason instead of being sent to log in again.
+            // Check expiry only after `authorize`, so that a revoked user sees the reason instead of being sent to log in again.
             credential.check_expiry(now).map_err(Rejection::unauthorized)?;
         }
         self.app.activity.record_request(&credential, remote.ip(), now);

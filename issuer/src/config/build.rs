@@ -91,11 +91,11 @@ impl RuntimeConfig {
         let listen_tls = &config.listen.tls;
         let signer = config.signer.build(config.directory(), now)?;
         let key_pair = serving_key_pair(listen_tls, &config.cluster.url)?;
-        let break_glass = verify_kits(&config.break_glass, &config.cluster.url, config.gateway.is_some())?;
+        let kits = verify_kits(&config.break_glass, &config.cluster.url, config.gateway.is_some())?;
         let client_auth = match config.gateway {
             Some(_) => {
                 let ca_subject = signer.ca().name_der().map_err(at_key("signer"))?;
-                let kit_subjects = break_glass.iter().map(Kit::ca_subject);
+                let kit_subjects = kits.iter().map(Kit::ca_subject);
                 ClientAuthMode::Any(AnyClientVerifier::new(
                     [ca_subject].into_iter().chain(kit_subjects),
                 ))
@@ -209,7 +209,7 @@ impl RuntimeConfig {
                     file::BearerTokens::WhenNeeded => BearerTokens::WhenNeeded,
                     file::BearerTokens::Always => BearerTokens::Always,
                 },
-                break_glass,
+                break_glass: kits,
                 download_url: config.cluster.download.clone(),
                 authenticators,
                 browser_auth,
@@ -241,7 +241,7 @@ impl RuntimeConfig {
     }
 }
 
-/// Returns only the certificates in a file, because the result is public and the file might also contain a private key.
+/// Returns only the certificates in a file, because the issuer publishes the result and the file might also contain a private key.
 fn extract_certificates(field_path: &str, file: Option<&File>) -> Result<Option<String>, InvalidSetting> {
     let Some(file) = file else { return Ok(None) };
     let chain = Certificate::load_pem_chain(file.text.as_bytes()).unwrap_or_default();
@@ -269,7 +269,7 @@ fn serving_key_pair(tls: &file::ListenTls, url: &str) -> Result<PemPair, Invalid
     let authority = authority.ok_or_else(|| {
         InvalidSetting::new(
             "listen.tls",
-            "set `certificate`, or set `authority` to have the issuer generate one",
+            "set `certificate`, or set `authority` to have the issuer generate the serving certificate",
         )
     })?;
     let url = Url::parse(url).map_err(at_key("cluster.url"))?;
@@ -351,7 +351,7 @@ fn load_hmac_keys(files: &[File]) -> Result<MarkerKeys, InvalidSetting> {
             "marker.keys",
             format!(
                 "must list one or more files, each with one line of base64 that encodes at least \
-         {MIN_KEY_BYTES} bytes: `openssl rand -base64 32` generates one"
+                 {MIN_KEY_BYTES} bytes: `openssl rand -base64 32` generates one"
             ),
         )
     })

@@ -26,7 +26,7 @@ const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 /// The path of the API server's CA certificate inside a pod.
-const POD_CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
+const IN_CLUSTER_CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 /// Configuration of gatepass-issuer. Paths are relative to this file. Durations are written like 90s, 10m or 1h30m. Changes take effect
 /// within seconds, except for keys that are marked as requiring a restart. If a changed file is invalid, the previous configuration stays
@@ -77,7 +77,8 @@ pub struct Configuration {
     /// A separate CA that signs PodCertificateRequests for the signer name gatepass.dev/service. `serve` creates both files if neither
     /// exists. Changes require a restart.
     pub pod_certificates: Option<FileSigner>,
-    /// The keys for session markers. A session marker is a group that ties a certificate to its login session.
+    /// The HMAC keys that authenticate session markers, gateway tokens and `sudo` requests. A session marker is a group that ties a
+    /// certificate to its login session.
     pub marker: Marker,
     /// The lifetime of client certificates.
     #[serde(default)]
@@ -392,7 +393,8 @@ pub struct ClaimMappings {
     /// The source of the UID. Defaults to a hash of the OIDC issuer URL and the `sub` claim.
     pub uid: Option<Uid>,
     /// Extra user attributes that the gateway passes to the API server. Requires `gateway`, and the issuer's ClusterRole must allow
-    /// `userextras/KEY` for each key. A value is dropped if it contains a control character or has a leading or trailing space.
+    /// `impersonate` on `userextras/KEY` for each key. A value is dropped if it contains a control character or has a leading or trailing
+    /// space.
     #[serde(default)]
     pub extra: Vec<Extra>,
 }
@@ -459,7 +461,7 @@ pub struct Client {
     /// The allowed login flows. Defaults to `[browser]`. `workload` cannot be combined with other flows.
     #[serde(default = "default_flows")]
     pub flows: Vec<Flow>,
-    /// Whether ID tokens must be bound to the client's key. Defaults to `required`. `off` is allowed only with `flows: [workload]`.
+    /// Whether ID tokens must be bound to the plugin's session key. Defaults to `required`. `off` is allowed only with `flows: [workload]`.
     #[serde(default, deserialize_with = "values::or_off")]
     pub binding: Binding,
 }
@@ -567,10 +569,11 @@ pub struct Revocation {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Keep using the last known revocations.
+    /// Keep using the last known revocations. The gateway does so for at most 30 seconds, and then rejects all requests.
     #[default]
     BestEffort,
-    /// Stop issuing certificates and fail authorization webhook requests when the revocations are more than 10 seconds out of date.
+    /// Stop issuing certificates, and fail gateway and authorization webhook requests, when the revocations are more than 10 seconds out of
+    /// date.
     Strict,
 }
 
@@ -653,10 +656,10 @@ impl Configuration {
     pub(super) fn parse(text: &str, file: &Path) -> Result<Self, InvalidSetting> {
         let mut configuration = Self::parse_without_files(text)?;
         file.clone_into(&mut configuration.file);
-        let is_in_pod = configuration.revocation.kubeconfig.is_none() && Path::new(POD_CA_FILE).exists();
+        let is_in_pod = configuration.revocation.kubeconfig.is_none() && Path::new(IN_CLUSTER_CA_FILE).exists();
         if let Some(server) = configuration.cluster.api_server.as_mut().filter(|_| is_in_pod) {
-            let pod_ca = || PathBuf::from(POD_CA_FILE).into();
-            server.certificate_authority.get_or_insert_with(pod_ca);
+            let cluster_ca = || PathBuf::from(IN_CLUSTER_CA_FILE).into();
+            server.certificate_authority.get_or_insert_with(cluster_ca);
         }
         configuration.read_files()?;
         Ok(configuration)
@@ -675,7 +678,7 @@ impl Configuration {
         deserialize::from_value(without_nulls(value))
     }
 
-    /// Like `parse_without_files`, but reads `file`. Used to create referenced files that do not exist yet.
+    /// Reads `file` but not the files that it refers to, so that the caller can create the missing ones. Returns `None` on any error.
     pub(crate) fn read_without_files(file: &Path) -> Option<Self> {
         let configuration = Self::parse_without_files(&std::fs::read_to_string(file).ok()?).ok()?;
         Some(Self {
@@ -747,7 +750,7 @@ impl Configuration {
 
     /// Returns the changed keys whose new values take effect only after a restart, because they configure sockets, files and clients that
     /// are set up once.
-    pub fn needs_restart(&self, new: &Self) -> Vec<&'static str> {
+    pub fn keys_needing_restart(&self, new: &Self) -> Vec<&'static str> {
         let webhook_address = |config: &Self| config.webhooks.as_ref().map(|webhooks| webhooks.address);
         [
             ("listen.address", self.listen.address != new.listen.address),
@@ -759,7 +762,7 @@ impl Configuration {
             ("gateway", self.gateway_after_reload(new) != new.gateway),
             ("revocation", self.revocation != new.revocation),
             ("audit.file", self.audit.file != new.audit.file),
-            ("signer", !self.signer.has_same_service(&new.signer)),
+            ("signer", !self.signer.can_reload_to(&new.signer)),
             ("podCertificates", self.pod_certificates != new.pod_certificates),
             ("limits", self.limits != new.limits),
         ]
@@ -769,7 +772,7 @@ impl Configuration {
     }
 }
 
-/// Removes PEM data from an error message, in case the operator pasted a private key. Keeps the "expected" part of the message.
+/// Removes PEM data from an error message, in case the operator pasted a private key. Keeps serde's trailing ", expected …".
 pub(super) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
     const BEGIN: &str = "-----BEGIN";
     // Search the whole message, because the pasted PEM may also be part of the key path.
@@ -784,8 +787,8 @@ pub(super) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
 
 /// Removes keys without a value, such as a section whose lines are all commented out.
 fn without_nulls(value: Value) -> Value {
-    // These keys default to the least secure option, so an empty value must not select the default. Keep it, and
-    // validation will reject it.
+    // The defaults of these keys can be less secure than the value that the operator forgot to fill in. Keep the null, so that the key's
+    // deserializer can reject it.
     const KEEP_IF_NULL: [&str; 4] = ["acr", "approval", "certificateAuthority", "mode"];
     match value {
         Value::Object(members) => {

@@ -68,6 +68,7 @@ pub struct ReloadTargets {
 /// Reloads the configuration and refreshes the identity providers' keys.
 pub struct Reloader {
     targets: ReloadTargets,
+    /// The last configuration that was accepted, including changes that still need a restart.
     active: Configuration,
     /// The `signer` section that is in effect.
     signer: SignerConfig,
@@ -166,12 +167,13 @@ impl Reloader {
         {
             return Err(reject(problem));
         }
-        // Whether the router has a gateway is fixed at startup. The TLS settings and the advertised API server address must match it.
+        // A reload cannot start or stop the gateway, so keep the `gateway` section from startup, apart from `bearerTokens`. The TLS
+        // settings and the advertised API server address are derived from it.
         let mut effective = new.clone();
         effective.gateway = self.targets.startup.gateway_after_reload(&new);
         // Switching to another key service requires a restart, so keep signing with the current key. Reload only the CA certificates, so
         // that this replica accepts gateway tokens from replicas that have already switched.
-        if !new.signer.has_same_service(&self.signer) {
+        if !self.signer.can_reload_to(&new.signer) {
             effective.signer = self.signer.reload_certificates().map_err(reject)?;
         }
         let config = std::panic::catch_unwind(|| RuntimeConfig::new(&effective, now))
@@ -180,7 +182,7 @@ impl Reloader {
             .map_err(|error| reject(InvalidSetting::new("authentication.jwt", error)))?;
         self.apply(config, jwks);
         self.signer = effective.signer;
-        let needs_restart = self.targets.startup.needs_restart(&new);
+        let needs_restart = self.targets.startup.keys_needing_restart(&new);
         let keys = needs_restart.join(", ");
         self.active = new;
         // Update the status before logging, so that `/readyz` is current by the time the log line appears.
@@ -244,7 +246,7 @@ impl Reloader {
         self.jwks_refresh.spawn(jwks.refresh_forever());
     }
 
-    /// Logs one warning before a serving certificate expires, and another after it has expired.
+    /// Logs one warning before a serving certificate expires, and another after it has expired. Also reports an expired one in `/readyz`.
     fn check_serving_certificates(&mut self, now: i64) {
         let validities = &self.targets.validities;
         let validity_error = validities.iter().find_map(|validity| validity.check(now).err());

@@ -327,7 +327,7 @@ fn rejects_reserved_login_parameters() {
         );
     }
     let problem = fixture.problem("binding: required", "parameters: {prompt: consent none}");
-    assert!(problem.contains("`prompt` must not be none"), "{problem}");
+    assert!(problem.contains("`prompt` must not contain `none`"), "{problem}");
 }
 
 #[test]
@@ -791,13 +791,18 @@ fn validates_webhook_tls_settings() {
 }
 
 #[test]
-fn webhooks_are_optional_but_mode_is_validated() {
+fn webhooks_are_optional() {
     let fixture = Fixture::new();
     let start = fixture.yaml.find("webhooks:").unwrap();
     let end = fixture.yaml.find("# `jwt` is in the format").unwrap();
     let mut yaml = fixture.yaml.clone();
     yaml.replace_range(start..end, "");
     assert!(fixture.parse(&yaml).unwrap().webhooks.is_none());
+}
+
+#[test]
+fn rejects_unknown_revocation_mode() {
+    let fixture = Fixture::new();
     assert_eq!(
         fixture.problem("mode: best-effort", "mode: lax"),
         "revocation.mode: unknown variant `lax`, expected `best-effort` or `strict`"

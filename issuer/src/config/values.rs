@@ -191,8 +191,8 @@ pub(super) fn extra_key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<St
 }
 
 pub(super) fn prefix<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let expected = "a prefix (\"\" for none) that has no control or format characters and does not begin with whitespace, system:, \
-                    kubeadm:, gatepass: or break-glass:";
+    let expected = "a prefix (\"\" for none) that has no control or format characters and does not begin with whitespace, `system:`, \
+                    `kubeadm:`, `gatepass:` or `break-glass:`";
     validated_string(deserializer, expected, |prefix| {
         reserved_prefix(prefix).is_none()
             && !prefix.starts_with(char::is_whitespace)
@@ -228,7 +228,7 @@ pub(super) fn parameters<'de, D: Deserializer<'de>>(
     {
         None => Ok(parameters),
         Some((name, _)) if name == "prompt" => Err(D::Error::custom(
-            "`prompt` must not be none: the user must see which account logs in",
+            "`prompt` must not contain `none`: the user must see which account logs in",
         )),
         Some((name, _)) => Err(D::Error::unknown_field(name, &LOGIN_PARAMETERS)),
     }
@@ -322,7 +322,7 @@ pub(super) enum FileKind {
     Certificates,
     /// Like `Certificates`, but key service headers are preserved.
     SignerCertificates,
-    /// A secret that must not be world-accessible. Group access is allowed, because Kubernetes mounts Secrets that way.
+    /// A secret that must not be world-accessible. Group access is allowed, because `fsGroup` makes mounted Secrets group-readable.
     Secret,
 }
 
@@ -353,7 +353,8 @@ impl fmt::Display for FileError {
 }
 
 impl File {
-    /// Reads the file, resolving its path relative to `directory`.
+    /// Reads the file, resolving its path relative to `directory`. From a certificate file, everything but the certificates (and key
+    /// headers) is dropped. If it has no valid certificates, its text is kept, so that the code that parses it reports the error.
     pub(super) fn read(&mut self, directory: &Path, file_kind: FileKind) -> Result<(), FileError> {
         self.path = directory.join(&self.path);
         // Never print the path of a secret file: the operator may have pasted the key itself in place of the path.

@@ -203,6 +203,7 @@ async fn reports_rejection_once_per_change_or_sighup() {
     let mut fixture = Fixture::new();
     fixture.replace("ttl: 10m", "ttl: 2h");
     fixture.settle().await;
+    // The reloader sets `refused` whenever it logs a rejection, so the flag stands in for the log line.
     let take_refused_flag = |fixture: &mut Fixture| {
         let was_reported = fixture.status().refused;
         fixture.reloader.update_status(|status| status.refused = false);
@@ -350,7 +351,8 @@ async fn warns_before_serving_certificate_expires() {
     assert!(fixture.reloader.warning.is_some());
 }
 
-/// Kubernetes mounts files as symlinks through `..data`, which it repoints to a new directory. The new files may be older.
+/// Kubernetes mounts files as symlinks through `..data`, which it repoints to a new directory. The new files may have earlier
+/// modification times than the old ones.
 #[tokio::test]
 async fn detects_swapped_volume_mount() {
     use std::os::unix::fs::symlink;
@@ -362,7 +364,7 @@ async fn detects_swapped_volume_mount() {
         std::fs::create_dir(&volume).unwrap();
         run_init(&volume);
     }
-    // The same cluster with two different CAs.
+    // Give both versions the same `issuer.yaml`, so that only their keys and certificates differ.
     let [old, new] = [1, 2].map(|n| version_dir(dir.path(), n).join("issuer.yaml"));
     std::fs::copy(old, new).unwrap();
     symlink("..1", dir.path().join("..data")).unwrap();
@@ -393,7 +395,8 @@ async fn reloads_detection_rules() {
     assert!(fixture.status().needs_restart.is_empty());
 }
 
-/// Without webhook responses, API servers would deny every request that depends on the authorization webhook.
+/// After `webhooks` is removed, the listener must keep accepting the API servers. They would otherwise deny every request that depends on
+/// the authorization webhook.
 #[tokio::test]
 async fn keeps_webhook_clients_until_restart() {
     let mut fixture = Fixture::new();

@@ -82,7 +82,7 @@ impl Notifications {
 
     /// Reads the webhook's files. Errors quote neither their contents nor their paths.
     pub(crate) fn read_secrets(&self) -> Result<WebhookSecrets, InvalidSetting> {
-        let url = read_line(URL_SETTING, &self.url_file)?;
+        let url = read_trimmed(URL_SETTING, &self.url_file)?;
         let is_https = Url::parse(url.expose()).is_ok_and(|url| url.scheme() == "https");
         // Also reject whitespace, because the URL parser would silently join several lines.
         if !is_https || url.expose().contains(char::is_whitespace) {
@@ -96,7 +96,7 @@ impl Notifications {
     }
 }
 
-fn read_line(setting: &str, file: &File) -> Result<Token, InvalidSetting> {
+fn read_trimmed(setting: &str, file: &File) -> Result<Token, InvalidSetting> {
     let mut file = file.clone();
     file.read(Path::new(""), FileKind::Secret)
         .map_err(at_key(setting))?;
@@ -106,7 +106,7 @@ fn read_line(setting: &str, file: &File) -> Result<Token, InvalidSetting> {
 }
 
 fn read_signing_key(file: &File) -> Result<hmac::Key, InvalidSetting> {
-    let line = read_line(SIGNING_KEY_SETTING, file)?;
+    let line = read_trimmed(SIGNING_KEY_SETTING, file)?;
     let encoded = line.expose().trim_start_matches("whsec_");
     match BASE64.decode(encoded.as_bytes()).map(Zeroizing::new) {
         Ok(key) if key.len() >= MIN_KEY_BYTES => Ok(hmac::Key::new(hmac::HMAC_SHA256, &key)),

@@ -14,7 +14,7 @@ use crate::server::TrustedProxies;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ProxyProtocol {
     /// The IP addresses or CIDR ranges of the load balancers. Only these peers may send a PROXY protocol header; any other peer that sends
-    /// one is disconnected. Configure every listed load balancer to send the header, because its clients could otherwise forge one.
+    /// one is disconnected. Every listed load balancer must send the header. If one does not, its clients can forge the header.
     #[serde(deserialize_with = "trusted_proxies")]
     #[cfg_attr(test, schemars(with = "Vec<String>"))]
     pub trusted_proxies: TrustedProxies,

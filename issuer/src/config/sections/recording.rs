@@ -76,7 +76,8 @@ impl Recording {
         })
     }
 
-    /// Break-glass shells are always recorded on a best-effort basis, because the outage that requires them may also affect the storage.
+    /// Returns the failure policy for this credential's shells. Break-glass always gets `BestEffort`, because the outage that it is used
+    /// for may also affect the storage.
     pub(crate) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
         match credential.emergency {
             Some(_) => RecordingMode::BestEffort,
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_settings_that_would_record_nothing() {
+    fn rejects_invalid_settings() {
         let private_key = age::x25519::Identity::generate().to_string();
         for (key, value) in [
             ("recipients", json!([])),

@@ -1,8 +1,8 @@
 //! The `signer` section: which key signs, and which keys are trusted for gateway tokens.
 //!
-//! One file holds the certificates of all keys that the cluster has used, oldest first. A [`key_header`] precedes each certificate that
-//! was created for a key service. With these headers, a replica can find its own certificate without calling the service, and can trust a
-//! new key before any replica signs with it.
+//! The CA key is in a file or in a key service: an SSH agent, Vault or AWS KMS. One file holds the certificates of all keys that the
+//! cluster has used, oldest first. A [`key_header`] precedes the certificate of each key in a key service. With these headers, a replica
+//! can find its signing key's certificate without calling the service, and can trust a new key before any replica signs with it.
 //!
 //! To add a key service, put its settings and its [`KeyService`] in a module of `ca/signer/`. Here, add a field to `Signer` and a
 //! variant to `Key`; the compiler then points to each place that needs it.
@@ -113,7 +113,7 @@ impl TryFrom<Signer> for SignerConfig {
 }
 
 impl SignerConfig {
-    /// The name of a key service's key, and the path of the certificate file as configured. `None` for a key in a file.
+    /// The name of the key in the key service, and the path of the certificate file as configured. `None` for a key in a file.
     pub(crate) fn external_key(&self) -> Option<(String, &PathBuf)> {
         match &self.key {
             Key::File(_) => None,
@@ -133,11 +133,13 @@ impl SignerConfig {
         }))
     }
 
-    /// Whether a reload can switch to `other`. A key in a file may change, but a key service needs a restart.
-    pub(crate) fn has_same_service(&self, other: &Self) -> bool {
+    /// Whether a reload can switch to `other`. One key file can replace another, but any change that involves a key service needs a
+    /// restart.
+    pub(crate) fn can_reload_to(&self, other: &Self) -> bool {
         matches!((&self.key, &other.key), (Key::File(_), Key::File(_))) || self.key == other.key
     }
 
+    /// Whether `switchedAt` is set. It may still be set long after the switch.
     pub(crate) fn is_switching(&self) -> bool {
         self.switched_at.is_some()
     }
@@ -169,7 +171,8 @@ impl SignerConfig {
         Ok(reloaded)
     }
 
-    /// Returns the certificate file's path, the PEM for each key in it, and the index of the signing key.
+    /// Returns the certificate file's path, the PEM of each section, and the index of the signing key's section. Section 0 precedes the
+    /// first header and is for keys in files; it may be empty.
     pub(crate) fn certificates(&self) -> (&Path, Vec<String>, usize) {
         let File { path, text } = &self.certificates;
         let sections: Vec<_> = text.split(KEY_HEADER_PREFIX).collect();
@@ -201,7 +204,7 @@ impl SignerConfig {
     }
 
     /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
-    /// time after a switch. Tokens that are protected only by an HMAC are accepted for as long as a file-based CA key is trusted.
+    /// time after a switch.
     pub(in crate::config) fn trusted_keys(
         &self,
         ttl: Duration,
@@ -244,6 +247,7 @@ impl SignerConfig {
                 Some((certificate.subject_public_key_info().to_der().ok()?, expiry))
             })
         });
+        // Tokens with only a MAC are issued while the CA key is in a file, so they are accepted for as long as that key is trusted.
         let mac_until = match current_index {
             _ if matches!(self.key, Key::File(_)) => TrustedKeys::ALWAYS,
             0 | 1 => previous_until,
@@ -322,9 +326,9 @@ mod tests {
         let agent_signer = |key: &str| {
             parse(&json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}})).unwrap()
         };
-        assert!(file_signer("a").has_same_service(&file_signer("b")));
-        assert!(agent_signer("a").has_same_service(&agent_signer("a")));
-        assert!(!agent_signer("a").has_same_service(&agent_signer("b")));
-        assert!(!file_signer("a").has_same_service(&agent_signer("a")));
+        assert!(file_signer("a").can_reload_to(&file_signer("b")));
+        assert!(agent_signer("a").can_reload_to(&agent_signer("a")));
+        assert!(!agent_signer("a").can_reload_to(&agent_signer("b")));
+        assert!(!file_signer("a").can_reload_to(&agent_signer("a")));
     }
 }
