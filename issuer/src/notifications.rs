@@ -38,7 +38,7 @@ const QUEUE_SIZE: usize = 256;
 pub struct Notifier {
     config: SharedConfig,
     metrics: Arc<Metrics>,
-    role_queue: mpsc::Sender<(Instant, Message)>,
+    sudo_queue: mpsc::Sender<(Instant, Message)>,
     /// Break-glass messages have a separate queue, so that a flood of role requests cannot displace them.
     break_glass_queue: mpsc::Sender<(Instant, Message)>,
 }
@@ -46,18 +46,18 @@ pub struct Notifier {
 impl Notifier {
     /// Messages are delivered once [`Outbox::run`] is called.
     pub fn new(config: SharedConfig, metrics: Arc<Metrics>) -> (Self, Outbox) {
-        let (role_queue, role_receiver) = mpsc::channel(QUEUE_SIZE);
+        let (sudo_queue, sudo_receiver) = mpsc::channel(QUEUE_SIZE);
         let (break_glass_queue, break_glass_receiver) = mpsc::channel(QUEUE_SIZE);
         let outbox = Outbox {
             config: Arc::clone(&config),
             metrics: Arc::clone(&metrics),
-            role_queue: role_receiver,
+            sudo_queue: sudo_receiver,
             break_glass_queue: break_glass_receiver,
         };
         let notifier = Self {
             config,
             metrics,
-            role_queue,
+            sudo_queue,
             break_glass_queue,
         };
         (notifier, outbox)
@@ -65,12 +65,12 @@ impl Notifier {
 
     /// Queues a notification for a role request that this replica has just stored as new, granted or denied. Other changes are ignored.
     pub(crate) fn role_request_stored(&self, request: &SudoRequest, now: i64) {
-        self.enqueue(&self.role_queue, |cluster| {
+        self.enqueue(&self.sudo_queue, |cluster| {
             Message::for_role(request, cluster, now)
         });
     }
 
-    /// Reports the first use of a break-glass certificate that this replica has seen.
+    /// Queues a notification for a break-glass certificate. Call it only when this replica first sees the certificate in use.
     pub(crate) fn break_glass_used(&self, event: &Event<'_>, credential_id: &str, now: i64) {
         self.enqueue(&self.break_glass_queue, |cluster| {
             Some(Message::for_break_glass(event, credential_id, cluster, now))

@@ -1,5 +1,5 @@
-//! Reads and writes `Revocation` objects. Every replica watches them, and creates one when a user logs out. `sudo_requests.rs` stores
-//! `SudoRequest` objects, and `resource.rs` has the client for both kinds.
+//! Reads and writes `Revocation` objects. Every replica watches them, and the replica that handles a logout creates one.
+//! `sudo_requests.rs` stores `SudoRequest` objects, and `resource.rs` has the client for both kinds.
 //!
 //! A watch without events is indistinguishable from a dead connection. The issuer therefore considers its revocation cache up to date only
 //! after it has confirmed two conditions:
@@ -49,8 +49,9 @@ pub use write::WriteError;
 
 /// The server-side timeout of each watch, in seconds.
 const WATCH_TIMEOUT: u32 = 2;
-/// The timeout for the consistent read. After 3 s, the API server may respond even though its watches lag behind etcd. A read within this
-/// limit spans at most two watches, so the cache is confirmed before it is 10 s old.
+/// The timeout for the consistent read. The API server waits up to 3 s for its watch cache to catch up with etcd, so a slower response does
+/// not prove that the watch is current. A read within this limit spans at most two watches, so the revocation cache is confirmed before it
+/// is 10 s old.
 const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to keep watching after the consistent read returns, so that all earlier events can arrive on the watch.
 const WATCH_LAG: Duration = Duration::from_millis(500);
@@ -93,8 +94,8 @@ pub struct Store {
 pub enum ConnectError {
     /// The issuer does not run in a pod with a service account.
     #[error(
-        "no pod service account was found: {0}. An issuer outside the cluster needs revocation.kubeconfig: `gatepass-issuer \
-         init --kubeconfig FILE` creates one"
+        "no pod service account was found: {0}. An issuer outside the cluster needs `revocation.kubeconfig`. To create that \
+         kubeconfig, run `gatepass-issuer init --kubeconfig ADMIN_KUBECONFIG`"
     )]
     InCluster(#[from] kube::config::InClusterError),
     /// The kubeconfig cannot be read.
@@ -115,7 +116,7 @@ struct RetryState {
     /// The last remedy that was logged, or `None` while healthy.
     logged_remedy: Option<&'static str>,
     delay: Duration,
-    /// The most recent resource version seen.
+    /// The resource version of the latest list or consistent read. A lower version later on means that etcd was restored.
     newest_version: u64,
 }
 
@@ -331,10 +332,10 @@ impl Store {
                 tracing::error!(name, %problem, "ignoring an invalid revocation");
             }
             // Let replicas that have issued a certificate for the target write first. If one does, this patch fails with a conflict.
-            let distance = revocation
+            let rank = revocation
                 .target()
-                .map_or(0, |target| self.issued_names.distance(target));
-            tokio::time::sleep_until(read_at + STATUS_STAGGER * distance).await;
+                .map_or(0, |target| self.issued_names.status_rank(target));
+            tokio::time::sleep_until(read_at + STATUS_STAGGER * rank).await;
             let result = self
                 .resource
                 .api
@@ -391,7 +392,7 @@ fn remove_from_view(revocation: &RevocationObject, view: &mut RevocationView) {
 }
 
 impl RetryState {
-    /// Logs an error once, with its remedy.
+    /// Logs an error, unless its remedy was the last one logged. An API server error must first persist for [`LOG_DELAY`].
     fn log_once(&mut self, error: &kube::Error) {
         let (next, is_api_error) = (remedy(error), matches!(error, kube::Error::Api(_)));
         let now = Instant::now();

@@ -27,7 +27,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Outbox {
     pub(super) config: SharedConfig,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) role_queue: mpsc::Receiver<(Instant, Message)>,
+    pub(super) sudo_queue: mpsc::Receiver<(Instant, Message)>,
     pub(super) break_glass_queue: mpsc::Receiver<(Instant, Message)>,
 }
 
@@ -36,7 +36,7 @@ impl Outbox {
     pub async fn run(mut self, store: Arc<Store>, clock: Clock) {
         let mut schedule = Schedule::new();
         while let Some((queued_at, message)) = self.next().await {
-            if message.kind == Kind::BreakGlassUsed && is_sent_by_other_replica(&store, &message).await {
+            if message.kind == Kind::BreakGlassUsed && is_claimed_by_other_replica(&store, &message).await {
                 continue;
             }
             // Each attempt uses the current configuration.
@@ -64,7 +64,7 @@ impl Outbox {
         tokio::select! {
             biased;
             Some(next) = self.break_glass_queue.recv() => Some(next),
-            Some(next) = self.role_queue.recv() => Some(next),
+            Some(next) = self.sudo_queue.recv() => Some(next),
             else => None,
         }
     }
@@ -80,11 +80,11 @@ impl Outbox {
     }
 }
 
-/// Tries to claim a break-glass message. Returns `false` if the claim fails with an error, because a duplicate notification is better than
-/// a missing one.
-async fn is_sent_by_other_replica(store: &Store, message: &Message) -> bool {
+/// Tries to claim a break-glass message, and returns `true` if another replica already has. Returns `false` on an error, because a
+/// duplicate notification is better than a missing one.
+async fn is_claimed_by_other_replica(store: &Store, message: &Message) -> bool {
     let error = match timeout(CLAIM_TIMEOUT, store.claim_break_glass_notification(&message.id)).await {
-        Ok(Ok(claim)) => return claim == Claim::Taken,
+        Ok(Ok(claim)) => return claim == Claim::Lost,
         Ok(Err(error)) => error,
         Err(elapsed) => elapsed.to_string(),
     };

@@ -97,7 +97,7 @@ impl<'a> ChatMessage<'a> {
 fn slack_body(message: &ChatMessage<'_>) -> Value {
     let mut lines = vec![format!("*{}*", message.title)];
     for (label, value) in &message.fields {
-        // Slack's other control characters, `<` and `>`, do not occur in an inert string.
+        // Slack requires `&`, `<` and `>` to be escaped. Of these, an inert string can contain only `&`.
         lines.push(format!("{label}: `{}`", value.as_str().replace('&', "&amp;")));
     }
     lines.extend(message.approve_url.map(|url| format!("Or open <{url}>")));

@@ -107,10 +107,10 @@ impl Message {
             approve_url: (is_pending && request.has_page)
                 .then(|| format!("{}{}{id}", cluster.url, path::APPROVE)),
         };
-        let subject = format!("{id} {}", request.asked);
+        let event_key = format!("{id} {}", request.asked);
         Some(Self::new(
             kind,
-            &subject,
+            &event_key,
             terms.user.clone(),
             details,
             cluster,
@@ -134,8 +134,8 @@ impl Message {
         Self::new(Kind::BreakGlassUsed, credential_id, user, details, cluster, now)
     }
 
-    fn new(kind: Kind, subject: &str, user: String, details: Details, cluster: &Cluster, now: i64) -> Self {
-        let mac_input = format!("{} {subject}", kind.name());
+    fn new(kind: Kind, event_key: &str, user: String, details: Details, cluster: &Cluster, now: i64) -> Self {
+        let mac_input = format!("{} {event_key}", kind.name());
         Self {
             kind,
             id: cluster

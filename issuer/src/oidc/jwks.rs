@@ -39,6 +39,7 @@ struct Attempt {
     succeeded: bool,
 }
 
+/// Fetches and caches one provider's metadata and keys.
 struct Source {
     issuer: String,
     certificate_authority: Option<String>,
@@ -61,7 +62,7 @@ impl JwksSources {
 
     /// Creates one source per provider. A provider that is also in `old` keeps its keys and the time of its last fetch.
     ///
-    /// If the provider's `certificate_authority` has changed, its keys are fetched again, because the old CA may have been compromised.
+    /// If the provider's `certificate_authority` has changed, its cached keys are discarded, because the old CA may have been compromised.
     pub fn reusing<'a>(
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
         old: &Self,
@@ -86,7 +87,7 @@ impl JwksSources {
         })
     }
 
-    /// Creates sources with preloaded keys that do not use the network.
+    /// Creates sources with preloaded keys. They do not use the network until the cooldown has passed.
     #[cfg(test)]
     pub(crate) fn with_keys<'a>(
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
@@ -141,7 +142,7 @@ impl JwksSources {
     }
 
     /// Fetches the keys of the provider at `index`, unless the last attempt was less than 10 s ago. Returns whether the last
-    /// attempt succeeded.
+    /// attempt succeeded, or `false` if there is no result within `REFRESH_TIMEOUT`.
     pub async fn refresh(&self, index: usize) -> bool {
         let Some(source) = self.sources.get(index).cloned() else {
             return false;

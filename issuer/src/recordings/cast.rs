@@ -79,7 +79,7 @@ pub(crate) enum Kind {
     /// `COLUMNSxROWS`.
     #[serde(rename = "r")]
     Resize,
-    /// A note for auditors, such as the start of a gap.
+    /// A note for auditors, such as the start of a gap, in which data was forwarded but not recorded.
     #[serde(rename = "m")]
     Marker,
     /// The exact bytes of the next event, in base64. Written only if they are not valid UTF-8, in which case the next event has U+FFFD in

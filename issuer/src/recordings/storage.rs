@@ -45,6 +45,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// Whether the storage denied permission, or refused to overwrite an existing object.
     pub(crate) fn is_forbidden(&self) -> bool {
         use object_store::Error::{AlreadyExists, PermissionDenied};
         matches!(self, Self::Store(PermissionDenied { .. } | AlreadyExists { .. }))
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn id_cannot_leave_its_directory() {
+    fn rejects_path_traversal_in_id() {
         let id = RecordingId::new(0);
         assert_eq!(parse_key(&id.segment_key(7)), Some((id.clone(), 7)));
         assert_eq!(parse_key(&format!("1999-01-01/{id}/00000007.age").into()), None);

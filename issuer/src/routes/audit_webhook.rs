@@ -57,7 +57,7 @@ pub(super) async fn receive(
             None => unreadable += 1,
         }
     };
-    let read_result = body::read_into(&parts.headers, body, limits, &mut |chunk: &[u8]| {
+    let read_result = body::read_chunks(&parts.headers, body, limits, &mut |chunk: &[u8]| {
         event_list.feed(chunk, &mut on_event);
     })
     .await;

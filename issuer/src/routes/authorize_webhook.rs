@@ -19,8 +19,8 @@ use crate::server::ClientName;
 /// Maximum size of a SubjectAccessReview, in bytes. A user can exceed it with long selectors in a URL. The webhook denies an oversized
 /// review instead of returning an error, because with `failurePolicy: NoOpinion` an error would let a revoked user through.
 const MAX_REVIEW: usize = 1024 * 1024;
-/// Limits how many reviews of up to `MAX_REVIEW` bytes are read concurrently. Hundreds of them would exhaust memory, and a crashed issuer
-/// cannot deny revoked users.
+/// Every review tries to take a permit, and only one that gets it may be as long as `MAX_REVIEW`. Hundreds of such reviews at once would
+/// exhaust memory, and a crashed issuer cannot deny revoked users.
 static LONG_REVIEWS: Semaphore = Semaphore::const_new(32);
 /// Maximum size of a review while `LONG_REVIEWS` has no free permit. It is large enough for a user with the maximum number of groups.
 const MAX_SHORT_REVIEW: usize = 2 * limit::NAMES;

@@ -10,9 +10,9 @@ use hyper::body::Body as _;
 
 use super::problem::Problem;
 
-/// The number of bytes beyond the size limit that are read and discarded. If the connection were closed while the client is still sending,
-/// the client would get a TCP reset instead of the response. The value is large because the API server must receive the denial of an
-/// oversized SubjectAccessReview, and a 1 MiB URL produces a review of about 16 MiB.
+/// The maximum number of bytes beyond the size limit that are read and discarded. If the connection were closed while the client is still
+/// sending, the client would get a TCP reset instead of the response. The value is large because the API server must receive the denial of
+/// an oversized SubjectAccessReview, and a 1 MiB URL produces a review of about 16 MiB.
 const MAX_DISCARDED: usize = 32 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +55,7 @@ pub(super) async fn drain(mut body: Body, timeout: Duration) {
 
 /// Reads a whole body.
 pub(super) async fn read(headers: &HeaderMap, body: Body, limits: BodyLimits) -> Result<Vec<u8>, Error> {
-    // Reserve the declared length up front: a vector that grows incrementally uses up to twice as much memory.
+    // Reserve the whole declared length when the first chunk arrives: a vector that grows incrementally uses up to twice as much memory.
     let declared_len = body.size_hint().exact().and_then(|length| length.try_into().ok());
     let declared_len: usize = declared_len
         .filter(|length| *length <= limits.max_len)
@@ -65,13 +65,13 @@ pub(super) async fn read(headers: &HeaderMap, body: Body, limits: BodyLimits) ->
         bytes.reserve_exact(declared_len.saturating_sub(bytes.len()));
         bytes.extend_from_slice(chunk);
     };
-    read_into(headers, body, limits, &mut append).await?;
+    read_chunks(headers, body, limits, &mut append).await?;
     Ok(bytes)
 }
 
 /// Reads a body and passes each chunk to `on_chunk` as it arrives. Chunks are not retained, because the client chooses their size and a
 /// one-byte chunk uses about thirty bytes of memory.
-pub(super) async fn read_into(
+pub(super) async fn read_chunks(
     headers: &HeaderMap,
     mut body: Body,
     limits: BodyLimits,

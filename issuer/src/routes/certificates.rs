@@ -69,6 +69,7 @@ async fn exchange(
     if approved.identity().missing_groups_claim().is_some() {
         app.metrics.missing_claim(NameKind::Group);
     }
+    // TLS verifiers reject a scoped certificate's critical extension, so the client gets a placeholder to present in the handshake.
     let placeholder = approved
         .is_scoped()
         .then(|| signer.ca().placeholder_certificate(&approved))
@@ -131,7 +132,7 @@ async fn record_issuance(
 
 fn build_response(
     approved: &ApprovedCertificate,
-    leaf: SignedCertificate,
+    tls_certificate: SignedCertificate,
     receipt: Receipt,
     gateway_token: Option<String>,
     now: i64,
@@ -140,8 +141,8 @@ fn build_response(
     CertificateResponse {
         not_before: rfc3339(validity.not_before),
         not_after: rfc3339(validity.not_after),
-        credential_id: leaf.credential_id.clone(),
-        certificate: leaf.into_chain(receipt),
+        credential_id: tls_certificate.credential_id.clone(),
+        certificate: tls_certificate.into_chain(receipt),
         pass: gateway_token,
         username: identity.username().to_owned(),
         uid: identity.uid().to_owned(),

@@ -15,7 +15,7 @@ use super::{Store, error_message};
 pub(crate) enum Claim {
     Won,
     /// Another replica has already claimed the notification.
-    Taken,
+    Lost,
 }
 
 impl Store {
@@ -46,7 +46,7 @@ impl Store {
         let events: Api<Event> = Api::default_namespaced(client);
         match events.create(&PostParams::default(), &event).await {
             Ok(_) => Ok(Claim::Won),
-            Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(Claim::Taken),
+            Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(Claim::Lost),
             Err(error) => Err(error_message(&error)),
         }
     }

@@ -31,13 +31,13 @@ pub(crate) struct FakeState {
     pub(crate) requests: Vec<String>,
     /// Watch events, each with its resource version.
     events: Vec<(u64, Value)>,
-    /// How many times another client updates an object between the issuer's read and its write.
+    /// The number of upcoming PUT and DELETE requests for which another client updates the object first.
     pub(crate) conflicts: usize,
     /// Fails every request except watches.
     pub(crate) broken: bool,
     /// Rejects watches and selectors, like an API server whose cache is not ready after startup or after a CRD is installed.
     pub(crate) initializing: bool,
-    /// Serves only watches, like an API server that cannot reach etcd.
+    /// Simulates an API server that cannot reach etcd. The effect is the same as that of `broken`.
     pub(crate) without_etcd: bool,
     /// Makes reads take two seconds: one before the objects are read, and one before the response arrives.
     pub(crate) slow: bool,

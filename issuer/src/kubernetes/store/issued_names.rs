@@ -73,9 +73,9 @@ impl IssuedNames {
             .is_none_or(|name| self.last_issued().contains_key(&(target.kind(), name.to_owned())))
     }
 
-    /// Returns 0 if this replica has issued a certificate with the target's name, 1 if it has issued one with a similar name, and otherwise
-    /// 2. Always returns 2 if revocations are not enforced.
-    pub(super) fn distance(&self, target: &Target) -> u32 {
+    /// This replica's place in the order in which replicas write a revocation's status: 0 if it has issued a certificate with the target's
+    /// name, 1 if it has issued one with a similar name, and otherwise 2. Always 2 until [`Self::mark_enforced`] is called.
+    pub(super) fn status_rank(&self, target: &Target) -> u32 {
         if self.unenforced_warning().is_some() {
             2
         } else if self.contains(target) {
@@ -131,8 +131,8 @@ fn target_name(target: &Target) -> Option<&str> {
 /// similar to `idp:alice` and `alice@example.com`.
 fn is_similar(issued_name: &str, revoked_name: &str) -> bool {
     let mut parts = issued_name.split([':', '/', '#', '@']).chain([issued_name]);
-    // Compare lengths first, because a typo changes the length by at most four bytes. Computing the edit distance from every name to a very
-    // long one would hold the lock and delay issuance.
+    // Compare lengths first, because the edit distance to a very long name is slow to compute, and the caller holds a lock that issuance
+    // needs. One typo changes the length by at most four bytes.
     let is_one_typo_away =
         |part: &str| part.len().abs_diff(revoked_name.len()) <= 4 && osa_distance(part, revoked_name) <= 1;
     issued_name.contains(revoked_name) || revoked_name.contains(issued_name) || parts.any(is_one_typo_away)

@@ -9,7 +9,8 @@ use serde_json::value::RawValue;
 
 /// The default page size. It is small because the allocator retains the memory of the largest page, once per thread.
 const SMALL_PAGE: u32 = 100;
-/// The page size for lists with more than `LONG_LIST` remaining items, for which the API server takes longer to return each page.
+/// The page size if more than `LONG_LIST` items remain after the first page. The API server is slower to return each page of a long list,
+/// so small pages would take too long.
 const LARGE_PAGE: u32 = 1000;
 const LONG_LIST: i64 = 2000;
 

@@ -158,7 +158,8 @@ fn verify_request(object: &DynamicObject, cluster: &Cluster) -> Option<RoleReque
     RoleRequest::from_object(&object.name_any(), &object.data, &cluster.id, &cluster.hmac_keys)
 }
 
-/// Whether the object, its CRD or the permission to access it is missing. Helm does not install new CRDs during an upgrade.
+/// Whether the object, its CRD or the permission to access it is missing. The CRD can be missing after an upgrade, because Helm does not
+/// install new CRDs then.
 fn is_missing(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if [403, 404].contains(&status.code))
 }

@@ -53,6 +53,7 @@ impl Store {
         Ok(self.sudo_requests.sweep(now).await?)
     }
 
+    /// Deletes expired revocations, and forgets the names in old certificates.
     pub(super) async fn sweep(&self) -> Result<(), SweepError> {
         self.issued_names.forget_old((self.clock)());
         let now = self.verified_server_time().await?;

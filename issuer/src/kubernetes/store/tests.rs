@@ -273,7 +273,7 @@ async fn sees_revocations_while_watches_are_rejected() {
 async fn logs_only_persistent_errors() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
-    // With only one dispatcher, tracing caches a log statement as disabled if another test's thread reaches it first.
+    // Register a second dispatcher. With only one, tracing caches a log statement as disabled if another test's thread reaches it first.
     let _second_dispatcher = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _logging = tracing::subscriber::set_default(subscriber.finish());
     let error_count = || {
@@ -490,7 +490,7 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
         fixture.stored_names(),
         ["extended", "ignored", "later", "never", "session"]
     );
-    // This is the maximum session lifetime.
+    // A session revocation without `expiresAt` expires after the maximum session lifetime.
     sweep_at(30 * 24 * 3600).await;
     assert_eq!(fixture.stored_names(), ["extended", "ignored", "never"]);
 }

@@ -42,6 +42,7 @@ impl Store {
         let _lock;
         // A repeated logout of the same session creates no new object, so the limit does not apply.
         if self.revocations.count_sessions(session) == 0 {
+            // A session ID starts with the user's subject ID, so all logouts of one user select the same lock.
             let first_byte = session.bytes().next().unwrap_or_default();
             _lock = self.logout_locks[usize::from(first_byte) % self.logout_locks.len()]
                 .lock()

@@ -96,7 +96,7 @@ async fn role_requests_cannot_displace_break_glass() {
     role_message.kind = Kind::Requested;
     for _ in 0..=QUEUE_SIZE {
         app.notifier
-            .enqueue(&app.notifier.role_queue, |_| Some(role_message.clone()));
+            .enqueue(&app.notifier.sudo_queue, |_| Some(role_message.clone()));
     }
     app.notifier.break_glass_used(&Event::default(), "a", NOW);
     let metrics = app.metrics.render(&app.revocations, NOW);
@@ -106,17 +106,17 @@ async fn role_requests_cannot_displace_break_glass() {
 }
 
 #[tokio::test]
-async fn first_claim_sends_break_glass_message() {
+async fn skips_break_glass_message_only_if_already_claimed() {
     let issuer = issuer();
     for (credential_id, expected) in [("a", false), ("a", true), ("b", false)] {
         let message = break_glass_message(&issuer, credential_id);
         assert_eq!(
-            is_sent_by_other_replica(&issuer.app.store, &message).await,
+            is_claimed_by_other_replica(&issuer.app.store, &message).await,
             expected
         );
     }
     issuer.api_server.state().broken = true;
-    assert!(!is_sent_by_other_replica(&issuer.app.store, &break_glass_message(&issuer, "a")).await);
+    assert!(!is_claimed_by_other_replica(&issuer.app.store, &break_glass_message(&issuer, "a")).await);
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ pub struct Fetcher {
 
 /// The HTTPS client for a provider could not be created.
 #[derive(Debug, thiserror::Error)]
-#[error("{issuer}: {source}")]
+#[error("cannot set up TLS for the identity provider {issuer}: {source}")]
 pub struct ClientError {
     issuer: String,
     source: https::ClientError,
