@@ -210,7 +210,7 @@ fn main() {
             "its primitives: 2 RSA verify, 2 P-256 verify, 1 P-256 sign",
             || run_primitives(2),
         ),
-        Candidate::new("exchange with three expressions", || {
+        Candidate::new("exchange with three CEL expressions", || {
             exchange(&cel_cluster, &cel_request)
         }),
     ];
@@ -231,7 +231,7 @@ fn main() {
             candidate.times[candidate.times.len() - 1],
         );
         println!(
-            "{:<62} {:>7.1} us  {:>6.0} per second and core   (fastest {:.1}, slowest {:.1} us)",
+            "{:<62} {:>7.1} us  {:>6.0} per second per core   (fastest {:.1}, slowest {:.1} us)",
             candidate.name,
             median.as_secs_f64() * 1e6,
             1.0 / median.as_secs_f64(),
@@ -240,7 +240,7 @@ fn main() {
         );
     }
     let ratio = candidates[4].median().as_secs_f64() / candidates[0].median().as_secs_f64();
-    println!("with three expressions an exchange takes {ratio:.2} times as long");
+    println!("with three CEL expressions, an exchange takes {ratio:.2} times as long");
     for pair in candidates[..4].chunks(2) {
         let ratio = pair[1].median().as_secs_f64() / pair[0].median().as_secs_f64();
         println!(

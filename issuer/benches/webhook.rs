@@ -62,13 +62,13 @@ fn main() {
         let lookup_time = started.elapsed() / MILLION;
         println!(
             "{:<62} {:>7.0} ns",
-            format!("one lookup among {size}, including ID formatting"),
+            format!("one lookup in {size} revocations, including ID formatting"),
             lookup_time.as_nanos()
         );
     }
 
     let dir = tempfile::tempdir().expect("a temporary directory");
-    // The API server client needs a runtime, although it is never used here.
+    // Creating the API server client needs a runtime, although the benchmark never uses that client.
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
@@ -110,7 +110,7 @@ fn main() {
             rates[rates.len() / 2]
         });
         println!(
-            "{connections} connections: {:.0} % of the rate of a constant (goal: 60 %)",
+            "{connections} connections: the webhook reaches {:.0} % of the constant server's rate (goal: 60 %)",
             medians[0] / medians[1] * 100.0
         );
     }
@@ -183,10 +183,10 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         "users": [{"name": "u", "user": {}}], "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]}"#;
     std::fs::write(&kubeconfig, anonymous_kubeconfig).expect("the directory is writable");
     let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-    let api_server = store::client_config(Some(&kubeconfig))
+    let client_config = store::client_config(Some(&kubeconfig))
         .await
         .expect("a kubeconfig");
-    let store = Store::new(api_server, Arc::clone(&revocations), Arc::new(|| NOW));
+    let store = Store::new(client_config, Arc::clone(&revocations), Arc::new(|| NOW));
     let (notifier, _) = Notifier::new(Arc::clone(&active_config), Arc::clone(&metrics));
     let app = App {
         notifier,

@@ -11,8 +11,8 @@ use crate::{CertificateResponse, ClusterInfo, ProofClaims, Token};
 /// The prefix of every bearer token. Gateway tokens, which are bound to a key, never have it.
 pub const BEARER_TOKEN_PREFIX: &str = "gatepass-bearer.";
 
-/// The optional authentication methods that a gateway accepts. It always accepts a gateway token together with its certificate. By
-/// default, no optional method is enabled.
+/// The optional authentication methods that a gateway accepts; by default, none. A gateway token together with its certificate is always
+/// accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
@@ -110,7 +110,7 @@ impl Issued {
     }
 }
 
-/// The claims of a proof for `POST /v1/certificates` that may request a bearer token.
+/// The claims of a proof for `POST /v1/certificates`: those of every proof, and an optional request for a bearer token.
 ///
 /// A bearer token is requested with a claim because older issuers ignore unknown claims but refuse unknown members of the body. The session
 /// key also signs the claim, so an attacker who replays an ordinary request cannot add it.

@@ -80,8 +80,8 @@ pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 /// The prefix of a problem's `type`. The error code follows.
 pub const PROBLEM_TYPE_PREFIX: &str = "urn:gatepass:problem:";
 
-/// The parameters that an issuer may add to a login request. None of them can change where the response goes or what the token is bound
-/// to.
+/// The parameters that an issuer may tell the plugin to add to its OIDC authorization request. None of them can change where the response
+/// goes or what the token is bound to.
 pub const LOGIN_PARAMETERS: [&str; 7] = [
     "access_type",
     "acr_values",
@@ -92,7 +92,7 @@ pub const LOGIN_PARAMETERS: [&str; 7] = [
     "ui_locales",
 ];
 
-/// Whether an issuer may add this parameter to a login request.
+/// Whether an issuer may add this parameter to the plugin's OIDC authorization request.
 pub fn is_login_parameter(name: &str, value: &str) -> bool {
     // With `prompt=none`, the user would not see which account logs in.
     let is_silent_login = name == "prompt" && value.split_whitespace().any(|word| word == "none");
@@ -110,7 +110,7 @@ pub fn seconds_dated_back(issuer: &str) -> i64 {
     if is_entra(issuer) { 300 } else { 0 }
 }
 
-/// Whether this is Microsoft Entra ID, in any of its clouds.
+/// Whether this OIDC issuer URL belongs to Microsoft Entra ID, in any of its clouds.
 pub fn is_entra(issuer: &str) -> bool {
     const ENTRA_HOSTS: [&str; 4] = [
         "login.microsoftonline.com",
@@ -241,7 +241,7 @@ pub struct IdentityProvider {
     pub client_secret: Option<String>,
     /// The OAuth scopes to request.
     pub scopes: Vec<String>,
-    /// Other parameters of the login request, such as `prompt`; only those in [`LOGIN_PARAMETERS`].
+    /// Other parameters of the authorization request, such as `prompt`; only those in [`LOGIN_PARAMETERS`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, String>,
     /// The port of the loopback redirect, for providers that match redirect URIs exactly. If absent, any free port is used.
@@ -376,7 +376,7 @@ pub struct CertificateResponse {
     pub session: String,
     /// When the session expires, RFC 3339.
     pub session_end: String,
-    /// Whether the tokens were bound to the session key.
+    /// Whether the ID tokens were bound to the session key.
     pub bound: bool,
     /// The issuer's clock, RFC 3339.
     pub server_time: String,

@@ -13,7 +13,8 @@ pub fn html(title: &str, body: &str) -> String {
     )
 }
 
-/// A `Content-Security-Policy` value that allows a page only its own stylesheet. `style_digest` is the SHA-256 of [`STYLE`] in base64.
+/// A `Content-Security-Policy` value that lets a page load only [`STYLE`] and `data:` images. `style_digest` is the SHA-256 of [`STYLE`] in
+/// base64, and `form_action` lists where forms may be submitted.
 pub fn policy(style_digest: &str, form_action: &str) -> String {
     format!(
         "default-src 'none'; style-src 'sha256-{style_digest}'; img-src data:; base-uri 'none'; form-action {form_action}; \
@@ -21,7 +22,7 @@ pub fn policy(style_digest: &str, form_action: &str) -> String {
     )
 }
 
-/// Escapes a string for HTML content or an attribute value.
+/// Escapes a string for HTML content or a quoted attribute value.
 pub fn text(raw: &str) -> String {
     raw.replace('&', "&amp;")
         .replace('<', "&lt;")

@@ -36,7 +36,7 @@ pub struct Present {
 /// A request that Gatepass refused. Requests that the API server denied are not included; see its audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Refused {
-    /// The time of the most recent such refusal.
+    /// When the user was last refused for this reason. Repeated refusals share one entry.
     pub time: String,
     /// The username or, for a login, the name in the ID token.
     pub user: String,
@@ -79,7 +79,7 @@ fn describe_pod_stream(path: &str) -> Option<String> {
     let label = match subresource {
         "exec" | "attach" => "shell in",
         "log" => "log of",
-        _ => "port of",
+        _ => "connection to",
     };
     Some(format!("{label} {namespace}/{pod}"))
 }

@@ -21,7 +21,7 @@ pub struct AuditContext {
     /// The index of the identity provider in the configuration.
     #[serde(skip)]
     pub idp: Option<usize>,
-    /// Whether the tokens were bound to the session key, once that is known.
+    /// Whether the ID tokens were bound to the session key, once that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bound: Option<bool>,
     #[serde(skip)]

@@ -143,9 +143,9 @@ impl JwtAuthenticator {
         subject_id(&self.idp.issuer, subject.unwrap_or_default())
     }
 
-    /// The OAuth scopes that a login requests: the configured ones, or else those that provide the mapped claims. `advertised` lists the
-    /// scopes in the provider's discovery document, if any. Unless scopes are configured, only advertised ones are requested, because many
-    /// providers reject a login with an unknown scope.
+    /// The OAuth scopes that a login requests: the configured ones, or else `openid`, `offline_access` and those that provide the mapped
+    /// claims. Many providers reject a login with an unknown scope, so these defaults are limited to `advertised`, the scopes in the
+    /// provider's discovery document. Without that list, only the nonstandard `groups` is left out.
     pub fn scopes(&self, client: &Client, advertised: Option<&[String]>) -> Vec<String> {
         if let Some(configured) = &client.scopes {
             return configured.clone();

@@ -31,7 +31,7 @@ pub enum Error {
     LogoutForm,
 }
 
-/// Parses the body of `POST /v1/logout`, of at most [`gatepass_api::limit::BODY`] bytes.
+/// Parses the body of `POST /v1/logout`. The caller enforces [`gatepass_api::limit::BODY`].
 pub fn parse_logout(body: &[u8]) -> Result<LogoutRequest, Error> {
     let members = strict_json::parse_object(body)?;
     let request: Option<LogoutRequest> = serde_json::from_value(members.into()).ok();
@@ -50,7 +50,7 @@ pub fn parse_logout_token(body: &[u8]) -> Result<String, Error> {
     }
 }
 
-/// Parses the body of `POST /v1/certificates`, of at most [`gatepass_api::limit::BODY`] bytes.
+/// Parses the body of `POST /v1/certificates`. The caller enforces [`gatepass_api::limit::BODY`].
 pub fn parse_certificate_request(body: &[u8]) -> Result<CertificateRequest, Error> {
     let request: CertificateRequest = parse_members(body, Error::Members)?;
     match request.purpose.is_some() && request.sudo.is_some() {

@@ -1,4 +1,5 @@
-//! Turns a browser login into the gateway token for its cookie. Claim mapping, revocation and auditing work as they do for kubectl.
+//! Approves a certificate for a browser login. The certificate becomes the gateway token in the browser's cookie. Claim mapping,
+//! revocation and auditing work as they do for kubectl.
 
 use crate::audit_context::AuditContext;
 use crate::cluster::{BrowserAuth, Cluster};

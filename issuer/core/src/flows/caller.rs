@@ -19,7 +19,7 @@ use crate::token::proof::{self, Proof, UnverifiedProof};
 /// The maximum number of bytes of a revocation's reason that the user is shown.
 const MAX_REASON_BYTES: usize = 1024;
 
-/// A session whose tokens and proof are verified and bound to each other.
+/// A user or workload whose ID token is verified. Except for a browser login, the request's proof is verified too.
 #[derive(Debug)]
 pub(crate) struct Caller<'a> {
     pub(crate) authenticator: &'a JwtAuthenticator,
@@ -41,8 +41,8 @@ fn is_workload(authenticator: &JwtAuthenticator, token: &Claims) -> bool {
 }
 
 impl Cluster {
-    /// Verifies the current ID token, the session's first ID token (`login_token`) and the proof, and checks that all belong to the same
-    /// session key.
+    /// Verifies the current ID token, the session's first ID token (`login_token`) and the proof. If the tokens are bound to a session
+    /// key, that key must have signed the proof.
     pub(crate) fn authenticate_caller(
         &self,
         (id_token, login_token): (&Token, Option<&Token>),

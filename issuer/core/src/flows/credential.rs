@@ -48,12 +48,12 @@ pub struct GatewayCredential {
     pub marker: String,
     /// The credential ID of that certificate.
     pub credential_id: String,
-    /// Whether the tokens were bound to the session key.
+    /// Whether the ID tokens were bound to the session key.
     pub bound: bool,
     /// Whether the subject is a workload rather than a user.
     #[serde(default)]
     pub is_workload: bool,
-    /// When the token was issued, in Unix seconds. Absent in tokens from earlier versions.
+    /// When the token was issued, in Unix seconds. Absent for break-glass and in tokens from earlier versions.
     pub issued: Option<i64>,
     /// The scope, if this is a scoped credential.
     #[serde(skip)]
@@ -66,8 +66,8 @@ pub struct GatewayCredential {
     pub emergency: Option<EmergencySession>,
     /// The [`key_id`] of the key that the credential is bound to.
     key: String,
-    /// The credential ID that the certificate has if its ECDSA signature (r, s) is replaced with the equally valid (r, -s). Revocations are
-    /// checked against both IDs.
+    /// The credential ID that the certificate would have if its ECDSA signature (r, s) were replaced with the equally valid (r, -s).
+    /// Revocations are checked against both IDs.
     #[serde(skip)]
     alternate_id: Option<String>,
     /// The time until which the key that signed the credential is trusted, in Unix seconds.
@@ -146,7 +146,7 @@ pub enum CredentialError {
 }
 
 impl Cluster {
-    /// Issues the gateway token for a certificate.
+    /// Issues the gateway token for a certificate, as JSON with a MAC. Not for a certificate that is itself the gateway token.
     pub fn issue_token(&self, approved: &ApprovedCertificate, credential_id: &str) -> String {
         self.encode_with_mac(
             MacDomain::GatewayToken,
@@ -160,6 +160,7 @@ impl Cluster {
         let credential = if token.starts_with(BEARER_TOKEN_PREFIX) {
             self.verify_bearer_token(token)
         } else if let Ok(der) = BASE64URL_NOPAD.decode(token.as_bytes()) {
+            // A token with a MAC contains a dot, so only a certificate decodes as base64url.
             self.verify_certificate(&der, AuthMethod::BoundToken)
         } else {
             self.decode_with_mac(MacDomain::GatewayToken, token)
@@ -200,8 +201,8 @@ impl GatewayCredential {
         }
     }
 
-    /// Checks that the credential is valid now, for a client that has proven possession of the key with this [`key_id`]. Only issuers
-    /// create and verify these credentials, so there is no leeway for clock skew.
+    /// Checks that the credential is valid now, for a client that has proven possession of the key with this [`key_id`]. The expiry has
+    /// no leeway for clock skew: the issuer's replicas both set and check it, so the client's clock does not matter.
     pub fn check(&self, key: Option<&str>, now: i64) -> Result<(), CredentialError> {
         if self.method != AuthMethod::BearerToken && key != Some(&self.key) {
             return Err(CredentialError::KeyMismatch);
@@ -216,7 +217,7 @@ impl GatewayCredential {
             .is_some_and(|scope| matches!(scope.kind, ScopeKind::Browser { .. }))
     }
 
-    /// Checks that the credential has not expired.
+    /// Checks that the credential and its scope have not expired, and that the key that signed it is still trusted.
     pub fn check_expiry(&self, now: i64) -> Result<(), CredentialError> {
         if let Some(session) = &self.emergency {
             return Ok(session.check_validity(now)?);
@@ -282,6 +283,7 @@ impl GatewayCredential {
             Some(_) => denial,
             None => denial.or_else(|| view.denies(&principal, now)),
         };
+        // A scoped credential is also denied if the login session that it came from is revoked.
         let Denial { kind, reason } = denial.or_else(|| {
             let parent = LoginSession {
                 session: &self.scope.as_ref()?.session,

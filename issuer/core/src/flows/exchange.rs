@@ -23,7 +23,7 @@ use crate::token::proof::UnverifiedProof;
 
 /// The minimum certificate lifetime, in seconds. With a shorter one, kubectl would request the next certificate immediately.
 const MIN_LIFETIME_SECONDS: i64 = 60;
-/// The lifetime of a browser's token, in seconds. Each renewal reloads the page.
+/// The lifetime of a browser's token, in seconds. It is long because each renewal reloads the page.
 const BROWSER_LIFETIME_SECONDS: i64 = 3600;
 /// The number of seconds by which `notBefore` is backdated, for API servers with a slow clock.
 const BACKDATE_SECONDS: i64 = 120;
@@ -47,7 +47,7 @@ pub struct VerifiedRequest<'a> {
 }
 
 impl VerifiedRequest<'_> {
-    /// The ID of the role request that the token is for. [`Cluster::decide`] needs that request.
+    /// The ID of the role request, if the client asks for a `sudo` token. Load that role request and pass it to [`Cluster::decide`].
     pub fn sudo_request_id(&self) -> Option<&str> {
         self.sudo_request_id.as_deref()
     }
@@ -193,8 +193,8 @@ impl Cluster {
             provider: caller.id_token.issuer().to_owned(),
             issued_at: now,
             is_for_gateway: self.has_gateway || scope.is_some(),
-            // If the CA key is in a file, unscoped tokens use the MAC format, because the oldest supported replicas cannot read a
-            // certificate as a token.
+            // `mac_tokens_until` is `ALWAYS` if the CA key is in a file. Unscoped tokens then use the MAC format, because the oldest
+            // supported replicas cannot read a certificate as a token.
             is_gateway_token: scope.is_some()
                 || self.has_gateway && self.trust.mac_tokens_until != TrustedKeys::ALWAYS,
             has_bearer_token: false,
@@ -264,7 +264,7 @@ impl ApprovedCertificate {
         &self.identity
     }
 
-    /// Whether the tokens were bound to the session key.
+    /// Whether the ID tokens were bound to the session key.
     pub fn is_bound(&self) -> bool {
         self.is_bound
     }

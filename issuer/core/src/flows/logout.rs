@@ -28,7 +28,7 @@ pub const MAX_REVOKED_SESSIONS: usize = MAX_REVOKED_TOKENS + 100;
 /// A user's logout, which revokes one session or one scoped token.
 #[derive(Debug)]
 pub struct Logout {
-    /// The session ID of the session or token.
+    /// The session ID to revoke. A scoped token has its own.
     pub session: String,
     pub revocation: NewRevocation,
     /// [`MAX_REVOKED_TOKENS`] or [`MAX_REVOKED_SESSIONS`].
@@ -49,7 +49,7 @@ impl Logout {
 /// A revocation to store.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NewRevocation {
-    /// The object's name. There is one name for each session, or for each subject.
+    /// The object's name. It is derived from the session or subject, so a repeated logout does not create another object.
     pub name: String,
     pub spec: RevocationSpec,
 }
@@ -124,10 +124,10 @@ impl Cluster {
         }
     }
 
-    /// `POST /v1/backchannel-logout`: revokes all sessions of a subject that began before the logout token was issued.
+    /// `POST /v1/backchannel-logout`: revokes a subject's sessions that began up to [`LOGIN_LEEWAY`] after the logout token's `iat`.
     ///
     /// Each subject has one revocation, which the next logout updates, so the number of revocations is bounded. Replaying a token has no
-    /// effect: logins after its issue time remain valid.
+    /// effect: later logins remain valid.
     pub fn backchannel_logout(
         &self,
         token: &str,
@@ -137,6 +137,7 @@ impl Cluster {
     ) -> Result<NewRevocation, Refusal> {
         let token = UnverifiedToken::parse(token)?;
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
+        // The token may also be addressed to the browser client, which is configured separately from the provider's other clients.
         let mut idp = authenticator.idp.clone();
         let browser_auth = self
             .browser_auth

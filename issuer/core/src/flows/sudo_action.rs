@@ -173,6 +173,7 @@ impl Participant<'_> {
         request.is_visible_to(&self.user, &self.cluster.roles)
     }
 
+    /// Checks that sudo is configured, that the user is not revoked, and that any confirming login is for the same account.
     fn validate(mut self, now: i64, audit: &mut AuditContext) -> Result<Self, Refusal> {
         if self.cluster.roles.0.is_empty() {
             return Err(Error::NoRoles.into());

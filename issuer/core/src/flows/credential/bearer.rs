@@ -40,8 +40,8 @@ impl UnsignedBearerToken {
 }
 
 impl Cluster {
-    /// The bearer token for a certificate, if one was requested and is allowed. It shares the certificate's credential ID, so that one
-    /// revocation covers both.
+    /// The unsigned bearer token for a certificate, if one was requested and is allowed. It shares the certificate's credential ID, so that
+    /// one revocation covers both.
     pub fn draft_bearer_token(
         &self,
         approved: &ApprovedCertificate,

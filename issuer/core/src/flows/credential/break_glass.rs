@@ -19,7 +19,7 @@ use crate::token::ids::key_id;
 /// The kit and validity period of a break-glass certificate. It takes the place of a login session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EmergencySession {
-    kit: Hash,
+    kit_hash: Hash,
     /// The start of the certificate's validity, in Unix seconds.
     pub not_before: i64,
     not_after: i64,
@@ -75,7 +75,7 @@ impl GatewayCredential {
             key: key_id(&leaf.key),
             method: AuthMethod::BreakGlass,
             emergency: Some(EmergencySession {
-                kit: kit.hash(),
+                kit_hash: kit.hash(),
                 not_before: leaf.not_before,
                 not_after: leaf.not_after.min(kit.not_after()),
             }),
@@ -97,7 +97,7 @@ impl EmergencySession {
     /// Checks that the session is valid now. The gateway also runs this check on open requests, so they are closed when the certificate
     /// expires or its kit is removed.
     pub fn check(&self, cluster: &Cluster, now: i64) -> Result<(), BreakGlassError> {
-        if cluster.break_glass.iter().all(|kit| kit.hash() != self.kit) {
+        if cluster.break_glass.iter().all(|kit| kit.hash() != self.kit_hash) {
             return Err(BreakGlassError::UnknownKit);
         }
         self.check_validity(now)

@@ -62,7 +62,7 @@ impl Cluster {
 
     pub(super) fn verify_certificate(&self, der: &[u8], method: AuthMethod) -> Option<GatewayCredential> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let context = read_authn_context(&certificate)?;
+        let context = read_issuance_context(&certificate)?;
         let (mut username, mut uid, mut groups, mut markers) = ("", "", Vec::new(), Vec::new());
         for attribute in certificate.subject().iter_attributes() {
             let value = attribute.as_str().ok()?;
@@ -112,7 +112,7 @@ impl Cluster {
 }
 
 impl ApprovedCertificate {
-    /// The value of [`AUTHN_CONTEXT_OID`]. Every certificate for a gateway has it.
+    /// The value of the [`AUTHN_CONTEXT_OID`] extension; `None` unless the certificate is for a gateway.
     pub fn authn_context(&self) -> Option<String> {
         let context = IssuanceContext {
             provider: self.provider().to_owned(),
@@ -127,9 +127,9 @@ impl ApprovedCertificate {
     }
 }
 
-/// Reads the [`AUTHN_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or if the certificate has an unknown critical
-/// extension.
-fn read_authn_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
+/// Reads the [`AUTHN_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or if the certificate has an unknown
+/// critical extension.
+fn read_issuance_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
     let mut context = None;
     for extension in certificate.extensions() {
         if extension.oid.as_bytes() == AUTHN_CONTEXT_OID.as_bytes() {

@@ -164,7 +164,7 @@ fn rejects_foreign_or_malformed_certificate() {
         ),
         (
             signed_token(&local, &local.cluster, &[]),
-            "it has no authentication context",
+            "it has no issuance context",
         ),
         (
             signed_token(
@@ -176,7 +176,7 @@ fn rejects_foreign_or_malformed_certificate() {
         ),
         (
             signed_token(&local, &local.cluster, &[(CONTEXT_OID, "{}", false)]),
-            "its authentication context is incomplete",
+            "its issuance context is incomplete",
         ),
         (
             sign(&local, &with_country),
