@@ -94,10 +94,10 @@ fn is_one_segment(segment: &str) -> bool {
     })
 }
 
-/// Whether `segment` has no percent-encoding. Only an object's name may be encoded, as in `system%3Anode`, because all other segments
+/// Whether `text` has no percent-encoding. Only an object's name may be encoded, as in `system%3Anode`, because all other segments
 /// are compared without decoding.
-fn is_literal(segment: &str) -> bool {
-    !segment.contains('%')
+fn is_literal(text: &str) -> bool {
+    !text.contains('%')
 }
 
 /// Whether the path after the API group and version names a readable resource.
@@ -157,7 +157,17 @@ pub fn allows_review(delegation: &Loan, spec: &Value) -> bool {
     field(attributes, "verb") == "get" && allows(delegation, "GET", &field(attributes, "path"))
 }
 
-/// Describes a delegation for display, such as `claude, for reading in shop`.
+/// Describes a delegation in a denial message, such as `claude, read-only in namespace shop`.
+pub fn describe_for_denial(delegation: &Loan) -> String {
+    match delegation.namespaces.as_slice() {
+        [] => format!("{}, read-only", delegation.by),
+        [name] => format!("{}, read-only in namespace {name}", delegation.by),
+        names => format!("{}, read-only in namespaces {}", delegation.by, names.join(", ")),
+    }
+}
+
+/// Describes a delegation for the user's `extra` attribute `gatepass.dev/lent` and for the list of active users, such as
+/// `claude, for reading in shop`. Audit logs and admission policies see this text.
 pub fn describe(delegation: &Loan) -> String {
     match delegation.namespaces.as_slice() {
         [] => format!("{}, for reading", delegation.by),

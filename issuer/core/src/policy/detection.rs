@@ -154,7 +154,7 @@ fn check_mapped_user(rules: &DetectionRules, username: &str, groups: &[&str], fi
         findings.push(Finding::UnexpectedUsername);
     }
     let is_expected = |group: &str| reserved_prefix(group).is_none() && rules.expects_group(group);
-    // A certificate may have one session marker, which is not one of the user's groups. `UserInfo::origin` has verified it.
+    // A certificate may have one session marker, which is not one of the user's groups. The caller reports an invalid marker.
     let mut user_groups = without_first(certificate_groups(groups), |group| Marker::parse(group).is_some());
     if !user_groups.all(is_expected) {
         findings.push(Finding::UnexpectedGroup);

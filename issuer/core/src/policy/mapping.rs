@@ -37,8 +37,8 @@ pub struct Mapping {
     pub user_rules: Vec<Condition>,
     /// Whether the provider never marks email addresses as verified, as is the case with Entra ID.
     pub never_verifies_email: bool,
-    /// The username prefixes of other providers that start with this provider's prefix. A username with one of these prefixes is rejected,
-    /// because it belongs to the other provider.
+    /// Other providers' username prefixes that extend this provider's, such as `corp:eu:` if this one is `corp:`. A username with one of
+    /// these prefixes is rejected, because it belongs to the other provider.
     pub other_username_prefixes: Vec<String>,
     /// Like `other_username_prefixes`, but for groups.
     pub other_group_prefixes: Vec<String>,
@@ -260,6 +260,7 @@ impl Mapping {
             && token
                 .get("email_verified")
                 .is_some_and(|verified| *verified != true);
+        // For a provider that never verifies addresses, a missing `email_verified` is also rejected, even with an expression.
         if is_unverified
             || self.uses_unverified_email() && token.get("email_verified") != Some(&Value::Bool(true))
         {
@@ -283,8 +284,9 @@ impl Mapping {
                 }
                 match names::validate_name(NameKind::Group, prefix, value, &self.other_group_prefixes) {
                     Ok(group) => groups.push(group),
-                    Err(forbidden) if forbidden.violation.is_foreign_prefix() => return Err(forbidden.into()),
-                    // The gateway's impersonation header could not carry this name, or would turn it into a different group.
+                    Err(forbidden) if forbidden.violation.is_forbidden_prefix() => return Err(forbidden.into()),
+                    // Omit only this group, so that the user can still log in. Passing it on is unsafe: the gateway's impersonation header
+                    // cannot carry some of these names, and turns others into a different group.
                     Err(ForbiddenName { violation, .. }) => warnings.push(format!(
                         "your group \"{}\" is ignored, because its name {violation}: correct the name at the identity provider",
                         sanitize(value, MAX_QUOTED_GROUP_BYTES)

@@ -81,7 +81,7 @@ impl RequestInfo {
         }
     }
 
-    /// Whether this is a discovery request: a GET of a non-resource path.
+    /// Whether this is a GET of a non-resource path. That covers API discovery, but also paths such as `/metrics`.
     pub fn is_discovery(&self) -> bool {
         self.resource.is_none() && self.verb == "get"
     }

@@ -45,11 +45,11 @@ pub enum SpecError {
     #[error("spec.{0} is not an RFC 3339 time")]
     Time(&'static str),
     #[error("spec.loggedInBefore is missing, and the object has no creationTimestamp to use instead")]
-    NoLoginTime,
+    NoLoggedInBefore,
     #[error("spec.reason is longer than 1 KiB")]
     Reason,
     #[error("spec.blockIssuance cannot be used with a credential ID: revoke its session or user instead")]
-    BlockedCredential,
+    BlockWithCredentialId,
 }
 
 /// A revocation whose `spec` is valid.
@@ -73,7 +73,7 @@ impl<'a> ValidRevocation<'a> {
             return Err(SpecError::Reason);
         }
         if spec.block_issuance && matches!(spec.target, Target::CredentialId(_)) {
-            return Err(SpecError::BlockedCredential);
+            return Err(SpecError::BlockWithCredentialId);
         }
         let parse_time = |text: &Option<String>, name| {
             text.as_deref()
@@ -82,13 +82,14 @@ impl<'a> ValidRevocation<'a> {
         };
         let logged_in_before = parse_time(&spec.logged_in_before, "loggedInBefore")?;
         let expires_at = parse_time(&spec.expires_at, "expiresAt")?;
+        // By default, a session's revocation expires once the session must have ended, whatever `session.maxAge` is.
         let session_end = matches!(spec.target, Target::Session(_))
             .then_some(created)
             .flatten()
             .map(|created| created.saturating_add(MAX_SESSION_AGE));
         Ok(Self {
             spec,
-            logged_in_before: logged_in_before.or(created).ok_or(SpecError::NoLoginTime)?,
+            logged_in_before: logged_in_before.or(created).ok_or(SpecError::NoLoggedInBefore)?,
             expires_at: expires_at.or(session_end),
         })
     }
@@ -165,7 +166,7 @@ impl RevocationCache {
         self.state().view.len()
     }
 
-    /// The number of revoked session IDs that start with `prefix`. This accepts a stale view, because logouts must still work.
+    /// The number of revoked session IDs that start with `prefix`. It limits a user's logouts, which must work even if the view is stale.
     pub fn count_sessions(&self, prefix: &str) -> usize {
         self.state().view.count_sessions(prefix)
     }

@@ -35,7 +35,7 @@ pub enum Error {
         "none of your groups may request this role. If you were just added to a group, run: kubectl gatepass login"
     )]
     NotEligible,
-    #[error("choose one of the roles that you may request with --role: {}", .0.join(", "))]
+    #[error("choose one of these roles with --role: {}", .0.join(", "))]
     AmbiguousRole(Vec<String>),
     #[error("the maximum duration of this role is {}; request a shorter duration with --for", duration(*.0))]
     TooLong(u32),

@@ -69,8 +69,8 @@ impl<'a> SubjectAccessReview<'a> {
             values.into_iter().flatten().map(|value| &**value)
         };
         let groups = groups.iter().flatten().map(|group| &**group);
-        // Ignore sudo role groups in requests from the gateway, which adds them outside the session marker's MAC. In other requests they
-        // are kept, so that a certificate with such a group is denied as forged.
+        // Ignore sudo role groups in requests from the gateway: it adds them itself, so the session marker's MAC does not cover them. In
+        // other requests they are kept, so that a certificate with such a group is denied as forged.
         let is_from_gateway = extra_values(EXTRA_SESSION).next().is_some();
         let groups = groups.filter(|group| !(is_from_gateway && group.starts_with(ROLE_GROUP_PREFIX)));
         UserInfo {

@@ -411,6 +411,7 @@ fn malformed_event_does_not_hide_others() {
         format!(r#"{{"userAgent": {nested_arrays}}}"#),
         r#"{"userAgent": "\ud800"}"#.into(),
     ];
+    // Deep nesting and unpaired surrogates do not make an event malformed if they are in fields that Gatepass ignores.
     let mut valid_event = event("idp:mallory", &[], CREDENTIAL_ID);
     valid_event["requestObject"] = json!("DEEP");
     valid_event["responseObject"] = json!("SURROGATE");

@@ -63,7 +63,7 @@ pub struct ForbiddenName {
 
 impl Violation {
     /// Whether the name is reserved or belongs to another provider, so that it would grant permissions that this provider may not grant.
-    pub(super) fn is_foreign_prefix(self) -> bool {
+    pub(super) fn is_forbidden_prefix(self) -> bool {
         matches!(self, Self::Reserved(_) | Self::OtherProvider)
     }
 }

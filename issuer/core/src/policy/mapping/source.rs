@@ -155,8 +155,8 @@ impl<'a> TokenClaims<'a> {
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some())
         {
-            return "it has too many values, so the identity provider omits it. In Entra ID, choose *Groups assigned to the \
-                    application* for this claim"
+            return "it has too many values, so the identity provider omits it. In Entra ID, choose \"Groups assigned to the \
+                    application\" for this claim"
                 .into();
         }
         if let Some((outer, _)) = claim.split_once('.')
@@ -184,7 +184,8 @@ impl<'a> TokenClaims<'a> {
     }
 }
 
-/// Converts an expression's result to names. As in the API server, empty strings are dropped.
+/// Converts an expression's result to strings; `None` unless it is a string, a list of strings or null. As in the API server, empty strings
+/// are dropped.
 pub(super) fn to_strings(result: CelValue) -> Option<Vec<String>> {
     let values = match result {
         CelValue::Null => Vec::new(),

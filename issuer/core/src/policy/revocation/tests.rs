@@ -255,10 +255,10 @@ fn rejects_invalid_spec() {
         spec.target = Target::CredentialId(credential_id(1));
         spec.block_issuance = true;
     });
-    assert_eq!(error, SpecError::BlockedCredential);
+    assert_eq!(error, SpecError::BlockWithCredentialId);
     assert_eq!(
         ValidRevocation::new(&valid_spec(), None),
-        Err(SpecError::NoLoginTime)
+        Err(SpecError::NoLoggedInBefore)
     );
 }
 

@@ -151,14 +151,14 @@ impl RevocationView {
         })
     }
 
-    /// Whether a certificate is revoked by its credential ID.
+    /// The denial for a certificate that is revoked by its credential ID.
     pub fn denies_credential(&self, credential_id: &str, now: i64) -> Option<Denial> {
         self.unexpired_rules("credentialId", credential_id, now)
             .next()
             .map(|rule| denial("credentialId", rule))
     }
 
-    /// Whether a credential of this principal is denied. This does not check the credential ID, so also call
+    /// The denial for this principal's credential, if any. This does not check the credential ID, so also call
     /// [`RevocationView::denies_credential`].
     pub fn denies(&self, principal: &Principal<'_>, now: i64) -> Option<Denial> {
         let login_time = principal.login.map(|login| login.time);
@@ -167,7 +167,7 @@ impl RevocationView {
             .map(|(kind, rule)| denial(kind, rule))
     }
 
-    /// Whether this principal is refused a new certificate.
+    /// Why this principal is refused a new certificate; `None` if no revocation applies.
     pub fn denies_issuance(&self, principal: &Principal<'_>, now: i64) -> Option<IssuanceDenial> {
         let login_time = principal.login.map(|login| login.time);
         self.rules_targeting(principal, now)

@@ -32,11 +32,13 @@ struct Spec {
     terms: Terms,
     /// The requester. The field name is part of the stored format.
     asker: UserSession,
-    /// When the request was made, in Unix seconds. `until` has the same unit.
+    /// When the request was made, in Unix seconds.
     asked: i64,
     approvals: Vec<UserSession>,
+    /// When the role expires, in Unix seconds; `None` until it is granted.
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<i64>,
+    /// The approver who denied the request, or the requester who withdrew it.
     #[serde(skip_serializing_if = "Option::is_none")]
     denied_by: Option<UserSession>,
 }
@@ -47,20 +49,20 @@ pub fn is_request_id(text: &str) -> bool {
 }
 
 impl RoleRequest {
-    /// Creates a request. Without a `login`, it is only a draft for the user to confirm. It is granted immediately if the role needs no
-    /// approval.
+    /// Creates a request. `authn` describes the login that confirmed it; without one, the request is only a draft for the user to confirm.
+    /// The role is granted immediately if it needs no approval.
     pub(crate) fn new(
         cluster_id: &str,
         terms: Terms,
         requester: &UserSession,
-        login: Option<&AuthnContext>,
+        authn: Option<&AuthnContext>,
         role: &Role,
         now: i64,
     ) -> Result<Self, Error> {
         role.check_terms(&terms)?;
         Ok(Self(Spec {
             cluster: cluster_id.to_owned(),
-            asker: with_login(requester.with_groups_limited_to(&role.eligible_groups), login),
+            asker: with_authn(requester.with_groups_limited_to(&role.eligible_groups), authn),
             asked: now,
             approvals: Vec::new(),
             until: (role.approval.count == 0).then(|| now + i64::from(terms.seconds)),
@@ -69,8 +71,8 @@ impl RoleRequest {
         }))
     }
 
-    /// The fields of the Kubernetes object. A user with an elevated role may be able to write such objects, but cannot forge one without
-    /// the MAC in the `seal` field.
+    /// The fields of the Kubernetes object. A user with an elevated role may be able to write such objects, but cannot forge a request,
+    /// because only an issuer can compute the MAC in the `seal` field.
     pub fn to_object(&self, keys: &MarkerKeys) -> Value {
         json!({"spec": self.0, "seal": keys.mac(MacDomain::SudoRequest, &self.0.cluster, &self.spec_json())})
     }
@@ -95,7 +97,7 @@ impl RoleRequest {
         digest(&SHA256, self.0.terms.preimage(&self.0.cluster).as_bytes())
     }
 
-    /// The object's name. It is derived from the terms, so a repeated call does not create a second request.
+    /// The object's name. It is derived from the terms, so submitting the same terms again does not create a second request.
     pub fn id(&self) -> String {
         base32(self.terms_digest().as_ref())[..ID_LEN].to_owned()
     }
@@ -155,7 +157,7 @@ impl RoleRequest {
         user.is_same_user(&self.0.asker) || self.role_for_approver(user, roles).is_ok()
     }
 
-    /// The approvals that are valid under the current rule, identity providers and revocations.
+    /// The approvals that are valid under the current role configuration, identity providers and revocations.
     fn valid_approvals(
         &self,
         role: &Role,
@@ -182,7 +184,7 @@ impl RoleRequest {
     pub(crate) fn approve(
         &mut self,
         user: &UserSession,
-        login: Option<&AuthnContext>,
+        authn: Option<&AuthnContext>,
         role: &Role,
         policy: &SudoPolicy<'_>,
         view: &RevocationView,
@@ -190,7 +192,7 @@ impl RoleRequest {
     ) -> Result<(), Error> {
         self.require_state(State::Waiting, view, now)?;
         self.0.approvals.retain(|earlier| !earlier.is_same_user(user));
-        self.0.approvals.push(with_login(user.clone(), login));
+        self.0.approvals.push(with_authn(user.clone(), authn));
         let valid: Vec<_> = self.valid_approvals(role, policy, view, now).cloned().collect();
         if valid.len() >= role.approval.count {
             self.0.approvals = valid;
@@ -277,9 +279,9 @@ impl RoleRequest {
     }
 }
 
-fn with_login(user: UserSession, login: Option<&AuthnContext>) -> UserSession {
-    match login {
-        Some(login) => login.store_in(user),
+fn with_authn(user: UserSession, authn: Option<&AuthnContext>) -> UserSession {
+    match authn {
+        Some(authn) => authn.store_in(user),
         None => user,
     }
 }
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn request_id_cannot_name_other_objects() {
+    fn rejects_malformed_request_id() {
         assert!(is_request_id("abcd2345"));
         assert!(!is_request_id("../pods/") && !is_request_id("abcd23456") && !is_request_id(""));
     }

@@ -24,7 +24,7 @@ const MAX_DISPLAY_BYTES: usize = 200;
 #[derive(Clone, Debug)]
 pub struct StepUpRule {
     /// The accepted authentication levels (`acr` values), such as one that requires a second factor. The first is requested, and any of
-    /// them is accepted. If the list is empty, every login is accepted.
+    /// them is accepted. If the list is empty, any level is accepted.
     pub acr: Vec<String>,
     /// The maximum number of seconds since the provider authenticated the user; `None` for no limit.
     pub max_age: Option<u32>,
@@ -82,6 +82,7 @@ impl StepUpRule {
         let max_age = self
             .max_age
             .map(|age| ("max_age", age.max(MIN_REQUESTED_AGE).to_string()));
+        // A limit below `MIN_REQUESTED_AGE` cannot be requested, so ask for a new login instead.
         let prompt = self
             .max_age
             .filter(|age| *age < MIN_REQUESTED_AGE)

@@ -242,7 +242,7 @@ fn deep_expressions_do_not_overflow_stack() {
 }
 
 #[test]
-fn derives_static_prefix() {
+fn derives_static_prefix_and_claim_names() {
     for (text, prefix) in [
         ("'idp:' + claims.sub", Some("idp:")),
         ("'idp:' + (claims.a ? 'x' : 'y')", Some("idp:")),
