@@ -50,7 +50,7 @@ pub enum Event {
         request: Request,
         signers: Signers,
         shares: SignatureShares,
-        /// The credential ID, as in the API server's audit log.
+        /// The credential ID, as in the API server's audit log. `None` for a drill.
         credential: Option<String>,
     },
     /// An emergency session was closed before it expired.
@@ -77,7 +77,7 @@ impl From<&Grant> for Event {
 }
 
 /// The result of verifying an entry.
-enum Proof {
+enum Verdict {
     /// The entry has no signatures to verify.
     None,
     /// These holders signed.
@@ -95,12 +95,12 @@ impl Entry {
         format!("{json}\n")
     }
 
-    fn proof(&self, kits: &[Kit]) -> Proof {
+    fn proof(&self, kits: &[Kit]) -> Verdict {
         let (Event::Signed { request, .. } | Event::Granted { request, .. }) = &self.event else {
-            return Proof::None;
+            return Verdict::None;
         };
         let Some(kit) = kits.iter().find(|kit| kit.hash() == request.terms().kit) else {
-            return Proof::NoKit;
+            return Verdict::NoKit;
         };
         match &self.event {
             Event::Granted {
@@ -116,9 +116,9 @@ impl Entry {
                         .map(|certificate| &certificate.credential_id)
                         == credential.as_ref() =>
                 {
-                    Proof::SignedBy(grant.holders)
+                    Verdict::SignedBy(grant.holders)
                 }
-                _ => Proof::Invalid,
+                _ => Verdict::Invalid,
             },
             Event::Signed {
                 request,
@@ -126,14 +126,14 @@ impl Entry {
                 signers,
                 share,
             } => {
-                let verified = kit.identifier(holder).zip(request.message(kit).ok());
-                let verified = verified.map(|(id, message)| verify_share(kit, signers, id, share, &message));
+                let inputs = kit.identifier(holder).zip(request.message(kit).ok());
+                let verified = inputs.map(|(id, message)| verify_share(kit, signers, id, share, &message));
                 match verified {
-                    Some(Ok(())) => Proof::SignedBy(vec![holder.clone()]),
-                    _ => Proof::Invalid,
+                    Some(Ok(())) => Verdict::SignedBy(vec![holder.clone()]),
+                    _ => Verdict::Invalid,
                 }
             }
-            _ => Proof::None,
+            _ => Verdict::None,
         }
     }
 }
@@ -156,7 +156,7 @@ pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
             continue;
         };
         if request.is_drill()
-            && let Proof::SignedBy(holders) = entry.proof(std::slice::from_ref(kit))
+            && let Verdict::SignedBy(holders) = entry.proof(std::slice::from_ref(kit))
         {
             for holder in holders {
                 let newest = drill_times.entry(holder).or_insert(time);
@@ -190,20 +190,20 @@ impl Report {
                 }
             };
             let description = describe_event(&entry.event);
-            let proof = match entry.proof(kits) {
-                Proof::None => String::new(),
-                Proof::SignedBy(holders) => format!("; verified: signed by {}", Name::join(&holders)),
-                Proof::NoKit => {
+            let verdict = match entry.proof(kits) {
+                Verdict::None => String::new(),
+                Verdict::SignedBy(holders) => format!("; verified: signed by {}", Name::join(&holders)),
+                Verdict::NoKit => {
                     "; not verified, because its kit is not on this machine (use --kit FILE)".into()
                 }
-                Proof::Invalid => {
+                Verdict::Invalid => {
                     self.findings
                         .push(format!("{name} contains invalid signatures: {description}"));
                     "; INVALID SIGNATURES".into()
                 }
             };
             let line = format!(
-                "{} UTC  {name}: {description}{proof}",
+                "{} UTC  {name}: {description}{verdict}",
                 format_time(entry.time.unix_timestamp())
             );
             self.lines.push((entry.time.to_offset(UtcOffset::UTC), line));
@@ -267,7 +267,7 @@ fn describe_request(request: &Request) -> String {
     }
 }
 
-/// A hash prefix that is long enough for visual comparison.
+/// The first eight hex digits of a hash, which identify a kit in the report.
 fn short_hash(hash: &Hash) -> String {
     hash.to_string().chars().take(8).collect()
 }

@@ -14,9 +14,9 @@ pub(crate) type Escaped = gatepass_escape::Escaped<String>;
 #[serde(try_from = "String", into = "String")]
 pub struct Name(String);
 
-/// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see [`gatepass_escape::classify_chars`]), so that
-/// it cannot move the cursor or reorder text on an approver's terminal. Repeated spaces are rejected, because they can make one wrapped
-/// line look like several lines.
+/// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see [`gatepass_escape::classify_chars`]), so
+/// that it cannot move the cursor or reorder text on an approver's terminal. Repeated spaces are rejected, because they can make one
+/// wrapped line look like several lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Reason(String);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_unsafe_reasons_without_echoing_them() {
+    fn rejects_unsafe_reasons_and_escapes_them_in_errors() {
         for good in [
             "IdP fort, Ticket 4711 – prüfen",
             "pru\u{308}fen, đa\u{323}\u{302}t hàng",

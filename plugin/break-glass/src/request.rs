@@ -41,7 +41,8 @@ pub struct Terms {
     /// Creation time in Unix seconds, by the API server's clock if that is known.
     pub time: i64,
     pub ask: RequestKind,
-    /// The holders who sign on the requester's machine. Their commitments let a remote holder who completes the quorum sign in one round.
+    /// The holders who sign on the requester's machine, with their commitments. If the quorum needs only one more holder, that holder can
+    /// use the commitments to sign in a single round.
     pub signers: Signers,
 }
 
@@ -83,8 +84,9 @@ impl Armored for Request {
 pub enum RequestError {
     /// The request was made with another kit.
     #[error(
-        "the request was created with a different kit ({requested}) than yours ({local}), so one of the kits is outdated or forged; run \
-         `verify` on both machines, and compare the verification words in a call"
+        "the request was created with a different kit than yours, so one of the kits is outdated or forged (verification words of the \
+         request's kit: {requested}; of yours: {local}); run `kubectl gatepass break-glass verify` on both machines, and compare the \
+         words in a call"
     )]
     KitMismatch {
         /// The verification words of the request's kit.
@@ -175,8 +177,8 @@ impl Request {
         tbs.map_err(|_| RequestError::Terms("the request has an invalid timestamp"))
     }
 
-    /// The rows to show to an approver, safe for a terminal. Display [`Self::words`] separately below them: the rows are untrusted input,
-    /// while the words are computed locally.
+    /// The rows to show to an approver, safe for a terminal. Display [`Self::words`] below them and apart from them, so that text from
+    /// the untrusted request cannot be mistaken for the locally computed words.
     pub fn describe(&self, kit: &Kit) -> Vec<(&'static str, String)> {
         let requester = &self.terms.by;
         let payload = kit.payload();

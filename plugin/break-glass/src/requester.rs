@@ -27,6 +27,7 @@ pub struct Ceremony<'k> {
     /// The holders who sign in this process. They sign only in `finish`, after all remote holders have signed.
     local_keys: Vec<(KeyPackage, SigningNonces)>,
     signers: Signers,
+    /// The signature shares received from remote holders.
     shares: SignatureShares,
     is_round_two: bool,
 }
@@ -107,7 +108,7 @@ pub struct Certificate {
 }
 
 impl<'k> Ceremony<'k> {
-    /// Creates a request. `shares` has one share for each holder who approved on this machine.
+    /// Creates a request. `shares` has the key share of each holder who approved on this machine.
     pub fn begin(
         kit: &'k Kit,
         requester: Name,
@@ -173,8 +174,8 @@ impl<'k> Ceremony<'k> {
         })
     }
 
-    /// Adds a response. An attacker can send one in any holder's name, because only the signature share is authenticated. A share is
-    /// therefore accepted only if it verifies, and an unverified response never replaces an earlier one.
+    /// Adds a response. An attacker can send one in any holder's name, because only the signature share is authenticated. A signature share
+    /// is therefore accepted only if it verifies, and this method never replaces an earlier response.
     pub fn add_response(&mut self, response: &HolderResponse) -> Result<(), CeremonyError> {
         let holder = || response.holder.clone();
         if response.request != self.request.hash() {
@@ -229,7 +230,7 @@ impl<'k> Ceremony<'k> {
         self.add_response(response)
     }
 
-    /// Signs with the local shares and aggregates the signature.
+    /// Signs with the local key shares and aggregates the signature.
     pub fn finish(mut self) -> Result<Grant, CeremonyError> {
         if self.shares.len() + self.local_keys.len() != self.kit.threshold() {
             return Err(CeremonyError::Incomplete);

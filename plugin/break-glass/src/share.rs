@@ -42,10 +42,11 @@ pub enum ShareError {
     NotAShare,
     /// The file is encrypted to another key.
     #[error(
-        "none of the given keys can decrypt this share file; run `verify` on the file to list each holder's public keys"
+        "none of the given keys can decrypt this share file; to list each holder's public keys, run: kubectl gatepass break-glass verify \
+         FILE"
     )]
     WrongKey,
-    /// The passphrase of the identity or of the share file is wrong.
+    /// The passphrase of the holder's private key or of the share file is wrong.
     #[error("incorrect passphrase")]
     WrongPassphrase,
     #[error("a passphrase is required, but none was entered")]
@@ -76,8 +77,8 @@ struct Plaintext {
 /// Upper bound on the plaintext size.
 const MAX_PLAINTEXT_SIZE: usize = 4096;
 
-/// The scrypt work factor (2^18 takes about a second). It is fixed because age otherwise calibrates it to the current machine, and a busy
-/// machine would then reject a file from a fast one.
+/// The scrypt work factor (2^18 takes about a second). By default, age calibrates the factor to the machine that encrypts, and a slower or
+/// busier machine may then refuse to decrypt the file as too expensive.
 const WORK_FACTOR: u8 = if cfg!(test) { 10 } else { 18 };
 
 /// Minimum passphrase length. An attacker with a copy of the file can guess offline for years.

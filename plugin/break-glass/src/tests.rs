@@ -273,7 +273,7 @@ fn share_decrypts_only_with_its_holders_secret() {
 }
 
 #[test]
-fn abbreviates_only_ssh_or_long_keys() {
+fn hashes_only_ssh_keys_and_long_keys_for_display() {
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk alice@work";
     let age = age::x25519::Identity::generate().to_public().to_string();
     let long_key = format!("age1fake1{}mpy778", "q".repeat(88));

@@ -22,8 +22,8 @@ impl<const N: usize> Words<N> {
         }))
     }
 
-    /// Whether `typed` consists of these words, with any separators. The first four letters of a word suffice, because they are unique in
-    /// the BIP-39 list.
+    /// Whether `typed` consists of these words, with any separators. A word may be cut to four or more letters, because its first four are
+    /// unique in the BIP-39 list.
     pub fn matches(&self, typed: &str) -> bool {
         let typed = typed.to_lowercase();
         let typed = typed.split(|c: char| !c.is_alphabetic());

@@ -27,7 +27,7 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
             if index == MAX_CHARS {
                 return f.write_str("…");
             }
-            // A run of spaces could fill the line, so that the rest looks like the program's own output.
+            // A run of spaces could push the remaining text onto a new line, where it would look like the program's own output.
             let is_space = plain && c.is_whitespace();
             match plain {
                 true if is_space && after_space => {}
@@ -40,8 +40,8 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
     }
 }
 
-/// Quotes a value where needed, for a command that users paste into a shell. The quoting works in sh and, if the characters allow it, in
-/// PowerShell and cmd. Returns `placeholder` if the value cannot be quoted safely.
+/// Quotes a value where needed, for a command that users paste into a shell. Prefers double quotes, which work in sh, PowerShell and cmd,
+/// and falls back to single quotes on Unix. Returns `placeholder` if the value cannot be quoted safely.
 pub fn argument(value: &str, placeholder: &str) -> String {
     // The characters in `bare` need no quoting in any shell. Those in `special` are interpreted within double quotes by at least one shell.
     let (bare, special) = match cfg!(windows) {
@@ -70,8 +70,8 @@ pub fn is_one_line(text: &str) -> bool {
 /// Maximum number of combining marks on one letter. No living language needs more, and a tall stack of marks covers adjacent lines.
 const MAX_MARKS: usize = 4;
 
-/// Yields each character with a flag that is true if the character is safe to display unescaped. A safe character satisfies [`is_plain`].
-/// A combining mark must also follow a non-space character, with at most four marks in a row.
+/// Yields each character with a flag that is true if the character is safe to display unescaped. A safe character satisfies [`is_plain`],
+/// or is the variation selector of an emoji. A combining mark must also follow a non-space character, with at most four marks in a row.
 pub fn classify_chars(text: &str) -> impl Iterator<Item = (char, bool)> {
     let (mut previous, mut mark_count) = (None, 0);
     text.char_indices().map(move |(offset, c)| {

@@ -47,7 +47,7 @@ pub fn scopes(configured: &[String]) -> impl Iterator<Item = Scope> {
 /// A successful response of the token endpoint (RFC 6749 section 5.1).
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct TokenResponse {
-    /// Never used, but required: it distinguishes a token response from other JSON, such as a proxy's error response.
+    /// Gatepass never uses the access token, but requires it to tell a token response from other JSON, such as a proxy's error.
     access_token: AccessToken,
     refresh_token: Option<RefreshToken>,
     id_token: Option<Token>,

@@ -25,7 +25,8 @@ use signer::SignerRecorder;
 
 pub use problem::{Problem, estimate_groups, estimate_token_bytes};
 
-/// The precision, in bytes, with which a proxy's header size limit is measured. Every proxy accepts a token of this size.
+/// The precision, in bytes, with which a proxy's header size limit is measured. It is also the size of the smallest test token, which
+/// every proxy is assumed to accept.
 const PRECISION_BYTES: usize = 256;
 /// Maximum size of a response body that is read.
 const MAX_BODY_BYTES: usize = 4096;
@@ -52,7 +53,7 @@ pub enum Error {
 pub struct TerminatingProxy {
     /// The name of the CA that signed the proxy's certificate. It is not escaped.
     pub signer: String,
-    /// Whether the issuer's configuration lists the proxy's address.
+    /// Whether the issuer's configuration lists the proxy's address as a trusted proxy.
     pub is_trusted: bool,
     forwards_authorization: bool,
 }
@@ -87,7 +88,7 @@ impl Probe {
         })
     }
 
-    /// The name of the issuing CA in the server's certificate, even if the certificate is not trusted. The name is not escaped.
+    /// Connects and returns the unescaped name of the CA that signed the server's certificate, even if that CA is not trusted.
     pub async fn signer(&self) -> String {
         let _only_the_handshake_matters = self.anonymous.get(&self.url).send().await;
         self.signer.name()
@@ -115,6 +116,7 @@ impl Probe {
     }
 
     /// Returns the approximate size of the largest token that reaches the gateway, or `None` if even a token of `max_bytes` reaches it.
+    /// The size is 0 if the proxy removes or replaces the Authorization header.
     pub async fn token_limit(
         &self,
         proxy: &TerminatingProxy,

@@ -22,7 +22,7 @@ use rustls::{
 use rustls_platform_verifier::Verifier as SystemVerifier;
 use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
-/// The configured certificates cannot be used.
+/// The trusted certificates cannot be used. "It" in a message is the CA bundle, which the caller must name.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("it contains no PEM certificate")]

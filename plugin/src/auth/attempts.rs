@@ -27,8 +27,8 @@ const BROWSER_INTERVAL: Duration = Duration::hours(1);
 /// for this long. The interval covers client-go's five consecutive runs of the plugin, but lets a long-lived caller retry soon.
 const REPORT_INTERVAL: Duration = Duration::seconds(5);
 
-/// The maximum age of the record that the issuer rejected a new login. The record suppresses login prompts, and must expire because a later
-/// rejection may have a cause that a new login fixes, such as session expiry.
+/// How long login prompts are suppressed after the issuer has rejected a new login. They must resume eventually, because a later rejection
+/// may have a cause that a new login fixes, such as session expiry.
 const REJECTED_LOGIN_MAX_AGE: Duration = Duration::hours(8);
 
 /// The last attempts in one home directory, keyed by the keyring entry that each tried to obtain: a credential from an issuer, or
@@ -73,6 +73,7 @@ struct Failure {
 #[derive(Serialize, Deserialize)]
 struct RejectedLogin {
     at: OffsetDateTime,
+    /// The [`Session::fingerprint`] of the rejected session.
     login: String,
     /// The time after which a new login can succeed, as reported in the rejection. Unix seconds by the issuer's clock.
     login_after: Option<i64>,
@@ -120,6 +121,7 @@ impl Attempts {
         Some(self.last_attempt(entry).failure?.message)
     }
 
+    /// Returns the last failure if it was a failed login within `LOGIN_RETRY_INTERVAL`.
     pub fn recent_login_failure(&self, entry: &Entry<'_>) -> Option<Error> {
         let was_login = self.last_attempt(entry).failure?.was_login;
         was_login.then(|| self.failure_since(entry, self.now - LOGIN_RETRY_INTERVAL))?
@@ -136,8 +138,8 @@ impl Attempts {
         self.last_attempt(entry)
             .rejected_login
             .is_some_and(|rejected_login| {
-                // If the login was rejected only because it happened before `login_after`, a new login may succeed. That does not apply if the
-                // issuer has since moved `login_after` forward, because it may do so after every login.
+                // If the login was rejected only because it happened before `login_after`, a new login may succeed. But if the issuer has
+                // since moved `login_after` forward, it may do so after every login, and no login would ever succeed.
                 let was_early = login_after.is_some() && login_after <= rejected_login.login_after;
                 rejected_login.login == session.fingerprint()
                     && !was_early
@@ -195,8 +197,8 @@ impl Attempts {
     /// Records that the issuer rejected a new login immediately.
     pub fn record_rejected_login(&self, entry: &Entry<'_>, session: &Session, login_after: Option<i64>) {
         self.update(entry, |attempt| {
-            // Store `login_after` only for the first rejection. If the issuer rejects two consecutive logins as too early, the user is not
-            // prompted a third time.
+            // A stored `login_after` lets `would_reject_login` allow another login. Store it only for the first rejection, so that the user
+            // is not prompted a third time after two consecutive logins were rejected as too early.
             let last = attempt.rejected_login.take();
             let is_first = last.is_none_or(|last| !self.is_within(REJECTED_LOGIN_MAX_AGE, last.at));
             attempt.rejected_login = Some(RejectedLogin {
@@ -353,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn rejected_login_blocks_until_expiry_or_success() {
+    fn rejected_login_suppresses_prompts_until_expiry_or_success() {
         let (_dir, attempts) = temp_attempts();
         let (rejected_session, other_session) = (test_session("a", 1000, "t"), test_session("a", 1000, "t"));
         attempts(0).record_rejected_login(&ISSUER, &rejected_session, None);

@@ -1,7 +1,7 @@
 //! Obtains credentials for many clusters in one process.
 //!
 //! A standard renewal reads the session from the keyring several times, takes its lock, and rewrites the trusted issuers file. A batch
-//! does that once for all clusters that share a session. Its credentials stay in memory, because they would not fit in a keyring.
+//! does that once for all clusters that share a session. Its credentials stay in memory, because so many may not fit in a keyring.
 
 use std::{cell::RefCell, collections::HashMap, rc::Rc};
 
@@ -64,7 +64,7 @@ impl Batch {
     }
 
     /// Requests a credential with the shared session. Returns `None` if the caller must fall back to the standard renewal: when the issuer
-    /// is not pinned, requires more scopes or a newer token, or has revoked the session.
+    /// is not yet trusted, requires more OAuth scopes or a newer ID token, or has revoked the session.
     pub async fn credential(&self, context: &AuthContext<'_>) -> Result<Option<Credential>, Error> {
         let Some(trusted) = self.issuers.get(context.issuer.as_str()) else {
             return Ok(None);
@@ -131,7 +131,8 @@ impl Batch {
             }
         }
         loaded.or_else(|error| match error {
-            // Only this one cluster has rejected a recent login. A new login can still succeed at the others.
+            // The rejection is specific to the cluster that `context` names, so do not share it as a failure. A new login can still succeed
+            // at the other clusters.
             Error::RejectedAfterLogin(reason) => Ok(Renewal::LoginNeeded(reason)),
             error => Err(SharedFailure {
                 message: error.to_string(),

@@ -7,7 +7,7 @@ use crate::keys::{CredentialKey, sha256_hex};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    #[error("the issuer did not return a certificate")]
+    #[error("the issuer returned a malformed certificate")]
     Malformed,
     #[error("the issuer returned a certificate for another key")]
     KeyMismatch,

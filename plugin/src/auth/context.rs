@@ -45,7 +45,7 @@ pub struct AuthContext<'a> {
     pub cluster_ca: Option<&'a str>,
 }
 
-/// Returns the stored session and the name of the backend that holds it. If only the backend's name is returned, the entry exists but is
+/// Returns the stored session and the name of the backend that holds it. `(None, Some(backend))` means that the entry exists but is
 /// unusable: it is unreadable or too old, or another account has logged in since it was stored. The next login replaces such an entry.
 pub fn stored_session(
     store: &Store,
@@ -177,8 +177,8 @@ impl AuthContext<'_> {
         )
     }
 
-    /// Stores the clock offset for this issuer, and warns if it exceeds a minute. Changes of up to 5 s are ignored, to avoid needless
-    /// writes.
+    /// Stores `offset`, the issuer's clock minus the local clock, and warns if it exceeds a minute. Does neither if the offset is within
+    /// 5 s of the stored one, to avoid needless writes.
     pub fn save_clock_offset(&self, trusted: &TrustedIssuer, offset: Duration) {
         if (offset - trusted.clock_offset()).abs() <= Duration::seconds(5) {
             return;

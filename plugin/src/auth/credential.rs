@@ -34,10 +34,11 @@ pub struct Credential {
     /// The first certificate issued for this key, if `certificate` is a later one.
     #[serde(default)]
     first_certificate: Option<String>,
-    /// The [`Session::fingerprint`](crate::session::Session::fingerprint) of the login that the credential was issued for.
+    /// The [`Session::fingerprint`](crate::session::Session::fingerprint) of the login that the credential was issued for, or the session
+    /// ID if the credential was forwarded.
     #[serde(default)]
     login: String,
-    /// The SSH client that holds the session, if the credential was forwarded by `kubectl gatepass ssh`.
+    /// The ID of the SSH client that holds the session, if `kubectl gatepass ssh` forwarded the credential. Otherwise empty.
     #[serde(default)]
     #[serde(rename = "laptop")]
     pub ssh_client: String,
@@ -160,13 +161,13 @@ impl Credential {
         self
     }
 
-    /// Whether the next credential for this login must reuse the key. kubectl keeps presenting the first certificate to a
-    /// gateway, because it would drop its open connections if the certificate changed.
+    /// Whether the next credential for this login must reuse the key. kubectl drops its open connections when its certificate changes, so
+    /// for a gateway the plugin keeps returning the first certificate, and each new gateway token must be bound to that certificate's key.
     pub fn reuses_key(&self, login: &str) -> bool {
         self.pass.is_some() && self.login == login
     }
 
-    /// Whether the credential was forwarded from another machine. If so, `login` holds the session ID, not a fingerprint.
+    /// Whether `kubectl gatepass ssh` forwarded the credential from another machine. Only then does `login` hold the session ID.
     pub fn is_forwarded(&self) -> bool {
         !self.login.is_empty() && self.login == self.session
     }
@@ -193,7 +194,7 @@ impl Credential {
     }
 
     /// Whether this cached credential may be returned to a client library. The library may never run the plugin again, so at least half of
-    /// the lifetime must remain. `gateway` must also be set, because the library may be unable to use a credential from an older issuer.
+    /// the lifetime must remain. `gateway` must also be set, because it tells which form of the credential the library can use.
     pub fn is_usable_by_library(&self, now: OffsetDateTime) -> bool {
         let age = now.unix_timestamp().saturating_sub(self.obtained);
         self.gateway.is_some() && age <= self.remaining(now).whole_seconds()
@@ -255,7 +256,8 @@ impl Credential {
     }
 
     /// The expiry reported to kubectl, by the local clock. It is slightly early, so that the certificate does not expire with a
-    /// request in flight, but stays in the future until [`Self::freshness`] returns [`Freshness::Expired`].
+    /// request in flight. It is still later than the time at which [`Self::freshness`] starts to return [`Freshness::Expired`], so kubectl
+    /// never receives an expiry in the past.
     pub fn expires(&self) -> OffsetDateTime {
         let expiry = self
             .not_after

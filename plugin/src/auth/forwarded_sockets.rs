@@ -1,4 +1,4 @@
-//! The sockets that `kubectl gatepass ssh` forwards from this host to SSH clients.
+//! The sockets that `kubectl gatepass ssh` creates on a remote host. Each leads back to the plugin on an SSH client's machine.
 
 use std::{
     fs::{self, Metadata},
@@ -37,8 +37,8 @@ pub fn client_id(socket: &Path) -> String {
     name.split_once('-').map_or(name, |(client, _)| client).to_owned()
 }
 
-/// Whether a cached credential may be used for this command. A forwarded credential is not used while a different client is
-/// connected, because it may belong to another user who shares this account.
+/// Whether a cached credential may be used for this command. A forwarded credential is not used while another SSH client is connected,
+/// because the command may come from that client's user, who shares this Unix account.
 pub fn may_use_cached(dir: &Path, stored: &Credential) -> bool {
     !stored.is_forwarded() || sockets(dir).all(|(path, _)| client_id(&path) == stored.ssh_client)
 }

@@ -85,7 +85,7 @@ fn rejects_kit_that_one_user_could_use_alone() {
 }
 
 #[test]
-fn gateway_kit_stays_backward_compatible() {
+fn rejects_kit_whose_issuer_url_equals_server_url() {
     let passphrase: &[&str] = &["passphrase"];
     let mut spec = spec(2, &[("alice", passphrase), ("bob", passphrase)]);
     assert!(spec.check().is_ok());
@@ -256,7 +256,7 @@ fn rejects_request_with_invalid_terms() {
     );
     let unknown_signer = tamper(request, r#""0200000"#, r#""0900000"#);
     assert_rejected(unknown_signer, "signers that do not match");
-    // A request cannot carry a group, another name or an extension.
+    // A request cannot smuggle in a group, a certificate extension or a terminal escape sequence.
     let text = String::from(request.clone());
     for (from, to) in [
         (r#""by":"alice""#, r#""by":"alice","groups":["system:masters"]"#),
@@ -299,7 +299,7 @@ fn tampered_request_yields_no_signature() {
             ceremony.add_response(&response),
             Err(CeremonyError::RequestMismatch { .. })
         ));
-        // A man in the middle shows each side the request that it expects.
+        // The attacker also rewrites the request hash in the response, but the signature share still covers the tampered request.
         response.request = ceremony.request().hash();
         assert!(matches!(
             ceremony.add_response(&response),
@@ -349,7 +349,7 @@ fn forged_responses_do_not_block_genuine_one() {
         Err(CeremonyError::LocalHolder(_))
     ));
     ceremony.add_response(&genuine).unwrap();
-    // A surplus response is harmless.
+    // A response after the quorum is complete is rejected and changes nothing.
     let late_response = approve_and_sign(&shares[3], ceremony.request());
     assert!(matches!(
         ceremony.add_response(&late_response),
@@ -393,7 +393,7 @@ fn recovers_from_forged_commitment() {
     let sign = |pending: Box<crate::approver::PendingApproval>, round_two: &RoundTwo| {
         pending.sign(round_two).map_err(|(_, error)| error)
     };
-    // A forged signature must be rejected without a prompt, because replacing the response would restart the ceremony.
+    // A forged signature must fail as `InvalidShare`. `ConflictingResponse` would prompt the requester to restart the ceremony.
     let genuine = sign(bob, &round_two).unwrap();
     forged.share = genuine.share;
     assert!(matches!(

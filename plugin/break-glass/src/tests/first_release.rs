@@ -15,8 +15,9 @@ const ALICE: &str = include_str!("first_release/alice.share");
 const BOB: &str = include_str!("first_release/bob.share");
 /// Alice's request, including her commitment, as the first release wrote it.
 const REQUEST: &str = include_str!("first_release/request.txt");
-const CERTIFICATE: &str = include_str!("first_release/authority.crt");
-const LEAF: &str = include_str!("first_release/leaf.hex");
+const CA_CERTIFICATE: &str = include_str!("first_release/authority.crt");
+/// The to-be-signed part of the certificate for `REQUEST`, in hexadecimal.
+const TBS_LEAF: &str = include_str!("first_release/leaf.hex");
 /// The passphrase of both share files.
 const PASSPHRASE: &str = "plausible dogmatic walnut";
 
@@ -28,11 +29,11 @@ fn decrypt_share(file: &str) -> Share {
 fn first_release_files_still_issue_certificate() {
     let [alice, bob] = [ALICE, BOB].map(decrypt_share);
     let kit = alice.kit().clone();
-    assert_eq!(kit.certificate_pem(), CERTIFICATE);
+    assert_eq!(kit.certificate_pem(), CA_CERTIFICATE);
     let request: Request = read(REQUEST).unwrap();
     // Every release must sign identical bytes.
     let message = request.message(&kit).unwrap();
-    assert_eq!(data_encoding::HEXLOWER.encode(&message), LEAF.trim());
+    assert_eq!(data_encoding::HEXLOWER.encode(&message), TBS_LEAF.trim());
     let bobs_response = approve_and_sign(&bob, &request);
     let id = *bob.key().identifier();
     let mut signers = request.terms().signers.clone();
@@ -114,7 +115,7 @@ fn writes_first_release_format() {
     assert_eq!(serde_json::to_value(&parsed).unwrap(), round_two);
 }
 
-/// Re-encodes an extension value with the older version of the x509-cert crate.
+/// Re-encodes an extension value with `x509_cert_before`, an older version of the x509-cert crate.
 fn reencode<T: for<'a> Decode<'a> + Encode>(value: &OctetString) -> OctetString {
     let decoded = T::from_der(value.as_bytes()).unwrap();
     OctetString::new(decoded.to_der().unwrap()).unwrap()

@@ -33,7 +33,7 @@ impl Fixture {
         }
     }
 
-    /// Verifies a modified certificate that has a valid signature of the kit's CA.
+    /// Modifies the certificate, signs it again with the kit's CA, and verifies the result.
     fn verify_modified(&self, modify: impl FnOnce(&mut TbsCertificate)) -> Result<(), LeafError> {
         let mut tbs = self.certificate.tbs_certificate.clone();
         modify(&mut tbs);

@@ -10,9 +10,10 @@ const GROUP_BYTES: usize = 52;
 /// A proxy behavior that breaks clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// TLS is terminated, but kubectl authenticates with a certificate. `signer` must be escaped.
+    /// A proxy terminates TLS, and kubectl sends no bearer token that could replace its client certificate. The caller must escape
+    /// `signer`, the name of the CA that signed the proxy's certificate.
     NoBearerTokens { signer: String },
-    /// Tokens larger than this many bytes do not reach the gateway.
+    /// Tokens larger than this many bytes do not reach the gateway. 0 means that the Authorization header is removed or replaced.
     TokenLimit(usize),
     /// Neither WebSocket nor SPDY reaches the gateway.
     UpgradesDropped,

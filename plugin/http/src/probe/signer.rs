@@ -22,7 +22,7 @@ impl SignerRecorder {
         Self { inner, name }
     }
 
-    /// The CA that the first certificate names as its issuer, whether or not that certificate was accepted.
+    /// The issuer name in the server certificate of the earliest handshake, whether or not that certificate was accepted.
     pub(super) fn name(&self) -> String {
         self.name.get().map_or("an unnamed CA", String::as_str).to_owned()
     }
@@ -31,7 +31,7 @@ impl SignerRecorder {
 fn issuer_name(der: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(der).ok()?;
     let name = certificate.issuer().iter_common_name().last()?.as_str().ok()?;
-    // Truncate the name to the 64 characters that RFC 5280 allows, because an attacker's certificate may exceed that limit.
+    // RFC 5280 limits a common name to 64 characters, but an attacker's certificate may exceed that limit.
     Some(name.chars().take(64).collect())
 }
 
