@@ -103,7 +103,7 @@ fn modules_have_no_import_cycles() {
             }
         }
         for (dir, mut remaining) in dirs {
-            // A module is not in a cycle if it imports no remaining module, or no remaining module imports it.
+            // Repeatedly remove a module that cannot be in a cycle: it imports no remaining module, or no remaining module imports it.
             while let Some(acyclic_module) = remaining.keys().find(|name| {
                 !remaining[*name]
                     .iter()

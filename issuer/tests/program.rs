@@ -30,7 +30,7 @@ fn run(arguments: &[&str]) -> (Option<i32>, String, String) {
     )
 }
 
-/// Writes a configuration whose listeners bind to any free port.
+/// Writes a configuration whose listeners bind to any free port, and returns its path.
 fn init(dir: &Path) -> String {
     let dir = dir.to_str().unwrap();
     let (code, _, stderr) = run(&["init", "--dir", dir]);

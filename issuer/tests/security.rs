@@ -67,11 +67,11 @@ fn attack_table_references_exist() {
                     ", " | " and " => {}
                     _ => haystack = &all_sources,
                 }
-                // A test name may be abbreviated with an ellipsis.
-                let is_fn_prefix = is_test && !name.starts_with('…');
+                // A test name may be abbreviated with an ellipsis. It must follow `fn `, unless its start is omitted.
+                let must_follow_fn = is_test && !name.starts_with('…');
                 let needle = format!(
                     "{}{}",
-                    if is_fn_prefix { "fn " } else { "" },
+                    if must_follow_fn { "fn " } else { "" },
                     name.trim_matches('…')
                 );
                 if !haystack.contains(&needle) {

@@ -39,16 +39,17 @@ const MAX_HEADER_COUNT: usize = 64;
 /// The number of `Cookie` headers allowed in addition to `MAX_HEADER_COUNT`. Browsers keep at most this many cookies per domain. Over
 /// HTTP/2, each cookie is a separate header, including those of the parent domain.
 const MAX_COOKIES: usize = 180;
-/// Idle timeout for connections with a client certificate. It exceeds client-go's 90 s, because a request sent on a closing connection can
-/// be lost.
+/// Idle timeout for authenticated connections, and the HTTP/1.1 header timeout for those with a client certificate. It exceeds client-go's
+/// 90 s, so that the client closes the connection first: a request can be lost if it is sent while the server is closing the connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(100);
 /// Idle timeout for a TLS-terminating proxy's connections. It exceeds AWS ALB's maximum idle timeout of 4000 s, so that the proxy never
 /// sends a request on a connection that the issuer is closing.
 const PROXY_IDLE_TIMEOUT: Duration = Duration::from_mins(70);
-/// Maximum number of concurrent HTTP/2 requests per connection. `WINDOW_SIZE` limits the inbound bytes buffered for all of them together,
-/// and `SEND_BUFFER_SIZE` the outbound bytes for each.
+/// Maximum number of concurrent HTTP/2 requests per connection.
 const MAX_STREAMS: u32 = 100;
+/// Maximum inbound bytes buffered per HTTP/2 connection or, on a terminating proxy's connection, per request.
 const WINDOW_SIZE: u32 = 128 * 1024;
+/// Maximum outbound bytes buffered per HTTP/2 request.
 const SEND_BUFFER_SIZE: usize = 16 * 1024;
 /// Interval between keepalive probes. Load balancers drop connections that are silent for minutes.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
@@ -164,7 +165,8 @@ impl ActiveConnection {
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
         let mut http_connection = pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
-        // Check for cancellation first, so that a cancelled connection never starts another user's request.
+        // Check for cancellation first, so that a cancelled connection never starts its next request, which behind a proxy may be another
+        // user's.
         let result = tokio::select! {
             biased;
             () = cancel_handle.cancelled() => return,
@@ -226,7 +228,7 @@ impl ActiveConnection {
     }
 
     async fn respond(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Response, Infallible> {
-        // On a user's authenticated connection, only authorized requests postpone the idle timeout.
+        // Postpone the idle timeout. On a user's authenticated connection, the gateway does this once it has authorized the request.
         if self.peer.is_terminating_proxy || !self.connection.cancel_handle().is_authenticated() {
             self.connection.cancel_handle().mark_used();
         }
@@ -249,7 +251,7 @@ impl ActiveConnection {
     }
 
     /// Returns the address of the request's client. Uses the current list of trusted proxies, because a proxy's connection can stay open
-    /// across configuration reloads.
+    /// across configuration reloads. If the peer has joined or left that list, this also starts draining the connection.
     fn client_address(&self, request: &Request<Incoming>) -> SocketAddr {
         let (config, peer) = (self.handler.tls.as_ref().map(|tls| tls.load()), self.peer.address);
         let proxy = config.as_ref().and_then(|config| config.terminating_proxy(peer));

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn forgets_clients_without_bodies() {
+    fn removes_client_when_last_slot_is_dropped() {
         let slots = BodySlots::default();
         drop([(); 2].map(|()| slots.try_acquire([192, 0, 2, 1].into())));
         assert!(slots.lock().is_empty());

@@ -37,8 +37,8 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
     }
 }
 
-/// Returns a sender that resets the current task's stream when set to true. `None` over HTTP/1.1, where the connection carries only one
-/// request at a time.
+/// Returns a sender that resets the current task's stream when set to true. Returns `None` if the stream is not resettable, and over
+/// HTTP/1.1, where the connection carries only one request at a time.
 pub(super) fn reset_handle() -> Option<watch::Sender<bool>> {
     RESET.try_with(Clone::clone).ok()
 }

@@ -141,7 +141,8 @@ async fn cancel_closes_upgraded_connection() {
     assert!(response.ends_with("\r\n\r\n$ "), "{response}");
 }
 
-/// HTTP/2 lets a client start a hundred requests on one connection.
+/// HTTP/2 lets a client start a hundred requests on one connection, so the server limits each request's header count and the number of
+/// requests that wait for their body to be read.
 #[tokio::test]
 async fn limits_http2_request_memory() {
     let read_body =
@@ -265,12 +266,12 @@ async fn authenticated_connections_free_their_slot() {
         max_connections: 1,
         ..limits()
     };
-    let server = start_server(hello_router().route("/keep", get(authenticate)), limits, None).await;
+    let server = start_server(hello_router().route("/authenticate", get(authenticate)), limits, None).await;
     let fourth_request = async {
         let mut idle = Vec::new();
         for _ in 0..3 {
             let mut stream = TcpStream::connect(server.address).await.unwrap();
-            let request = b"GET /keep HTTP/1.1\r\nHost: h\r\n\r\n";
+            let request = b"GET /authenticate HTTP/1.1\r\nHost: h\r\n\r\n";
             stream.write_all(request).await.unwrap();
             stream.read_exact(&mut [0; 12]).await.unwrap();
             idle.push(stream);

@@ -59,10 +59,11 @@ impl ActivityTracker {
     /// Records the rejection of an authenticated user's request.
     pub(crate) fn record_refusal(&self, user: &str, address: IpAddr, reason: &str, now: i64) {
         let reason = sanitize(reason.trim_start_matches("Gatepass: "), 300).into_owned();
-        let (mut refusals, mut user_count) = (lock(&self.refusals), 1);
+        // Drop this user's earlier entry with the same reason, and their oldest entries above the limit. The count includes the new entry.
+        let (mut refusals, mut user_entry_count) = (lock(&self.refusals), 1);
         refusals.retain(|entry| {
-            user_count += usize::from(entry.user == user && entry.why != reason);
-            entry.user != user || entry.why != reason && user_count <= MAX_REFUSALS_PER_USER
+            user_entry_count += usize::from(entry.user == user && entry.why != reason);
+            entry.user != user || entry.why != reason && user_entry_count <= MAX_REFUSALS_PER_USER
         });
         refusals.push_front(Refused {
             time: rfc3339(now),

@@ -29,7 +29,7 @@ impl Receipt {
     pub(crate) const FOR_TESTS: Self = Self(());
 }
 
-/// Writing the record failed or timed out.
+/// The queue was full, or writing the record failed or timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("failed to write the audit record")]
 pub struct Unavailable;
@@ -70,7 +70,8 @@ pub enum Event {
     /// The issuer rejected a sudo API call.
     #[serde(rename = "sudo.refused")]
     SudoRefused,
-    /// A request through the gateway has completed. Recorded for mutating and long-running requests, and under sudo or break-glass.
+    /// A request through the gateway has completed. Recorded for mutating and long-running requests, and for every request under sudo or
+    /// break-glass.
     #[serde(rename = "gateway.passed")]
     GatewayRequest,
     /// The API server accepted a long-running request: a watch, a followed log, a shell or a port-forward. Its `gateway.passed` record,
@@ -108,7 +109,7 @@ pub struct Record<'a> {
     /// The certificate that was signed.
     #[serde(flatten)]
     pub certificate: Option<Certificate<'a>>,
-    /// The request that went through the gateway.
+    /// The details of a `gateway.*` or `recording.*` event.
     #[serde(flatten)]
     pub gateway_request: Option<GatewayDetails<'a>>,
 }
@@ -182,6 +183,7 @@ pub struct GatewayRequest<'a> {
     pub sudo: Option<&'a Elevation>,
     pub session: &'a str,
     pub credential_id: &'a str,
+    /// Whether the ID token was bound to a session key.
     pub bound: bool,
     pub auth_method: AuthMethod,
     pub method: &'a str,

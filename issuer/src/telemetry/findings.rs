@@ -1,4 +1,4 @@
-//! Reports findings in the log and in metrics, at most once a day each.
+//! Reports findings in the log and in metrics, and suppresses duplicates for a day.
 
 mod dedup;
 

@@ -51,7 +51,7 @@ pub enum NotificationOutcome {
     Failed,
 }
 
-/// All metrics except the revocation gauges, which are computed when rendering.
+/// All metrics except the revocation gauges and the build version, which are computed when rendering.
 #[derive(Debug)]
 pub struct Metrics {
     certificates: Counters,
@@ -163,7 +163,7 @@ impl Metrics {
         self.recording_failures.increment(outcome);
     }
 
-    /// Counts a notification, or a retry of one.
+    /// Counts a notification that was delivered or dropped, or an attempt that will be retried.
     pub fn notification(&self, outcome: NotificationOutcome) {
         self.notifications.increment(match outcome {
             NotificationOutcome::Delivered => "delivered",
@@ -220,7 +220,7 @@ impl Metrics {
         registry.register("build", "The version of the running issuer", version);
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing to a String cannot fail");
-        // Prometheus 2 compares `le` labels as strings, and existing series have these bounds without a decimal point.
+        // Prometheus 2 compares `le` labels as strings, so `le="2.0"` would start a new series next to the existing `le="2"`.
         text.replace(r#"le="2.0""#, r#"le="2""#)
             .replace(r#"le="10.0""#, r#"le="10""#)
     }

@@ -19,7 +19,7 @@ const MAX_RESPONSE_BYTES: usize = 256 * 1024;
 /// Pause between attempts to connect to a busy agent.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// SSH agent errors.
+/// SSH agent errors. Each message completes a sentence that the caller starts, such as "the SSH agent at PATH …".
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot be reached: {0}")]
@@ -52,7 +52,7 @@ pub async fn keys(agent: &Path) -> Result<Vec<Key>, Error> {
     }
 }
 
-/// Asks the agent for an ECDSA signature with SHA-256. Returns r and s, 32 bytes each.
+/// Asks the agent for an ECDSA signature with SHA-256, by the key whose public key is `point`. Returns r and s, 32 bytes each.
 pub async fn sign(agent: &Path, point: &[u8], message: &[u8]) -> Result<[u8; 64], Error> {
     let no_flags = [0; 4];
     let request = [

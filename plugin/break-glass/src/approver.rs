@@ -70,7 +70,7 @@ pub enum ApprovalError {
         "the pasted message does not include your first response, or lists the wrong number of signers; run `approve` again and paste the \
          original request"
     )]
-    Quorum,
+    InvalidSigners,
     #[error("failed to sign ({0}); run `approve` again and paste the original request")]
     Frost(#[from] FrostError),
 }
@@ -98,6 +98,7 @@ pub fn approve_request(
     request: Request,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Approval, ApprovalError> {
+    // Building the message to sign validates the request, so an invalid request is rejected before any commitment is made.
     request.message(share.kit())?;
     let (nonces, commitments) = round1::commit(share.key().signing_share(), rng);
     let mut signers = request.terms().signers.clone();
@@ -134,7 +135,7 @@ impl PendingApproval {
         match self.signing_package(round_two) {
             Err(error) => Err((self, error)),
             Ok(package) => match round2::sign(&package, &self.nonces, self.share.key()) {
-                Ok(share) => Ok(self.response(Some(share))),
+                Ok(signature_share) => Ok(self.response(Some(signature_share))),
                 Err(error) => Err((self, error.into())),
             },
         }
@@ -148,17 +149,17 @@ impl PendingApproval {
         let kit = self.share.kit();
         let has_own_commitment = signers.get(self.share.key().identifier()) == Some(&self.commitments);
         if !has_own_commitment || signers.len() != kit.threshold() {
-            return Err(ApprovalError::Quorum);
+            return Err(ApprovalError::InvalidSigners);
         }
         Ok(SigningPackage::new(signers.clone(), &self.request.message(kit)?))
     }
 
-    fn response(&self, share: Option<SignatureShare>) -> HolderResponse {
+    fn response(&self, signature_share: Option<SignatureShare>) -> HolderResponse {
         HolderResponse {
             request: self.request.hash(),
             holder: self.share.holder().clone(),
             commitments: self.commitments,
-            share,
+            share: signature_share,
         }
     }
 }

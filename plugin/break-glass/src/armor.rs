@@ -45,7 +45,7 @@ pub struct Block {
 /// Errors when reading an armored message.
 #[derive(Debug, thiserror::Error)]
 pub enum ArmorError {
-    /// The content between BEGIN and END is not valid base64.
+    /// The message is truncated, or does not decode to a JSON object.
     #[error("the message is corrupted between its BEGIN and END lines; copy the whole message again")]
     Damaged,
     #[error("the message is too long; copy it again, from its BEGIN line to its END line")]
@@ -68,7 +68,7 @@ pub enum ArmorError {
 const BEGIN: &str = "BEGIN GATEPASS ";
 const END: &str = "END GATEPASS ";
 
-/// Maximum message size in bytes. The largest valid message, a kit for fifteen holders with many keys each, is smaller.
+/// Maximum size of a message's base64, in bytes. The largest valid message, a kit for fifteen holders with many keys each, is smaller.
 const MAX_MESSAGE_SIZE: usize = 256 * 1024;
 
 /// Extracts messages from a stream of lines. It ignores surrounding text and tolerates what chat programs do: quoting, indenting,
@@ -124,7 +124,7 @@ impl Reader {
     /// Returns the base64 message content in `part`, if any. The start of a message is recognized by `eyJ` (base64 for `{"`), which
     /// distinguishes it from the encrypted part of a share file.
     fn find_base64<'p>(&self, part: &'p str) -> Option<&'p str> {
-        /// The number of base64 characters that must decode to ASCII. It is small enough that no chat program wraps a line within them.
+        /// A word starts a message only if this many of its first characters decode to ASCII. No chat program wraps lines this short.
         const PREFIX_LENGTH: usize = 24;
         if self
             .pending_base64
@@ -289,11 +289,11 @@ mod tests {
         let input = format!("yes\n{text}yes\n-----END GATEPASS NOTE-----\neyJ\nYWdl");
         let parsed: Vec<_> = input.lines().map(|line| reader.feed_line(line)).collect();
         let kinds = parsed.iter().map(|parsed| match parsed {
-            ParsedLine::Block(_) => 'T',
+            ParsedLine::Block(_) => 'B',
             ParsedLine::Partial => 'p',
             ParsedLine::Other => '.',
         });
-        assert_eq!(kinds.collect::<String>(), ".pppTp.p..");
+        assert_eq!(kinds.collect::<String>(), ".pppBp.p..");
     }
 
     #[test]

@@ -47,9 +47,9 @@ struct TbsCertificate {
     version: u8,
     serial: Uint,
     algorithm: AlgorithmIdentifierOwned,
-    issuer: Subject,
+    issuer: DistinguishedName,
     validity: Validity,
-    subject: Subject,
+    subject: DistinguishedName,
     key: SubjectPublicKeyInfoOwned,
     #[asn1(context_specific = "3", tag_mode = "EXPLICIT")]
     extensions: Vec<Extension>,
@@ -63,7 +63,7 @@ struct SignedCertificate {
     signature: BitString,
 }
 
-type Subject = Vec<SetOfVec<AttributeTypeAndValue>>;
+type DistinguishedName = Vec<SetOfVec<AttributeTypeAndValue>>;
 
 /// The certificate authority of a kit.
 #[derive(Clone, Copy, Debug)]
@@ -122,7 +122,7 @@ impl Ca<'_> {
     }
 
     /// The subject includes the CA's ID, because the API server distinguishes CAs by subject and one cluster may have two kits.
-    fn subject(&self) -> der::Result<Subject> {
+    fn subject(&self) -> der::Result<DistinguishedName> {
         let name = format!("Gatepass break-glass {} {}", self.cluster, self.id());
         Ok(vec![attribute(rfc4519::COMMON_NAME, &name)?])
     }
@@ -260,6 +260,7 @@ pub(crate) fn pem(certificate: &CertificateDer<'_>) -> String {
     pem::encode_config(&pem::Pem::new("CERTIFICATE", certificate.to_vec()), config)
 }
 
+/// X.509 version 3 is encoded as 2.
 const V3: u8 = 2;
 
 fn attribute(oid: ObjectIdentifier, value: &str) -> der::Result<SetOfVec<AttributeTypeAndValue>> {
@@ -289,6 +290,7 @@ fn ed25519() -> AlgorithmIdentifierOwned {
 /// Derives a 127-bit serial number from a hash. RFC 5280, section 4.1.2.2, requires a positive number of at most 20 bytes.
 fn serial(hash: &[u8; 32]) -> der::Result<Uint> {
     let mut bytes = hash[..16].to_vec();
+    // Set the top two bits to 01, so that the encoding always has the 16 bytes that `read_leaf` expects.
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Uint::new(&bytes)
 }

@@ -137,12 +137,12 @@ impl Recipients {
         self.0 == [PASSPHRASE]
     }
 
-    /// The public keys in their usual text form.
+    /// The public keys in their usual text form, or the single keyword `passphrase`.
     pub fn as_strings(&self) -> &[String] {
         &self.0
     }
 
-    /// The keys in a form that users can compare in a call. An SSH key is shown as its fingerprint (as in `ssh-keygen -lf`), and a very
+    /// The keys in a form that users can compare by phone. An SSH key is shown as its fingerprint (as in `ssh-keygen -lf`), and a very
     /// long key is shown as its SHA-256 hash (as in `sha256sum`).
     pub fn fingerprints(&self) -> Vec<String> {
         let fingerprint = |text: &String| {
@@ -180,7 +180,8 @@ impl TryFrom<Vec<String>> for Recipients {
     fn try_from(strings: Vec<String>) -> Result<Self, RecipientError> {
         let is_printable = |text: &String| text.is_ascii() && is_one_line(text);
         match Self::parse(&strings) {
-            // A kit is valid for 20 years. It must keep working for the other holders if one holder's key type is no longer supported.
+            // Accept unknown key types. A kit is valid for 20 years, and must keep working for the other holders if one holder's key type
+            // is no longer supported.
             Err(RecipientError::Unknown) if !strings.is_empty() && strings.iter().all(is_printable) => {
                 Ok(Self(strings))
             }

@@ -1,4 +1,5 @@
-//! Distributed key generation. One participant per holder contributes a secret, so the complete private key is never computed.
+//! Generates a kit with FROST's distributed key generation, with one participant per holder. The complete private key is never computed,
+//! but all participants run in this process, so its memory holds every share.
 
 use std::collections::BTreeMap;
 

@@ -317,7 +317,7 @@ pub(crate) fn check_cluster(
             || !is_one_line(url)
         {
             return Err(KitError::Invalid(format!(
-                "{} is not a valid https URL",
+                "{} is not a valid https URL of at most {MAX_URL_LENGTH} bytes",
                 Escaped::new(url)
             )));
         }
@@ -345,7 +345,8 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
     }
     if threshold > holders.len() || holders.len() > MAX_HOLDERS {
         return Err(KitError::Invalid(format!(
-            "invalid quorum of {threshold} of {} holders: the number of holders must be between the threshold and {MAX_HOLDERS}",
+            "invalid quorum of {threshold} of {} holders: a kit must have at least as many holders as its threshold, and at most \
+             {MAX_HOLDERS}",
             holders.len()
         )));
     }

@@ -13,8 +13,8 @@ use super::{LogRateLimiter, Receipt, Record, Unavailable};
 
 /// The maximum number of queued records. When the queue is full, certificate requests are rejected, which bounds memory use.
 const QUEUE_CAPACITY: usize = 1024;
-/// How many queued records may be best-effort. The rest of the queue is reserved for certificates, so that a flood of best-effort
-/// records cannot block logins.
+/// How many queued records may be best-effort. The rest of the queue is reserved for the records of certificates and `sudo`, so that a
+/// flood of best-effort records cannot block logins.
 const MAX_BEST_EFFORT: usize = QUEUE_CAPACITY / 2;
 /// The maximum number of records per write.
 const MAX_BATCH_SIZE: usize = 256;
@@ -66,10 +66,10 @@ impl AuditLog {
     pub fn start(sink: impl Sink) -> io::Result<(Self, std::thread::JoinHandle<()>)> {
         let (queue, entries) = sync_channel(QUEUE_CAPACITY);
         let lost = Counter::default();
-        let failures = lost.clone();
+        let lost_for_writer = lost.clone();
         let writer = std::thread::Builder::new()
             .name("audit".into())
-            .spawn(move || run_writer(sink, &entries, &failures))?;
+            .spawn(move || run_writer(sink, &entries, &lost_for_writer))?;
         Ok((
             Self {
                 queue: Arc::new(queue),
@@ -131,7 +131,7 @@ fn run_writer(mut sink: impl Sink, entries: &Receiver<Entry>, lost: &Counter) {
             tracing::error!(%error, records = batch.len(), "failed to write audit records; no certificates are issued until this is fixed");
         }
         for sender in batch.into_iter().filter_map(|entry| entry.result_sender) {
-            // If the request has stopped waiting, its certificate is never released.
+            // Sending fails if the request has stopped waiting. Its certificate is then never released, even if the record was stored.
             let _receiver_dropped = sender.send(!write_failed);
         }
     }
