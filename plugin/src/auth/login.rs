@@ -55,8 +55,8 @@ pub fn total_timeout(settings: &Settings) -> Duration {
 /// Tolerated clock skew between the issuer, the identity provider and this machine.
 const LEEWAY: time::Duration = time::Duration::seconds(30);
 
-/// A login flow, which obtains tokens that carry the nonce. It may also return a pending browser request that is waiting for the
-/// result page.
+/// A login flow, which obtains tokens that carry the nonce. The browser flow also returns the response to the browser's redirect,
+/// which is held back until the result of the login is known.
 type GetTokens = for<'a> fn(
     &'a FlowInput<'a>,
 ) -> LocalBoxFuture<'a, Result<(Tokens, Option<browser::PendingResponse>), Error>>;
@@ -100,7 +100,7 @@ struct FlowInput<'a> {
     idp: &'a IdentityProvider,
     nonce: &'a str,
     args: &'a LoginArgs,
-    /// The reason for the login prompt. `None` if the user ran `login` explicitly.
+    /// Why a login is needed, for the prompt. `None` if the user ran `login` explicitly.
     reason: Option<&'a str>,
     /// Set once the user has been prompted. If the login fails before the prompt, the next command may retry immediately, because the user
     /// was not interrupted.
@@ -131,7 +131,8 @@ pub async fn log_in(
     if let Some(source) = &context.settings.workload {
         return workload_credential(context, source).await;
     }
-    // Record a failure for the processes that are waiting on the same issuer. `was_login` is false, because there has been no prompt yet.
+    // Record a failure for the processes that are waiting on the same issuer. The user has not been prompted yet, so a later command may
+    // retry immediately.
     let (trusted, idp_settings, get_tokens) =
         trust::refresh_pins(context, trusted, args)
             .await
@@ -199,11 +200,11 @@ pub async fn log_in(
     })
 }
 
-/// Detects clock skew by comparing the login time (issuer's clock) with the ID token's `iat` (identity provider's clock).
+/// Detects clock skew by comparing the start of the login (issuer's clock) with the ID token's `iat` (identity provider's clock).
 ///
-/// The login time may be at most 30 s after `iat`, and may precede `iat` by at most the login timeout plus 30 s. With more skew, the
-/// session would expire early or never become valid, at every cluster that shares it. The local clock serves as the reference to decide
-/// which of the two clocks the error reports as wrong.
+/// `iat` must lie between the start of the login and its timeout, give or take [`LEEWAY`] and allowing for a provider that backdates its
+/// tokens. With more skew, the session would expire early or never become valid, at every cluster that shares it. The local clock serves as
+/// the reference to decide which of the two clocks the error reports as wrong.
 fn check_clocks(trusted: &TrustedIssuer, login_time: i64, iat: i64, timeout: Duration) -> Result<(), Error> {
     let offset = trusted.clock_offset();
     let iat_delay = time::Duration::seconds(iat.saturating_sub(login_time));
@@ -239,7 +240,7 @@ async fn complete_login(
 ) -> Result<Credential, Error> {
     let timeout = context.settings.login_timeout();
     check_clocks(trusted, commitment.login_time(), tokens.id_token.iat, timeout).map_err(|error| {
-        // The timeout is paused while the machine is suspended, so a login can be late even if all clocks are correct.
+        // The timer stops while the machine is suspended, so a login can finish after its timeout. Do not report that as clock skew.
         let now = (context.clock.now() + trusted.clock_offset()).unix_timestamp();
         match time::Duration::seconds(now - commitment.login_time()) > LEEWAY + timeout {
             true => Error::LoginTimeout(timeout.as_secs()),
@@ -267,7 +268,7 @@ async fn complete_login(
     if let Some(other_profile) = profile_of_same_account(context, trusted, &session) {
         context.say(&format!(
             "the profiles {} and {} now use the same account, {}: your browser was already logged in with it\n  \
-             next: to use another account, open the login page in a private window: {} --flow paste",
+             next: to use another account, run this command and open the URL that it prints in a private window: {} --flow paste",
             Escaped(&context.settings.profile),
             Escaped(&other_profile),
             Escaped(&account),

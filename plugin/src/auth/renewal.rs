@@ -35,7 +35,7 @@ const ISSUE_LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 
 const NO_SESSION: &str = "you are not logged in";
 
-/// The result of a renewal that did not fail.
+/// The outcome of a renewal: a credential, or the need for a login.
 pub enum Renewal<T = Credential> {
     /// A new credential, or one that another process obtained meanwhile.
     Success(Box<T>),
@@ -154,7 +154,7 @@ pub async fn exchange<T>(
         let error = match request(&session).await {
             Ok(issued) => match save_unless_replaced(context, trusted, &session, || save(&issued)).await? {
                 None => return Ok(Renewal::Success(Box::new(issued))),
-                // Retry with the new session, so that another account's credential is not served in its place.
+                // A login replaced the session during the request, perhaps with another account. Discard the result and retry.
                 Some(new_session) => {
                     session = new_session;
                     continue;
@@ -184,6 +184,7 @@ pub async fn exchange<T>(
                     refresh_result = Some(refresh(context, trusted, &mut session, started).await);
                     continue;
                 }
+                // The issuer refused even a refreshed token, so only a login can help.
                 Some(Ok(None)) => {}
                 Some(Ok(Some(reason))) => return login_needed(context, &session, reason, None),
                 Some(Err(error)) => return Err(error),
@@ -216,18 +217,19 @@ pub async fn obtain_credential(
     trusted: &TrustedIssuer,
     session: &Session,
 ) -> Result<Credential, Error> {
-    let login = session.fingerprint();
-    let (key, previous) = reuse_or_generate_key(context, &login)?;
+    let fingerprint = session.fingerprint();
+    let (key, previous) = reuse_or_generate_key(context, &fingerprint)?;
     let response = issue(context, trusted, session, key.csr()?, Scope::Standard).await?;
-    build_credential(context, response, &key, login, previous)
+    build_credential(context, response, &key, fingerprint, previous)
 }
 
-/// Returns the key for a login's next credential. If the key is reused from the stored credential, also returns that credential.
+/// Returns the key for the next credential of the session with this fingerprint. If the key is reused from the stored credential, also
+/// returns that credential.
 pub fn reuse_or_generate_key(
     context: &AuthContext<'_>,
-    login: &str,
+    fingerprint: &str,
 ) -> Result<(CredentialKey, Option<Credential>), KeyError> {
-    let previous = context.credential().filter(|previous| previous.reuses_key(login));
+    let previous = context.credential().filter(|previous| previous.reuses_key(fingerprint));
     let key = match &previous {
         Some(previous) => CredentialKey::from_pem(&previous.key)?,
         None => CredentialKey::generate()?,
@@ -299,9 +301,9 @@ pub async fn request_certificate(
 
 /// Records that a session is about to be sent to the issuer, so that a logout contacts this issuer even if the response is lost.
 pub fn record_session_use(context: &AuthContext<'_>, trusted: &TrustedIssuer, session: &Session) {
-    let login = session.fingerprint();
-    if !trusted.logins.contains(&login) {
-        context.update_issuer(|trusted| trusted.record_login(&context.settings.profile, &login));
+    let fingerprint = session.fingerprint();
+    if !trusted.logins.contains(&fingerprint) {
+        context.update_issuer(|trusted| trusted.record_login(&context.settings.profile, &fingerprint));
     }
 }
 
@@ -326,7 +328,7 @@ pub fn build_credential(
     context: &AuthContext<'_>,
     issued: Issued,
     key: &CredentialKey,
-    login: String,
+    fingerprint: String,
     previous: Option<Credential>,
 ) -> Result<Credential, Error> {
     let response = issued.response;
@@ -346,7 +348,7 @@ pub fn build_credential(
     credential.gateway = issued.gateway;
     credential.bearer_token = issued.bearer_token;
     let credential = credential.with_cluster_ca(context.cluster_ca, context.credential().as_ref());
-    Ok(credential.with_login(login, previous))
+    Ok(credential.with_login(fingerprint, previous))
 }
 
 /// Calls `save` unless the session was logged out or replaced during the request to the issuer. Returns the new session if it was replaced.

@@ -30,7 +30,7 @@ pub struct KitHealth {
     pub routes: Option<Routes>,
 }
 
-/// A problem with a kit.
+/// A problem with a kit. It is unrelated to the findings that the issuer reports about certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub severity: Severity,
@@ -112,16 +112,16 @@ impl KitHealth {
                 )];
             }
         };
+        // Each finding names its kit, because there may be several.
         let with_kit_name = |message: &str| {
             format!(
                 "the break-glass kit for {}: {message}",
                 Escaped(&kit.payload().cluster)
             )
         };
-        // Each finding names its kit, because there may be several.
         let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
         let mut findings = Vec::new();
-        // Also reject drill times far in the future: the requester chooses the time, and could otherwise suppress the warning for years.
+        // A drill dated far in the future does not count: the requester chooses the time, and could suppress the warning for years.
         let has_recent_drill = |name: &Name| {
             self.drills
                 .get(name)

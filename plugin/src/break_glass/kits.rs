@@ -106,7 +106,7 @@ impl KitStore {
     pub fn save(&self, kit: &Kit) -> Result<PathBuf, BreakGlassError> {
         create_private_dir(&self.dir)?;
         let path = self.dir.join(file_name(kit, "kit"));
-        // The file name has only 32 bits of the CA's hash, so an attacker could create a different kit with the same file name.
+        // Never overwrite a different kit. The file name has only 32 bits of the CA's hash, so an attacker could craft a collision.
         if let Ok(text) = read_regular_text(&path)
             && parse(&path, &text).is_ok_and(|stored| stored.hash() != kit.hash())
         {

@@ -1,4 +1,4 @@
-//! Checks for the kubeconfig entry that kubectl needs to use an emergency session, and generates one if it is missing.
+//! Checks that the user's kubeconfig lets kubectl use an emergency session, and generates a separate kubeconfig that does.
 
 use std::path::Path;
 
@@ -51,7 +51,7 @@ pub(crate) fn warning(kit: &Kit, routes: &Routes, kit_path: Option<&Path>) -> Op
     Some(format!("WARNING: {reason}\n  next: {remedy}"))
 }
 
-/// Explains why kubectl would not use this kit's emergency session with the given kubeconfig.
+/// Explains why kubectl would not use this kit's emergency session with the given kubeconfig. `None` if it would.
 pub(crate) fn problem(
     kit: &Kit,
     routes: &Routes,
@@ -90,13 +90,14 @@ pub(crate) fn problem(
     })
 }
 
-/// Explains how to generate a working kubeconfig. `kit_path` is `None` if the stored kit is used.
+/// Explains how to generate a working kubeconfig, in one line because `doctor` joins the lines of a hint. `kit_path` is `None` if the
+/// stored kit is used.
 pub(crate) fn remedy(kit_path: Option<&Path>) -> String {
     let kit_arg = kit_path
         .map(|path| format!("{} ", escape::argument(&path.to_string_lossy(), "KIT")))
         .unwrap_or_default();
     format!(
-        "kubectl gatepass break-glass verify {kit_arg}--kubeconfig >break-glass.kubeconfig, then: kubectl --kubeconfig \
-         break-glass.kubeconfig get nodes"
+        "write a kubeconfig with `kubectl gatepass break-glass verify {kit_arg}--kubeconfig >break-glass.kubeconfig`, then use it, as in \
+         `kubectl --kubeconfig break-glass.kubeconfig get nodes`"
     )
 }

@@ -29,7 +29,7 @@ pub fn read(paths: &Paths) -> Result<String, BreakGlassError> {
     }
 }
 
-/// Appends a line in a single write, so that concurrent processes do not interleave their lines.
+/// Appends `line`, which must end with a newline. It uses a single write, so that concurrent processes do not interleave their lines.
 pub fn append(path: &Path, line: &str) -> io::Result<()> {
     if let Some(dir) = path.parent() {
         create_private_dir(dir).map_err(io::Error::other)?;

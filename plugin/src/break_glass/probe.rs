@@ -53,7 +53,7 @@ impl ProbeError {
 pub struct ProbeResponse {
     /// Whether the response came from a gateway. It is false for an API server, and for an issuer in direct mode.
     pub is_gateway: bool,
-    /// The `Date` header. Any server with the API server's certificate can set it to any time.
+    /// The `Date` header. TLS authenticates the server, but nothing checks that its time is correct.
     pub unverified_time: Option<OffsetDateTime>,
     /// The subjects (DER) of the accepted client CAs. `None` if the server requested no client certificate.
     client_cas: Option<Vec<Vec<u8>>>,
@@ -67,7 +67,7 @@ pub enum CaTrust {
     Yes,
     /// The server lists only other CAs.
     No,
-    /// The server lists no CAs.
+    /// The server lists no CAs. The string explains this to the user.
     Unknown(&'static str),
 }
 
@@ -134,9 +134,9 @@ async fn is_from_gateway(response: Response) -> bool {
         .is_some_and(|message| message.starts_with("Gatepass: "))
 }
 
-/// Makes one request with the session's certificate, only to produce an audit event. An API server drops events that it cannot deliver to
-/// the issuer's audit sink within about 80 s. Without this request, the issuer would have no record of a session that was used only during
-/// a longer outage of the issuer.
+/// Makes one last request with the certificate when the session is closed, only to produce an audit event. An API server drops events that
+/// it cannot deliver to the issuer's audit sink within about 80 s. Without this request, the issuer would have no record of a session that
+/// was used only during a longer outage of the issuer.
 pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     let sent = block_on(async {
         let url = version_url(&session.server)?;

@@ -35,9 +35,9 @@ pub struct Route {
 #[must_use]
 pub enum Verdict {
     Accepts,
-    /// The certificates would not work at this server.
+    /// The certificates would not work at this server. This includes a gateway that cannot be reached.
     Refuses(Problem),
-    /// The probe was inconclusive.
+    /// The probe of an API server was inconclusive.
     Unknown(Problem),
 }
 
@@ -180,7 +180,8 @@ impl Route {
             Ok(CaTrust::No) => Verdict::refuses(
                 format!("the gateway {escaped_url} does not accept the kit's certificates"),
                 format!(
-                    "upgrade the issuer if necessary, and add {kit_arg} to `breakGlass` in the Helm chart values or in issuer.yaml"
+                    "upgrade the issuer if necessary, and add the kit file {kit_arg} to `breakGlass` in the Helm chart values or in \
+                     issuer.yaml"
                 ),
             ),
             Ok(CaTrust::Unknown(_)) => Verdict::refuses(

@@ -29,8 +29,9 @@ pub struct CredentialRequest<'a> {
 }
 
 impl CredentialRequest<'_> {
-    /// Suggests break-glass if the error may indicate an outage and the cluster's kit is stored on this machine. A kubeconfig that is only
-    /// for break-glass has no issuer, so a missing issuer is reported as "no emergency session is open" instead.
+    /// Prints a suggestion to use break-glass if the error may indicate an outage and the cluster's kit is stored on this machine. Returns
+    /// the error unchanged, except that a missing issuer becomes "no emergency session is open", because a kubeconfig that is only for
+    /// break-glass has no issuer.
     pub fn add_break_glass_hint(&self, error: Error) -> Error {
         let has_no_issuer = matches!(error, Error::Settings(SettingsError::NoIssuer));
         let is_outage = match &error {
@@ -51,11 +52,11 @@ impl CredentialRequest<'_> {
                 || is_same_url(issuer, Some(payload.issuer.as_ref().unwrap_or(&payload.server)))
         });
         let Some(kit) = kit else { return error };
-        let expired = BreakGlassError::SessionExpired(Escaped(&kit.payload().cluster).to_string());
+        let no_session = BreakGlassError::SessionExpired(Escaped(&kit.payload().cluster).to_string());
         if has_no_issuer {
-            return expired.into();
+            return no_session.into();
         }
-        self.say(&with_hint(&expired, expired.hint()));
+        self.say(&with_hint(&no_session, no_session.hint()));
         error
     }
 
@@ -111,7 +112,9 @@ impl CredentialRequest<'_> {
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
         };
         match session.issuer {
+            // The kit names an issuer: it must be this one. Its gateway is assumed to accept the kit unless a probe shows otherwise.
             Some(_) => session.is_for_issuer(issuer) && gateway_accepts() != Some(false),
+            // The kit names no issuer: its server must be this gateway, or a probe must show that this gateway accepts the kit.
             None => session.is_for_issuer(issuer) || gateway_accepts() == Some(true),
         }
     }

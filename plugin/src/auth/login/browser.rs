@@ -40,7 +40,7 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
     let authorization = input.provider.authorize(&redirect_uri, input.nonce, input.idp);
     let (title, url) = (input.title(), &authorization.url);
     // Record the browser launch first, so that the next process does not open another browser. Without a terminal, open a browser only if
-    // that record was written.
+    // that record was written, or a background process could open one on every run.
     let (attempts, entry) = (input.context.attempts(), input.context.credential_entry());
     let is_recorded = attempts.record_browser_opened(&entry, true);
     let opened = listener.is_some()
@@ -78,6 +78,7 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
             let text = tokio::select! {
                 Some(result) = &mut callback => return result.map(|(redirect, browser)| (redirect, Some(browser))),
                 Some(text) = async { lines.as_mut()?.next().await } => text,
+                // The port was in use, so there is no listener, and the input has ended.
                 else => return Err(io::ErrorKind::AddrInUse.into()),
             };
             match paste::parse(&text, &redirect_uri, &authorization.state) {
@@ -103,7 +104,7 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
     }
 }
 
-/// Opens a login page if this machine has a browser. Returns whether it did.
+/// Opens a login page if the login uses a browser on this machine. Returns whether it did.
 pub(super) fn open(context: &AuthContext<'_>, args: &LoginArgs, url: &Url) -> bool {
     let command = args.browser_command.as_ref().map(std::slice::from_ref);
     let command = command.or(context.settings.file.browser_command.as_deref());

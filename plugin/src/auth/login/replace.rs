@@ -62,8 +62,8 @@ pub(super) async fn replace_session(
         .trusted_issuers()
         .sharing_session(&trusted.identity_provider)?;
     session.replaced = unexpired_sessions(context, &entry, &issuers);
-    // Record the login before storing the session. If the keyring is locked, the old session stays in it, and this record prevents its use
-    // if it belongs to another account.
+    // Record the login before storing the session. A locked keyring keeps the old session, which may belong to another account. The record
+    // stops later commands from using that account.
     context.attempts().record_login(&entry, session);
     let ttl = session.remaining(context.clock.now());
     if let Err(error) = context.store.save(&entry, &session.write(), Some(ttl)) {
@@ -105,10 +105,10 @@ fn unexpired_sessions(
         .iter()
         .filter_map(|found| Session::read_ignoring_age(&found.secret))
     {
-        let login = old.fingerprint();
+        let fingerprint = old.fingerprint();
         let receiving_issuers = issuers
             .iter()
-            .filter(|issuer| issuer.has_seen(&context.settings.profile, &login));
+            .filter(|issuer| issuer.has_seen(&context.settings.profile, &fingerprint));
         replaced.extend(
             old.into_replaced(
                 receiving_issuers

@@ -26,8 +26,9 @@ pub async fn log_in_once(
 ) -> Result<Credential, Error> {
     let started = context.clock.now();
     let _lock = lock_login(context, trusted, None).await?;
-    // Wait for any renewal in progress. Another process may renew the credential even if the keyring timed out for this process.
     let (credential_entry, session_entry) = (context.credential_entry(), context.session_entry(trusted));
+    // Wait for any renewal in progress, which may make the login unnecessary: another process may have read the session even though the
+    // keyring timed out for this one.
     drop(lock_credential(context).await?);
     // Another process may have logged in meanwhile, for this cluster or one that shares the session.
     if let Some(credential) = context.fresh_credential() {
@@ -56,7 +57,7 @@ pub async fn log_in_once(
 
 /// Whether an automatic login would restore access after a logout or revocation without the user's intent. With single sign-on, merely
 /// opening the login page restores access. The login is considered intentional only if the command was started at a terminal after the
-/// logout or revocation.
+/// logout or revocation. The start time is checked only if the caller is kubectl.
 fn would_undo_logout(context: &AuthContext<'_>, session_entry: &Entry<'_>) -> bool {
     /// Process start times are rounded to seconds.
     const LEEWAY: Duration = Duration::from_secs(2);

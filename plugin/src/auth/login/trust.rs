@@ -17,8 +17,8 @@ use crate::{
     text::escape::{Escaped, is_plain},
 };
 
-/// Returns the issuer's pins for `get-credential`. A new issuer is trusted if the configuration file lists it or the user
-/// confirms it at the terminal.
+/// Returns the issuer's pins for a command that logs in on demand, such as `get-credential`. A new issuer is trusted if the configuration
+/// file lists it or the user confirms it at the terminal.
 pub async fn ensure_trusted(context: &AuthContext<'_>) -> Result<TrustedIssuer, Error> {
     if let Some(pinned) = context.trusted_issuers().find(context.issuer)? {
         check_settings(context, &pinned)?;
@@ -47,7 +47,7 @@ pub async fn ensure_trusted(context: &AuthContext<'_>) -> Result<TrustedIssuer, 
 }
 
 /// Returns the trusted issuer for a workload, with the identity provider of the workload's token. Nothing is stored: a kubeconfig
-/// can set the token variables, and must not be able to change how the user logs in.
+/// can set `GATEPASS_ID_TOKEN` or a similar variable, and must not be able to change how the user logs in.
 pub(super) async fn trust_for_workload(context: &AuthContext<'_>) -> Result<TrustedIssuer, Error> {
     let pinned = context.trusted_issuers().find(context.issuer)?;
     let ca = match (&pinned, context.settings.file.issuer_settings(context.issuer)) {
@@ -126,7 +126,7 @@ pub(super) async fn refresh_pins(
     let idp = &mut updated.identity_provider;
     if idp.scopes != offered.scopes {
         context.say(&format!(
-            "the issuer's scopes have changed since the last login: {} (previously: {})",
+            "the issuer's OAuth scopes have changed since the last login: {} (previously: {})",
             Escaped(&offered.scopes.join(" ")),
             Escaped(&idp.scopes.join(" "))
         ));
@@ -308,8 +308,8 @@ pub fn check_settings(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Res
     check_config_file(context, trusted)
 }
 
-/// Returns the CA of an issuer that the configuration file lists. Fails if the settings specify a different CA, because a kubeconfig must
-/// not override the CA in the configuration file.
+/// Returns the CA of an issuer that the configuration file lists. Fails if the kubeconfig or the command line specifies a different CA,
+/// because a kubeconfig must not override the configuration file.
 fn configured_ca(context: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Option<String>, Error> {
     let ca = configured
         .certificate_authority

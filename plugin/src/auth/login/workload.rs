@@ -74,7 +74,7 @@ impl UnverifiedClaims {
         let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap_or_default();
         // Discard the parser's error message, because it could contain part of the token.
         serde_json::from_slice(&payload)
-            .map_err(|_| WorkloadError::Source("the job's token is not a JWT with `iss` and `iat`".into()))
+            .map_err(|_| WorkloadError::Source("the job's token is not a JWT with the claims `iss`, `aud` and `iat`".into()))
     }
 }
 
@@ -121,7 +121,7 @@ impl TokenSource {
         })?)
     }
 
-    /// Obtains a token for this audience.
+    /// Obtains a token for this audience. A static token is returned as it is, with its own audience.
     async fn fetch(&self, audience: &str, trust: Trust<'_>) -> Result<Token, Error> {
         match self {
             Self::GitHubActions { url, token } => {
@@ -138,8 +138,8 @@ impl TokenSource {
     }
 }
 
-/// Whether GitHub's token request URL belongs to this identity provider's domain. A malicious kubeconfig could set another URL to steal the
-/// request token, and then obtain ID tokens for every service that trusts the job.
+/// Whether GitHub's token request URL belongs to this identity provider's domain. The URL comes from an environment variable, which a
+/// malicious kubeconfig could set to steal the request token, and then obtain ID tokens for every service that trusts the job.
 fn belongs_to_provider(url: &str, issuer: &str) -> bool {
     let host = |url: &str| {
         let url = Url::parse(url).ok().filter(|url| url.scheme() == "https")?;
@@ -158,7 +158,7 @@ fn belongs_to_provider(url: &str, issuer: &str) -> bool {
 
 async fn request_github_token(
     url: &str,
-    token: &Token,
+    request_token: &Token,
     audience: &str,
     trust: Trust<'_>,
 ) -> Result<Token, WorkloadError> {
@@ -176,7 +176,7 @@ async fn request_github_token(
     let fetch = async || {
         let request = client
             .get(url.clone())
-            .bearer_auth(token.expose())
+            .bearer_auth(request_token.expose())
             .timeout(REQUEST_TIMEOUT);
         let response = request.send().await?;
         let status = response.status();

@@ -16,7 +16,7 @@ use crate::{
 /// later, so the text must not change.
 pub const NO_ID_TOKEN: &str = "the identity provider returns no ID token for a refresh token";
 
-/// Refreshes the session under its lock. Returns the reason if the session cannot be refreshed, otherwise `None`.
+/// Refreshes the session under its lock. Returns `Ok(None)` on success, and `Ok(Some(reason))` if it cannot be refreshed.
 pub(super) async fn refresh(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,

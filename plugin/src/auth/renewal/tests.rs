@@ -84,7 +84,7 @@ async fn requests_login_if_revocation_allows_one() {
 }
 
 #[tokio::test]
-async fn retries_early_login_unless_cutoff_advances() {
+async fn prompts_again_after_too_early_login_unless_cutoff_advanced() {
     let now = SystemClock.now().unix_timestamp();
     // The earlier rejection's `loginAfter` is, in turn: later than in the current response, earlier than in it, and absent.
     for (login_after, expects_login) in [(Some(now), true), (Some(now - 90), false), (None, false)] {
@@ -141,7 +141,7 @@ async fn huge_clock_offset_does_not_panic() {
     let outcome = renew(&home.context(), &trusted, None).await;
     assert!(
         matches!(outcome, Err(Error::Issuer(_))),
-        "the plugin requests the time from the unreachable issuer"
+        "the renewal must get as far as contacting the unreachable issuer"
     );
 }
 

@@ -190,11 +190,11 @@ fn not_found() -> Response<Full<Bytes>> {
 }
 
 fn html_response(page: String) -> Response<Full<Bytes>> {
-    let style = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
+    let style_hash = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
     Response::builder()
         .header(header::CONTENT_TYPE, "text/html; charset=utf-8")
         .header(header::CACHE_CONTROL, "no-store")
-        .header(header::CONTENT_SECURITY_POLICY, policy(&style, "'none'"))
+        .header(header::CONTENT_SECURITY_POLICY, policy(&style_hash, "'none'"))
         .header(header::REFERRER_POLICY, "no-referrer")
         .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
         .body(Full::from(page))

@@ -17,7 +17,7 @@ pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redir
              ssh -N -L {port}:127.0.0.1:{port} <this machine>, and reload the page"
         ));
     }
-    // Chat programs percent-encode the whole URL, so its escapes are encoded twice.
+    // Chat programs may percent-encode the whole URL, so try the decoded text too. Try it first if `%25` shows a doubly encoded escape.
     let decoded = percent_decode_str(text).decode_utf8_lossy();
     let mut candidates = [text, &*decoded];
     if text.contains("%25") {
