@@ -85,7 +85,7 @@ pub enum Error {
         /// The clocks that it was compared with.
         others: &'static str,
     },
-    /// The string is `:N` if the issuer specifies a port, and empty otherwise.
+    /// The first field is the port suffix, such as `:8000`, or empty if the issuer specifies no redirect port.
     #[error("cannot listen for the browser's redirect on 127.0.0.1{0}: {1}")]
     Listen(String, #[source] io::Error),
     #[error("cannot write to standard output: {0}")]
@@ -94,12 +94,12 @@ pub enum Error {
     Command(Box<dyn CommandError>),
     #[error("{0} of the checks failed")]
     ChecksFailed(usize),
-    /// A mistyped URL must not look like a successful logout.
+    /// `logout` got an unknown URL. This is an error so that a typo does not look like a successful logout.
     #[error("{0} is not a trusted issuer on this machine, so nothing was logged out")]
     NotLoggedOut(IssuerUrl),
     #[error("cannot choose where to log in, because this machine trusts several issuers: {}", .0.join(", "))]
     AmbiguousIssuer(Vec<String>),
-    #[error("you are logged in at several issuers: {}", .0.join(", "))]
+    #[error("cannot choose which session to end, because you are logged in at several issuers: {}", .0.join(", "))]
     AmbiguousSession(Vec<String>),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),

@@ -290,7 +290,7 @@ impl Route {
         let mut url = Url::parse(issuer).expect("the issuer URL was validated");
         let mut addresses = Vec::new();
         if proxy.is_none() {
-            // The tunnel endpoint has a different address, and often a different port.
+            // Keep the issuer's host name for TLS verification, but connect to the address and port of `server`, which may be a tunnel.
             let _ = url.set_port(self.server.port_or_known_default());
             addresses = self.server.socket_addrs(|| None).unwrap_or_default();
         }
@@ -357,7 +357,7 @@ pub async fn send(
     request: http::Request<Vec<u8>>,
 ) -> Result<http::Response<Vec<u8>>, HttpError> {
     let request = reqwest::Request::try_from(request)?;
-    // Log only the path: a query may hold secrets.
+    // Do not log the query, which may hold secrets.
     let (method, host, path) = (
         request.method().clone(),
         request.url().authority().to_owned(),

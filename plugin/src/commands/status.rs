@@ -23,7 +23,7 @@ use crate::{
     output::print,
     store::Store,
     text::{
-        escape::{Escaped, message},
+        escape::{self, Escaped},
         hints::SETUP_HINT,
     },
 };
@@ -180,7 +180,7 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
         )?;
     }
     for row in rows {
-        let mut line = |name: &str, value: &str| writeln!(out, "  {name:<15}{}", message(value));
+        let mut line = |name: &str, value: &str| writeln!(out, "  {name:<15}{}", escape::message(value));
         line("cluster", &format!("{} ({})", row.cluster, row.issuer))?;
         line("profile", &row.profile)?;
         match row.contexts.as_deref() {
@@ -189,8 +189,8 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
             Some(contexts) => line("contexts", &contexts.join(", "))?,
         }
         line(
-            "login at",
-            &format!("{} as client {}", row.identity_provider, row.client_id),
+            "provider",
+            &format!("{} (client ID {})", row.identity_provider, row.client_id),
         )?;
         let mut session = row.session.state.clone();
         if let Some(login_time) = &row.session.logged_in {
@@ -205,8 +205,9 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
         line("session", &session)?;
         match &row.credential {
             None => {
+                let has_session = row.session.renewable.is_some();
                 let explanation = match &row.failure {
-                    Some(failure) if row.session.renewable.is_some() => {
+                    Some(failure) if has_session => {
                         &format!("the last attempt failed: {failure}")
                     }
                     _ if row.session.can_get_credential => "the next kubectl command gets one",
@@ -242,7 +243,7 @@ fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -
         tracing::warn!("{warning}");
     }
     for session in &sessions.open {
-        writeln!(out, "  {}", message(&session.announcement()))?;
+        writeln!(out, "  {}", escape::message(&session.announcement()))?;
     }
     for health in check_offline(paths).unwrap_or_default() {
         for finding in health.findings(now) {
@@ -250,7 +251,7 @@ fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -
             writeln!(
                 out,
                 "  {label:<15}break-glass: {}\n  next           {}",
-                message(&finding.message),
+                escape::message(&finding.message),
                 finding.remedy
             )?;
         }
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn shows_emergency_session_of_untrusted_issuer() {
+    fn shows_emergency_session_without_trusted_issuers() {
         let dir = tempfile::tempdir().unwrap();
         let (paths, sessions, store) = paths_and_stores(dir.path());
         let (certificate, key) = certificate_and_key(NOW);

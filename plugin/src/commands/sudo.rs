@@ -89,7 +89,7 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
             program.name(),
         );
         ctx.say(&format!(
-            "{approved_by}you have the role {role} in {cluster} until {}, or until {program_name} exits",
+            "{approved_by}you have the role {role} in cluster {cluster} until {}, or until {program_name} exits",
             time_of_day(expiry)
         ));
         let announce_expiry = async {
@@ -134,8 +134,8 @@ async fn wait_for_token(
             format!("{} approvals", request.needed)
         };
         gateway.context.say(&format!(
-            "waiting for {approval_count} from {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  kubectl gatepass \
-             approve {}{}",
+            "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  \
+             kubectl gatepass approve {}{}",
             Escaped(request.approvers.join(" or ")),
             Escaped(&request.id),
             link.unwrap_or_default(),

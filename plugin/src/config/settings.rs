@@ -1,8 +1,8 @@
 //! Settings, in order of precedence: flags, environment, the exec extension of the kubeconfig's cluster, the configuration file.
 //!
 //! The kubeconfig is untrusted, yet it controls the arguments, environment and extension of `get-credential`. It may set the
-//! issuer, its CA and a profile. If it sets anything else, the command fails before sending any request. All other settings come
-//! from the configuration file or from a command that the user runs directly.
+//! issuer, its CA, a profile and a workload's ID token. If it sets anything else, the command fails before sending any request. All
+//! other settings come from the configuration file or from a command that the user runs directly.
 
 mod file;
 mod token_source;
@@ -38,7 +38,8 @@ const KUBECONFIG_VARIABLES: [&str; 5] = [
     "GATEPASS_ISSUER",
     "GATEPASS_ISSUER_CA",
     "GATEPASS_PROFILE",
-    // A CI job sets these two in its own environment, which the plugin inherits through kubectl. They affect only the job's identity.
+    // A CI job passes these two through kubectl's environment, and the plugin cannot tell inherited variables from a kubeconfig's.
+    // They affect only the job's identity.
     "GATEPASS_ID_TOKEN",
     "GATEPASS_ID_TOKEN_FILE",
 ];
@@ -184,7 +185,7 @@ pub struct Settings {
     pub proxy_ca: Option<String>,
     /// The proxy or tunnel to the issuer, if the kubeconfig specifies one.
     pub route: Option<Route>,
-    /// Whether the caller is a client library other than client-go that connects to a gateway.
+    /// Whether the caller connects to a gateway with a client library other than client-go.
     pub is_for_library: bool,
     /// The SSH agent's socket.
     pub ssh_agent: Option<PathBuf>,
@@ -296,7 +297,7 @@ impl Settings {
             });
         }
         let workload = TokenSource::find(env, &file)?;
-        // All major CI systems set this variable.
+        // Most CI systems set this variable.
         let in_ci = env.var("CI").is_some();
         let may_cache = file.keep_job_credential && !in_ci;
         let job_profile = workload
@@ -407,8 +408,8 @@ impl Extension {
 /// Whether a browser can open on a screen that the user sees.
 fn has_desktop(env: &Environment) -> bool {
     let is_set = |name: &&str| env.var(name).is_some();
-    // Ignore displays forwarded by `ssh -X` (`localhost:10.0`). Few remote hosts have a browser, and the user cannot paste a URL
-    // while the plugin waits for one.
+    // Ignore displays forwarded by `ssh -X` (`localhost:10.0`). Few remote hosts have a browser, and while the plugin waits for
+    // a browser, the user cannot log in by pasting a URL.
     let has_local_display = env.var("DISPLAY").is_some_and(|display| display.starts_with(':'));
     match cfg!(any(windows, target_os = "macos")) {
         // Over SSH, the browser would open on a screen that the user cannot see.
@@ -441,7 +442,7 @@ pub fn read_text(path: &Path) -> Result<String, SettingsError> {
                 "it must be a regular file no larger than 1 MiB",
             ));
         }
-        // A PEM file may contain comments in any encoding.
+        // Fall back to lossy UTF-8, because a PEM file may contain comments in any encoding.
         document::read(path).or_else(|_| Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned()))
     };
     read().map_err(|source| SettingsError::Unreadable {
@@ -474,7 +475,8 @@ pub fn certificates_without(bundle: &str, unwanted: Option<&str>) -> Option<Stri
     normalize_certificates(&pem::encode_many(&blocks))
 }
 
-/// Re-encodes the certificates in a PEM string canonically, so that pins can be compared.
+/// Re-encodes the certificates in a PEM string canonically, so that pins can be compared. Returns `None` if the PEM is
+/// invalid or contains no certificate.
 pub fn normalize_certificates(text: &str) -> Option<String> {
     let blocks: Vec<_> = pem::parse_many(text)
         .ok()?

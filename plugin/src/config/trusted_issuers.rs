@@ -90,7 +90,7 @@ impl TrustedIssuer {
     }
 
     /// Removes the fingerprints of sessions that were logged out. Other fingerprints are kept, because another machine or the desktop
-    /// keyring may still hold a newer session.
+    /// keyring may still hold a newer session. If `logged_out` is empty, clears only the profile's last used fingerprint.
     pub fn forget_logins(&mut self, profile: &str, logged_out: &[String]) {
         self.logins
             .retain(|fingerprint| !logged_out.contains(fingerprint));
@@ -109,7 +109,7 @@ impl TrustedIssuer {
         }
     }
 
-    /// Profiles that have logged in at this issuer.
+    /// The profiles that have been used at this issuer, including those that have since logged out.
     pub fn profiles(&self) -> impl Iterator<Item = &String> {
         self.shown.keys()
     }
@@ -156,8 +156,8 @@ impl PinnedIdp {
         }
     }
 
-    /// The CA for requests that carry a session's refresh token. `login_ca` is the CA that the login trusted, if known. It takes
-    /// precedence over the pinned CA, but not over the configuration file.
+    /// The CA for requests that carry a session's refresh token. `login_ca` is the CA that the login trusted, if known; an empty string
+    /// means the system's CAs. It takes precedence over the pinned CA, but not over the configuration file.
     pub fn ca_for_session(
         &self,
         login_ca: Option<&String>,
@@ -171,7 +171,7 @@ impl PinnedIdp {
         }
     }
 
-    /// The maximum age of an ID token, measured from its `iat`.
+    /// The maximum age of an ID token, measured from its `iat`. It is extended for a provider that backdates `iat`.
     pub fn max_token_age(&self) -> Duration {
         let seconds: i64 = self.max_token_age_seconds.try_into().unwrap_or(i64::MAX);
         Duration::seconds(seconds.saturating_add(seconds_dated_back(&self.issuer)))
@@ -217,7 +217,7 @@ pub fn check_pins<'i>(
         .iter()
         .find(|offered| offered.issuer == idp.issuer && offered.client_id == idp.client_id);
     let matching_idp = matching_idp.ok_or_else(|| {
-        let describe = |issuer, client_id| format!("{issuer} ({client_id})");
+        let describe = |issuer, client_id| format!("{issuer} (client ID {client_id})");
         let offered_names: Vec<_> = offered
             .iter()
             .map(|offered| describe(&offered.issuer, &offered.client_id))

@@ -61,7 +61,7 @@ impl List {
         }
     }
 
-    /// The key of an entry's settings.
+    /// The key under which an entry holds its settings, such as `cluster` in the list `clusters`.
     pub(super) fn settings_key(self) -> &'static str {
         self.key().trim_end_matches('s')
     }
@@ -186,7 +186,7 @@ impl Kubeconfig {
             self.context(name).is_ok_and(|context| {
                 let user = generated_user(context);
                 context["cluster"] == cluster
-                    && user.and_then(|name| self.user(name)).is_some_and(is_shared_user)
+                    && user.and_then(|name| self.user(name)).is_some_and(is_legacy_user)
             })
         })
     }
@@ -219,7 +219,7 @@ impl Kubeconfig {
         // redirects an unrelated context to its own API server.
         let is_replaceable = |user: &str| {
             let user = self.user(user);
-            user.is_none_or(|user| is_shared_user(user) || is_user_entry_for_issuer(user, issuer))
+            user.is_none_or(|user| is_legacy_user(user) || is_user_entry_for_issuer(user, issuer))
         };
         let is_generated = |context: &Value| {
             context["cluster"] == name && generated_user(context).is_some_and(is_replaceable)
@@ -254,7 +254,7 @@ fn generated_user(context: &Value) -> Option<&str> {
 
 /// Whether this is the unmodified legacy user entry that earlier versions shared among all clusters. An entry with additions, such as `as`,
 /// is excluded, because replacing it would lose them.
-fn is_shared_user(user: &Value) -> bool {
+fn is_legacy_user(user: &Value) -> bool {
     user.as_object().is_some_and(|members| members.len() == 1) && has_exec_args(user, &["get-credential"])
 }
 

@@ -49,7 +49,8 @@ impl YamlFile {
         self.documents != self.original_documents
     }
 
-    /// Prepares the new content and the backup, so that most failures occur before the file itself is modified.
+    /// Prepares the new content and a backup with the suffix `.before-gatepass`, so that most failures occur before the file itself is
+    /// modified. There is no backup if the directory is not writable.
     pub(super) fn prepare(&self) -> Result<Prepared, SetupError> {
         let prepared = self.stage_replacement();
         prepared.map_err(|source| SetupError::File {
@@ -84,6 +85,7 @@ impl YamlFile {
             Err(error) if self.exists() && is_not_replaceable(&error) => None,
             file => Some(file?),
         };
+        // Fail early on a read-only file system, or if the file can be neither replaced nor overwritten.
         if self.exists()
             && let Err(error) = File::options().write(true).open(&path)
             && (file.is_none() || error.kind() == io::ErrorKind::ReadOnlyFilesystem)
@@ -109,7 +111,7 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// Writes the file completely or not at all. The original file remains as a backup with the suffix `.before-gatepass`.
+    /// Replaces the file atomically. If the file cannot be replaced, overwrites it in place.
     pub(super) fn write(self) -> Result<(), SetupError> {
         let written = match self.file.map(|file| persist(file, &self.path)) {
             Some(Err(error)) if !is_not_replaceable(&error) => Err(error),

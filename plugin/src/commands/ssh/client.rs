@@ -79,7 +79,8 @@ struct Forwarder<'a> {
     paths: &'a Paths,
     clock: &'a dyn Clock,
     store: Store,
-    /// The settings for each issuer that the host may use. With `--read`, all credentials from an issuer must come from the same session.
+    /// The settings for each issuer that the host may use. With `--read`, the [`PinnedSession`] ensures that all credentials from that
+    /// issuer come from the same session.
     allowed_issuers: Vec<(Settings, PinnedSession)>,
     /// With `--confirm`: the program that prompts the user.
     askpass: Option<OsString>,
@@ -198,8 +199,8 @@ pub(super) fn allowed_issuers(
         _ => format!(" with your profile {profile}"),
     };
     for issuer in issuers {
-        // Earlier versions stored one decision for all profiles. Reuse such an approval only if the user has no other profile, because it
-        // may have been meant for a different one.
+        // Earlier versions stored one decision for all profiles. Such a denial always applies. An approval applies only if this is the
+        // user's only profile, because it may have been meant for another.
         let legacy_decision = issuer
             .hosts
             .get(host)
@@ -210,8 +211,8 @@ pub(super) fn allowed_issuers(
             _ if !ui.interactive() => false,
             _ => {
                 let decision = ui.confirm(&format!(
-                    "Allow {} to use your access to {}{profile_note} while you are connected? Anyone who shares that account or has root \
-                     on that host could also use it.",
+                    "Allow {} to use your access to cluster {}{profile_note} while you are connected? Anyone who shares that account or \
+                     has root on that host could also use it.",
                     Escaped(host),
                     Escaped(&issuer.cluster_name),
                 ));
@@ -238,7 +239,7 @@ impl Forwarder<'_> {
         let listener = UnixListener::bind(&socket_path).map_err(SshError::Socket)?;
         let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
         let (new_client_id, connection_id) = (random_id()?, random_id()?);
-        // The host uses this ID to recognize connections from the same client.
+        // The SSH client ID is part of the socket's name, so that the host can recognize connections from the same machine.
         let client_id =
             StateFile::<String>::new(self.paths.state_dir().join("laptop.json")).update(|stored_id| {
                 if stored_id.is_empty() {
@@ -247,7 +248,7 @@ impl Forwarder<'_> {
                 stored_id.clone()
             });
         let mut client_id = client_id.unwrap_or(new_client_id);
-        // Use a separate client ID for `--read`, because the host caches credentials by client ID and must not mix up read-only and full
+        // Use a separate ID for `--read`, because the host caches credentials by this ID and must not mix up read-only and full
         // credentials.
         if self.read_scope.is_some() {
             client_id.push_str("reads");
@@ -331,7 +332,7 @@ impl Forwarder<'_> {
             send_wait("confirm the prompt on your local machine")
                 .await
                 .map_err(SshError::Socket)?;
-            let question = format!("Let {} use your access to {cluster}?", Escaped(&self.host));
+            let question = format!("Let {} use your access to cluster {cluster}?", Escaped(&self.host));
             if !confirm_with_askpass(askpass, &question).await {
                 return Err(SshError::Declined.into());
             }

@@ -15,7 +15,7 @@ pub(super) enum SshError {
     Socket(#[source] io::Error),
     #[error("cannot write {path}: {source}", path = path.display())]
     Log { path: PathBuf, source: io::Error },
-    #[error("you have not allowed this host to use the cluster of {0} with your profile {1}")]
+    #[error("you have not allowed this host to use the cluster of the issuer {0} with your profile {1}")]
     NotAllowed(String, String),
     #[error("you declined the request")]
     Declined,

@@ -35,7 +35,8 @@ const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 /// Requests a credential from the SSH client. `cached` is the stored credential, if it is still valid. If no client provides a new
-/// credential, returns `cached` if it also came from an SSH client, and `None` otherwise.
+/// credential, returns `cached` if it also came from an SSH client, and `None` otherwise. Instead of returning `None`, fails if a client
+/// refused the request and the user has no session on this host.
 pub async fn request_credential(
     ctx: &AuthContext<'_>,
     cached: Option<&Credential>,
@@ -61,9 +62,9 @@ pub(super) async fn request_credential_in(
     if let Some(credential) = ctx.fresh_credential() {
         return Ok(Some(credential));
     }
-    // Identify the login by its session ID, because the client does not send the login's fingerprint.
-    let cached_session = ctx.credential().map(|cached| cached.session).unwrap_or_default();
-    let (key, previous) = reuse_or_generate_key(ctx, &cached_session)?;
+    // A key is reused only within one login. The client does not send the login's fingerprint, so use the session ID instead.
+    let cached_session_id = ctx.credential().map(|cached| cached.session).unwrap_or_default();
+    let (key, previous) = reuse_or_generate_key(ctx, &cached_session_id)?;
     let request = Request {
         version: VERSION,
         issuer: ctx.issuer.as_str().into(),
@@ -76,7 +77,7 @@ pub(super) async fn request_credential_in(
         let reason = match send_request(client.connection, &request, ctx, wait_timeout).await {
             Ok(Ok(issued)) => {
                 let session = issued.response.session.clone();
-                let previous = previous.filter(|_| session == cached_session);
+                let previous = previous.filter(|_| session == cached_session_id);
                 let mut credential = build_credential(ctx, issued, &key, session, previous)?;
                 credential.ssh_client = client_id(&client.socket);
                 ctx.save_credential(&credential);
@@ -121,7 +122,7 @@ fn has_session(ctx: &AuthContext<'_>) -> bool {
     trusted.is_some_and(|trusted| matches!(ctx.session(&trusted), Ok(Some(_))))
 }
 
-/// The usable forwarded sockets, newest first.
+/// The usable forwarded sockets, newest first. Deletes any socket that other users can open, and prints a warning.
 fn sockets(dir: &Path, ctx: &AuthContext<'_>) -> Vec<PathBuf> {
     let mut sockets = Vec::new();
     for (path, metadata) in forwarded_sockets::sockets(dir) {
@@ -148,7 +149,8 @@ struct ClientConnection {
     listener_pid: Option<i32>,
 }
 
-/// Connects to the client from which this command was run. Other users of a shared account may be connected from other clients.
+/// Connects to each socket of the client from which this command was run; a client has one socket per SSH connection. Skips the sockets
+/// of other clients, which may belong to other people who share this account.
 async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshError> {
     let mut clients = Vec::new();
     for socket in sockets {

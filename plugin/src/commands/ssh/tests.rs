@@ -88,6 +88,7 @@ fn approval_applies_to_one_profile() {
                 .iter()
                 .map(|name| (name.to_string(), String::new()))
                 .collect();
+            // Decisions in the legacy format, whose keys have no profile.
             trusted.hosts = [("a@yes".into(), true), ("a@no".into(), false)].into();
         });
         home.ui.output.lock().unwrap().clear();

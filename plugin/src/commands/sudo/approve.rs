@@ -30,7 +30,7 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
     ));
     // Print the user, role, cluster and duration last, because the requester could write a reason that imitates them.
     if !prompt_approval(&format!(
-        "{user} requests the role {role} in {cluster} for {duration}. Approve?"
+        "{user} requests the role {role} in cluster {cluster} for {duration}. Approve?"
     ))? {
         call::<SudoRequest>(gateway, &Action::Deny(id)).await?;
         ctx.say(&format!("you denied the request from {user}"));

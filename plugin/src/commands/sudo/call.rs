@@ -57,11 +57,11 @@ pub async fn call_with_confirmation(
     gateway: &Gateway<'_>,
     action: &Action,
     request: &SudoRequest,
-    reason: &str,
+    login_reason: &str,
 ) -> Result<SudoRequest, Error> {
     let terms = request.terms.preimage(&gateway.issuer.cluster_id);
     let confirmation = Confirmation {
-        reason,
+        reason: login_reason,
         nonce: &sha256_base64url(terms.as_bytes()),
         parameters: &request.login,
     };
@@ -73,7 +73,7 @@ pub async fn call_with_confirmation(
     confirm(&gateway.context, &gateway.issuer, confirmation, send_with_token).await
 }
 
-/// Withdraws a request. This never starts a login.
+/// Withdraws the user's own request by denying it. This never starts a login.
 pub async fn withdraw(gateway: &Gateway<'_>, id: &str) -> Result<(), Error> {
     let (ctx, action) = (&gateway.context, Action::Deny(id.to_owned()));
     let send_denial = async |session: &Session| send::<SudoRequest>(gateway, session, &action, None).await;
@@ -111,7 +111,7 @@ async fn send<T: DeserializeOwned>(
         .sudo(&issuer_request)
         .await
         .map_err(|error| match error.code() {
-            // During an upgrade, the replica may still run an older version.
+            // The issuer advertises `sudo`, but during an upgrade this call can reach an older replica that lacks the endpoint.
             Some(Code::NotFound) => Error::IssuerTooOld(ctx.issuer.clone()),
             _ => without_generic_hint(error.into()),
         })

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The contents of the configuration file. All keys are optional, and a missing file is treated as empty. A key without a value, such as a
-/// list whose items are all commented out, is treated as absent.
+/// list whose items are all commented out, is generally treated as absent, but an empty `sessionKey` is an error.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ConfigFile {
@@ -188,7 +188,7 @@ impl ConfigFile {
             .find(|entry| entry.url.trim_end_matches('/') == issuer.as_str())
     }
 
-    /// The file's entry for an identity provider.
+    /// The file's entry for the identity provider with this OIDC issuer URL.
     pub fn identity_provider(&self, issuer: &str) -> Option<&IdentityProviderSettings> {
         self.identity_providers
             .iter()

@@ -128,7 +128,7 @@ fn parses_yaml_scalars_by_target_type() {
 }
 
 #[test]
-fn resolves_paths_against_the_settings_file() {
+fn resolves_paths_against_config_directory() {
     let dir = tempfile::tempdir().unwrap();
     let resolve = |path: &str| {
         let text = json!({

@@ -40,6 +40,7 @@ impl TokenSource {
         }
         Ok(file.id_token_command.clone().map(Self::Command))
     }
+
     /// Derives a profile name from a static token's `iss` and `sub` claims, so that service accounts never share a cached credential.
     /// Returns `None` for other sources, where each run may belong to a different job.
     pub fn job_profile(&self) -> Option<String> {
