@@ -131,7 +131,8 @@ impl Delegation<'_> {
     fn announce(&self, has_program: bool) {
         let scope = match self.request.namespaces.as_slice() {
             [] => String::new(),
-            names => format!(" in {}", names.join(", ")),
+            [name] => format!(" in namespace {name}"),
+            names => format!(" in namespaces {}", names.join(", ")),
         };
         let (recipient, end_time) = (&self.request.by, time_of_day(self.until));
         let (cluster, credential_dir) = (
@@ -139,11 +140,13 @@ impl Delegation<'_> {
             self.credential_dir.path().display(),
         );
         self.gateway.context.say(&match has_program {
-            true => format!("{recipient} has read-only access{scope} ({cluster}) as you until {end_time}, or until it exits. It cannot read Secrets \
-             or open shells"),
+            true => format!(
+                "{recipient} has read-only access as you{scope} on cluster {cluster} until {end_time}, or until it exits. It cannot read \
+                 Secrets or open shells"
+            ),
             false => format!(
-                "anyone who can read {credential_dir} has read-only access{scope} ({cluster}) as you until {end_time}, or until you press \
-                 Ctrl-C. They cannot read Secrets or open shells. To use it in a container:\n  \
+                "anyone who can read {credential_dir} has read-only access as you{scope} on cluster {cluster} until {end_time}, or until \
+                 you press Ctrl-C. They cannot read Secrets or open shells. To use it in a container:\n  \
                  docker run --user $(id -u) -v {credential_dir}:/k8s:ro -w /k8s -e KUBECONFIG=/k8s/config …"
             ),
         });

@@ -56,9 +56,10 @@ pub fn login(
         } else {
             log_in(&ctx, &trusted, args, None).await?
         };
-        let refresh_failed = matches!(old_session, Ok(Some(old_session)) if old_session.cannot_refresh.as_deref() == Some(NO_ID_TOKEN));
+        // If the identity provider returned no ID token when the old session was refreshed, expect the same for the new session.
+        let omits_id_token = matches!(old_session, Ok(Some(old_session)) if old_session.cannot_refresh.as_deref() == Some(NO_ID_TOKEN));
         let (session, backend) = load_session().unwrap_or_default();
-        let can_renew = !refresh_failed && session.is_some_and(|session| session.can_refresh());
+        let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
         Ok::<_, Error>((credential, can_renew, backend))
     })??;
     let groups = match credential.groups.as_slice() {

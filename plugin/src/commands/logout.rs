@@ -89,7 +89,7 @@ pub async fn logout(
     for session in selected_sessions {
         if let Err(error) = ctx.end_session(&session).await {
             let hint = error.hint().unwrap_or_else(|| "log out again".into());
-            let message = format!("not logged out at {}: {error}", describe_session(&session));
+            let message = format!("failed to log out of the session at {}: {error}", describe_session(&session));
             ctx.failures.add(message, hint);
         }
     }
@@ -166,6 +166,7 @@ impl LogoutContext<'_> {
             let fingerprint = trusted.shown.get(&name.profile);
             fingerprint.is_some_and(|fingerprint| !fingerprint.is_empty())
         });
+        // An unavailable keyring is a failure only if a recorded login suggests that it holds a session.
         let deleted = match errors.into_iter().next().map_or(deleted, Err) {
             Err(error) if error.is_unavailable() && !has_recorded_login => Ok(false),
             deleted => deleted,
@@ -192,7 +193,7 @@ impl LogoutContext<'_> {
             }
             Err(error) if error.is_unavailable() => self.failures.add(
                 format!(
-                    "not logged out at {}: {error}, and your session may be in the desktop's keyring",
+                    "failed to log out of the session at {}, which may be in the desktop's keyring: {error}",
                     describe_session(name)
                 ),
                 "run the logout again in a terminal on the desktop; if this machine has no desktop, you can ignore this error",

@@ -128,7 +128,7 @@ pub fn revoke(
         )
         .map_err(Error::Output)?;
     }
-    // `--certificate` creates two revocations with the same warning, so print only the first.
+    // `--certificate` can create several revocations with the same warning, so print only the first.
     let warning = String::from_utf8_lossy(&warning);
     if let Some((reason, warning)) = warning
         .lines()
@@ -137,7 +137,7 @@ pub fn revoke(
     {
         let hint = match reason {
             UNKNOWN_NAME => {
-                format!("\n  next: if the name is wrong, revoke the right one; then: {undo_command}")
+                format!("\n  next: if the name is wrong, revoke the right one; then undo this revocation: {undo_command}")
             }
             _ => String::new(),
         };
@@ -231,7 +231,7 @@ pub fn build_revocation(
     let expiry = lifetime.map(|lifetime| now.saturating_add(lifetime).truncate_to_second());
     let spec = RevocationSpec {
         target: target.clone(),
-        // If this is unset, the issuer uses the object's creation time, which comes from the API server's clock.
+        // Leave this unset, so that the issuer uses the object's creation time, which comes from the API server's clock.
         logged_in_before: None,
         block_issuance: command.block,
         reason: command.reason.clone(),

@@ -79,13 +79,14 @@ pub async fn setup(
     };
     let program = exec_command::command(env).await;
     let mut entries = entries(&names, &server, &trusted, &discovery, &program);
+    // Also switch the cluster's other contexts from the legacy shared user entry to the new one.
     let other_contexts = kubeconfig
         .contexts_with_shared_user(&name)
         .filter(|other| *other != name);
     let contexts = once(name.as_str()).chain(other_contexts);
     entries["contexts"] = contexts.map(|name| context_entry(name, &names)).collect();
-    let is_current = command.switch || kubeconfig.current_context().is_none_or(|current| current == name);
-    if is_current {
+    let will_be_current = command.switch || kubeconfig.current_context().is_none_or(|current| current == name);
+    if will_be_current {
         entries["current-context"] = name.as_str().into();
     }
     if let Some(kubelogin_context) = &command.from_kubelogin {
@@ -101,7 +102,7 @@ pub async fn setup(
     if let Some(old_pins) = &old_pins {
         const CAUTION: &str = "continue only if your platform team announced this change";
         if let Err(change) = trusted_issuers::check_pins(old_pins, ctx.issuer, info) {
-            // Fail with `--yes`, so that a script cannot silently trust a different cluster in place of the old one.
+            // If `--yes` is given, fail, so that a script cannot silently trust a different cluster in place of the old one.
             if command.yes {
                 return Err(change.into());
             }
@@ -161,7 +162,7 @@ pub async fn setup(
         file.write()?;
     }
     discard_unusable_credential(ctx, &discovery);
-    ctx.say(&match is_current {
+    ctx.say(&match will_be_current {
         true => "done; now run: kubectl get pods".into(),
         false => format!(
             "done; now run: kubectl --context {name} get pods\n  to make it the current context: kubectl config use-context {name}"

@@ -15,7 +15,7 @@ use crate::{
 
 /// Obtains a credential with the least expensive method that works.
 pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
-    // Check again, because `refuse_descendant_fast` cannot detect a parent `lend` process if `XDG_STATE_HOME` was not inherited.
+    // The earlier `refuse_descendant_fast` misses a parent `lend` process if `XDG_STATE_HOME` was not inherited, so run the full check.
     ancestor::refuse_descendant()?;
     if let Some(source) = &ctx.settings.workload {
         return login::workload_credential(ctx, source).await;
@@ -29,11 +29,11 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
     let started = ctx.clock.now();
     let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
     if issue_lock.is_none() {
-        // Another process is renewing the credential. Use the cached one, which is still valid.
+        // Another process is renewing the credential. Use the cached one if it is still valid.
         if let Some(cached) = cached {
             return Ok(cached);
         }
-        // Wait before reading the session, because a desktop keyring fails when hundreds of processes query it at once.
+        // Wait for that process before reading the session, because a desktop keyring fails when hundreds of processes query it at once.
         drop(lock_credential(ctx).await?);
         if let Some(outcome) = concurrent_result(ctx, started) {
             return outcome;
@@ -68,8 +68,8 @@ pub(super) fn unexpired_credential(ctx: &AuthContext<'_>) -> Option<Credential> 
         .filter(|cached| cached.freshness(ctx.clock.now()) != Freshness::Expired)
 }
 
-/// Returns the stored credential if it is still valid, and warns that renewal failed. The credential is read again, because a logout,
-/// another login or a revocation may have deleted it in the meantime.
+/// Returns the stored credential if it is still valid. Warns that renewal failed, unless the stored credential is fresh. The credential is
+/// read again, because a logout, another login or a revocation may have deleted or replaced it in the meantime.
 fn fall_back_to_cached(ctx: &AuthContext<'_>, trusted: &TrustedIssuer, error: &Error) -> Option<Credential> {
     if let Some(fresh) = ctx.fresh_credential() {
         return Some(fresh);

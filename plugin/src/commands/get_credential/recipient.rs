@@ -18,8 +18,8 @@ use crate::{
 pub(super) struct Recipient {
     pub(super) server: ServerKind,
     pub(super) is_client_go: bool,
-    /// Whether the kubeconfig entry has `--gateway`. By default, entries without the flag get both the token and the certificate, because
-    /// the issuer may still have replicas of an older version, which require both.
+    /// Whether the kubeconfig's user entry has `--gateway`, or the equivalent environment variable. Without it, the default is to return
+    /// both the token and the certificate, because the issuer may still have replicas of an older version, which require both.
     pub(super) declares_gateway: bool,
     /// The value of `--credential`.
     pub(super) requested: Option<CredentialForm>,
@@ -58,7 +58,7 @@ impl Recipient {
         match self.requested.unwrap_or_else(|| self.default_form(&credential)) {
             CredentialForm::Both => Ok(credential.into_exec_credential(self.server)),
             CredentialForm::Certificate => Ok(credential.into_exec_credential(ServerKind::Api)),
-            // Do not send a bearer token to any other server, which could replay it at the gateway.
+            // Do not send a bearer token to a server that is known not to be the gateway, because it could replay the token there.
             CredentialForm::Token if self.server == ServerKind::Api => Err(BearerTokenError::NotGateway),
             CredentialForm::Token => {
                 let token = credential.bearer_token.as_ref();

@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal as _};
 
 use crate::{cli::GetCredentialArgs, clients::exec_credential::ExecInfo};
 
-/// Whether a successful run must keep stderr empty. This applies to client libraries, which pass `--issuer`, and to any other caller
-/// that has merged stderr with stdout.
+/// Whether the caller may parse stderr, so that a successful run must keep it empty. client-go never does, and a terminal is not parsed.
+/// Any other caller may if it passes `--issuer`, as client libraries do, or if it has merged stderr with stdout.
 pub(super) fn may_be_parsed(command: &GetCredentialArgs, info: &ExecInfo) -> bool {
     !info.is_client_go
         && !io::stderr().is_terminal()

@@ -58,6 +58,7 @@ pub fn refuse_descendant() -> Result<(), InsideLendError> {
 pub fn refuse_descendant_fast(paths: &Paths) -> Result<(), InsideLendError> {
     let may_be_running = match open_regular(&lock_path(paths), File::options().write(true)) {
         Ok(file) => file.try_lock().is_err(),
+        // `lend` cannot create the lock file in a read-only directory, so a missing file proves nothing there.
         Err(_) => is_read_only(paths.state_dir()),
     };
     match may_be_running {

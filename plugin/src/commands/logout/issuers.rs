@@ -123,8 +123,8 @@ fn session_uses<'s>(
     profile: &str,
 ) -> Vec<SessionUse<'s>> {
     let (fingerprint, now) = (session.fingerprint(), ctx.clock.now());
-    let trusted = ctx.issuers_file.all().unwrap_or_else(|_| ctx.issuers.to_vec());
-    let uses = trusted.into_iter().filter_map(|trusted| {
+    let issuers = ctx.issuers_file.all().unwrap_or_else(|_| ctx.issuers.to_vec());
+    let uses = issuers.into_iter().filter_map(|trusted| {
         let cached = ctx.store.load(&trusted.credential_entry(profile));
         let credential = cached.ok().flatten().and_then(|bytes| Credential::read(&bytes));
         let is_matching = matching_issuers.iter().any(|issuer| issuer.url == trusted.url);

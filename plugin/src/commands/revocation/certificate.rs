@@ -44,13 +44,14 @@ pub(super) fn targets(path: &Path) -> Result<Vec<Target>, RevocationError> {
     }
 }
 
-/// The session of a `lend` or `sudo` token. Returns `None` if the token is malformed or not bound to the certificate's key.
+/// The session of a `lend` or `sudo` token. Returns `None` if the token is malformed, or is a gateway token for another key.
 fn session_of_token(token: &str, certificate: &X509Certificate<'_>) -> Option<Target> {
     let decode = |text: &str| BASE64URL_NOPAD.decode(text.as_bytes()).ok();
     if let Some(bearer) = token.strip_prefix(BEARER_TOKEN_PREFIX) {
         let claims: Value = serde_json::from_slice(&decode(bearer.split('.').next()?)?).ok()?;
         return session_target(claims["marker"].as_str()?);
     }
+    // A gateway token is itself an X.509 certificate, with the session marker among its groups.
     let der = decode(token)?;
     let (_, token) = parse_x509_certificate(&der).ok()?;
     let has_same_key = token.public_key() == certificate.public_key();

@@ -1,4 +1,4 @@
-//! Connects to the gateway of a kubeconfig context, for commands that require a gateway.
+//! Finds the gateway of a kubeconfig context, and obtains and revokes scoped credentials there.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -39,7 +39,7 @@ use crate::{
 pub struct Gateway<'a> {
     pub context: AuthContext<'a>,
     pub issuer: TrustedIssuer,
-    /// The context's entries in the kubeconfig.
+    /// The selected kubeconfig context, with its cluster and user entries.
     pub entries: Value,
     session: PinnedSession,
 }
@@ -74,7 +74,7 @@ impl CommandError for ContextError {
 }
 
 impl Gateway<'_> {
-    /// Runs a command with the gateway of a context.
+    /// Runs `command` with the gateway of the selected kubeconfig context.
     pub fn connect(
         context_args: &ContextArgs,
         env: &Environment,
@@ -88,7 +88,7 @@ impl Gateway<'_> {
             let (target, route) = issuer_and_route(&entries)?;
             let mut settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
             settings.route = route;
-            // On Windows, a login that waited for a pasted URL would consume the next input line meant for the program.
+            // Do not prompt on Windows, where a login that waits for a pasted URL would consume the next input line meant for the program.
             let ui = Terminal {
                 interactive: cfg!(unix) && io::stdin().is_terminal(),
                 ..Terminal::INTERACTIVE
@@ -136,7 +136,7 @@ impl Gateway<'_> {
         }
     }
 
-    /// Requests a gateway token for this key. If the issuer also returns a bearer token, the bearer token is used instead.
+    /// Requests a gateway token for this key. If the issuer also returns a bearer token, it replaces the gateway token in `pass`.
     pub async fn issue_token(
         &self,
         key: &CredentialKey,
@@ -164,7 +164,7 @@ impl Gateway<'_> {
         Duration::from_secs(10) + ssh_agent::extra_timeout(self.context.settings)
     }
 
-    /// Revokes the scoped credential with this session ID, so that copies of it stop working.
+    /// Revokes a scoped credential, so that copies of it stop working. `session_id` is the credential's own, not that of the user's login.
     pub async fn revoke(&self, session_id: &str) {
         let Self {
             context: ctx,

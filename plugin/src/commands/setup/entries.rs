@@ -49,10 +49,10 @@ pub(super) fn entries(
         "certificateAuthorityData": ca.map(|ca| BASE64.encode(ca.as_bytes())),
     }}]);
     let mut entries = entries_with_issuer(&names.cluster, &cluster, program, &trusted.url);
-    // Omit `--gateway` if the issuer does not accept a certificate alone. During a later upgrade, its old replicas will still need both the
-    // token and the certificate.
-    let accepts_certificates = (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
-    if accepts_certificates
+    // Add `--gateway` only if the issuer already accepts a certificate alone. Otherwise, during a later upgrade, a client library could get
+    // only a certificate from a new replica, and the old replicas would reject it without the token.
+    let accepts_certificate_alone = (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
+    if accepts_certificate_alone
         && cluster["server"] == trusted.url
         && let Some(args) = entries["users"][0]["user"]["exec"]["args"].as_array_mut()
     {

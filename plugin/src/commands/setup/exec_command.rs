@@ -18,8 +18,8 @@ const SHIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns the command that runs this program. Prefers an absolute path, because programs started from a desktop (Lens, VS Code) do not
 /// inherit the shell's `PATH`.
 ///
-/// Prefers a shim or link in `PATH` to the executable itself, because package and version managers install the executable into a directory
-/// that the next upgrade removes.
+/// Prefers a shim or link in `PATH` over the executable's own path, because package and version managers install the executable into a
+/// directory that the next upgrade removes.
 pub(super) async fn command(env: &Environment) -> String {
     let candidates: Vec<_> = split_paths(env.var("PATH").unwrap_or_default())
         .filter(|dir| dir.is_absolute())

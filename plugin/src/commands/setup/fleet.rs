@@ -84,7 +84,7 @@ impl FleetSetup<'_> {
         let mut kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), self.env)?;
         let history = History::read(self.paths, &source)?;
         let ownership = Ownership::new(&kubeconfig, source.as_str());
-        let is_first_run = history.is_empty() && !ownership.has_entries_from(&source);
+        let is_first_run = !history.has_confirmed_run() && !ownership.has_entries_from(&source);
         let mut planner = Planner::new(&fleet_entries, ownership, &history, &trusted, &program);
         for (entry, response) in selected.into_iter().zip(responses) {
             planner.add(entry, response);

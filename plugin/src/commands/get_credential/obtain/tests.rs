@@ -8,9 +8,10 @@ use crate::{
 const FAILURE: Error = Error::LoginTimeout(1);
 
 #[test]
-fn fallback_keeps_other_accounts_credential() {
+fn fallback_keeps_credential_of_concurrent_login() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let (ctx, trusted) = (home.context(), home.trust(|_| {}));
+    // Another process logs in as Bob while the renewal is failing.
     ctx.save_credential(&fresh_credential("bob"));
     assert_eq!(
         fall_back_to_cached(&ctx, &trusted, &FAILURE).unwrap().username,

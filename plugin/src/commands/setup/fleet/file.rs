@@ -46,7 +46,7 @@ pub(super) enum Source {
         /// The URL with its query replaced by a hash. This form is printed and stored, because a query may contain a signature or a token.
         redacted: String,
     },
-    /// An absolute path. Links are not resolved, because an update may replace a link's target.
+    /// An absolute path. Symbolic links are not resolved, so that the fleet keeps its identity if an update changes a link's target.
     Path(String),
 }
 
@@ -72,6 +72,7 @@ impl Source {
         }
     }
 
+    /// The location as it is printed and stored. A URL's query is redacted.
     pub(super) fn as_str(&self) -> &str {
         match self {
             Self::Url { redacted, .. } => redacted,
@@ -137,7 +138,7 @@ fn read_file(path: &str) -> Result<Vec<u8>, String> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
-    /// A truncated file must not look like an empty fleet, so this is required and must not be null.
+    /// `None` if the key is missing or null. [`parse`] rejects that, so that a truncated file does not look like an empty fleet.
     clusters: Option<RawEntries>,
 }
 

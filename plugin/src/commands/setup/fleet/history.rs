@@ -38,9 +38,9 @@ impl History {
         })
     }
 
-    /// Whether the user has never confirmed a run for this fleet. A confirmed run is recorded even if the fleet had no clusters.
-    pub(super) fn is_empty(&self) -> bool {
-        self.clusters.is_none()
+    /// Whether the user has ever confirmed a run for this fleet. A confirmed run is recorded even if the fleet had no clusters.
+    pub(super) fn has_confirmed_run(&self) -> bool {
+        self.clusters.is_some()
     }
 
     pub(super) fn pins(&self, name: &str) -> Option<&Pins> {

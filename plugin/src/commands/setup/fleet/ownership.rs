@@ -129,7 +129,7 @@ impl<'a> Ownership<'a> {
             let mut fleet_extension = json!({"source": self.source, "name": entry.name});
             if list == List::Contexts {
                 fleet_extension["labels"] = json!(entry.labels);
-                // A null value removes the key when the entries are merged.
+                // Remove the labels that the fleet file no longer has. A null value removes the key when the entries are merged.
                 for key in labels(self.settings(list, &names.context)).into_keys() {
                     if !entry.labels.contains_key(&key) {
                         fleet_extension["labels"][key] = Value::Null;
@@ -151,6 +151,7 @@ impl<'a> Ownership<'a> {
             .filter(|_| fleet_extension["source"] == self.source)
     }
 
+    /// Whether the entry does not exist, or was written by this fleet for this cluster.
     fn may_write(&self, list: List, name: &str, cluster_name: &str) -> bool {
         let settings = self.settings.get(&(list, name));
         settings.is_none_or(|settings| self.fleet_cluster_name(settings) == Some(cluster_name))

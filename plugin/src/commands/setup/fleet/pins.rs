@@ -10,7 +10,8 @@ use crate::{
     keys::sha256_hex,
 };
 
-/// A field is `None` if the data that the pins were read from does not include it. CAs are stored as fingerprints.
+/// A field is `None` if it is unknown: the trusted issuers file and the kubeconfig each hold only some pins. CAs are stored as
+/// fingerprints.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Pins {
@@ -122,7 +123,7 @@ type Field<'a> = (&'static str, &'static str, Option<&'a String>);
 fn api_server_pin(server: &str, issuer: &str) -> String {
     match server {
         _ if server == issuer => GATEWAY.into(),
-        // kubectl treats `gateway` as a host name. Add the scheme, so that such a server cannot be mistaken for the Gatepass gateway.
+        // A server address of literally `gateway` is a host name to kubectl. Add the scheme, so that its pin differs from the gateway's.
         GATEWAY => format!("https://{server}"),
         _ => server.into(),
     }

@@ -44,7 +44,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Applies the plan to the kubeconfig in memory. If there is no current context, only the fleet's first run sets one. Otherwise,
+    /// Applies the plan to the kubeconfig in memory. Only the fleet's first run sets a missing current context. If later runs did,
     /// kubectl would silently switch to another cluster after the current context was pruned.
     pub(super) fn apply_to(&self, kubeconfig: &mut Kubeconfig, is_first_run: bool) {
         for update in &self.updates {
@@ -184,8 +184,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Fails if another issuer already has this cluster ID. The exception is a cluster that has moved to a new URL, in which case this
-    /// returns the old URL.
+    /// Records that the cluster ID belongs to this issuer. Fails if another issuer already has the ID, unless the cluster has moved: the
+    /// other issuer is at `previous_url`, and the fleet file no longer lists it. After a move, returns the old URL.
     fn claim_cluster_id(
         &mut self,
         entry: &Entry,

@@ -47,6 +47,7 @@ pub(super) struct Row {
     pub(super) changes: Vec<Change>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) error: Option<String>,
+    /// The hint for `error`: what the user should do next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) next: Option<String>,
 }

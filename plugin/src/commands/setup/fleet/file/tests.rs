@@ -19,6 +19,7 @@ fn parse_error(text: &str) -> String {
 
 #[test]
 fn reads_labels_as_written() {
+    // YAML could otherwise read `no` as a boolean, and `1.30` as the number 1.3.
     let labels = [("country", "no"), ("version", "1.30")];
     let expected = [
         Entry {
