@@ -30,10 +30,10 @@ pub enum AgentError {
     NoSocket,
     #[error("the SSH agent at {0} {1}")]
     Failed(String, #[source] gatepass_agent::Error),
-    #[error("your SSH agent has no P-256 key {0}: is the hardware token unplugged?")]
+    #[error("your SSH agent has no P-256 key with the fingerprint {0}: is the hardware token unplugged?")]
     NoKey(String),
     #[error(
-        "your SSH agent did not sign with {0}: the hardware token is unplugged, the PIN was wrong, or the request was not confirmed"
+        "your SSH agent did not sign with the key {0}: the hardware token is unplugged, the PIN was wrong, or the request was not confirmed"
     )]
     Refused(String),
     #[error("your SSH agent did not respond within {} s", SIGN_TIMEOUT.as_secs())]
@@ -94,6 +94,7 @@ impl SigningTurn {
             .filter(|_| fingerprint.is_some());
         let mut failed_keys = queue.unwrap_or_default().lock_owned().await;
         let fingerprint = fingerprint.unwrap_or_default();
+        // The key counts as failed until `succeed` removes it.
         match failed_keys.insert(fingerprint.clone()) {
             true => Ok(Self {
                 failed_keys,
@@ -124,7 +125,7 @@ impl SshAgent<'_> {
             .ok_or_else(|| AgentError::NoKey(fingerprint.into()))
     }
 
-    /// Signs without retrying, in one plugin process at a time, because a hardware token locks after a few wrong PINs.
+    /// Signs `message`. A hardware token locks after a few wrong PINs, so this never retries, and only one plugin process signs at a time.
     pub async fn sign(&self, point: &[u8], message: &[u8]) -> Result<[u8; 64], AgentError> {
         let socket = socket(self.settings)?;
         self.with_timeout(async {

@@ -1,7 +1,8 @@
 //! The `break-glass` subcommands. The state that they work on is in [`crate::break_glass`].
 //!
 //! [`init`] creates a kit and its share files. [`open`] and [`approve`] are the requester's and the approver's sides of a ceremony,
-//! and [`close`] ends emergency sessions early. [`status`], [`report`] and [`verify`] inspect kits and logs.
+//! the exchange in which a quorum of holders signs a request. [`close`] ends emergency sessions early. [`status`], [`report`] and
+//! [`verify`] inspect kits and logs.
 
 mod approve;
 mod close;
@@ -90,7 +91,7 @@ pub fn run(
         ));
         Settings::default()
     });
-    // Disable core dumps for every subcommand, so that a subcommand that later starts to decrypt shares is also protected.
+    // Disable core dumps here, so that no subcommand can handle shares without this protection.
     if let Err(error) = core_dump::disable() {
         terminal.say(&format!(
             "WARNING: a crash may write secrets into a core dump: {error}"

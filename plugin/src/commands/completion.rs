@@ -35,7 +35,7 @@ pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result
     Ok(())
 }
 
-/// Adds completion of context names to the options that take a context. The shell completes paths itself.
+/// Adds completion of context names to the options that take a context, and turns off completion of paths, which the shell provides.
 fn with_candidates(command: Command) -> Command {
     // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
     let command = command.mut_args(|arg| arg.allow_hyphen_values(false));

@@ -1,6 +1,7 @@
 //! `doctor`: diagnoses why the next command would fail, and prints a hint for each problem.
 //!
-//! It changes nothing, and every check has a timeout. Each submodule checks one topic.
+//! It repairs nothing. Its side effects are a test entry in the keyring, which it deletes, and those of running kubectl, which may renew a
+//! credential. Every check has a timeout. Each submodule checks one topic.
 
 mod agent;
 mod break_glass;
@@ -28,7 +29,7 @@ use crate::{
     output,
     session::Session,
     store::{self, Entry, Store, StoreError},
-    text::escape::message,
+    text::escape,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -82,8 +83,8 @@ impl CheckResult {
         Self {
             check,
             state,
-            message: message(&text).replace('\n', " "),
-            hint: hint.map(|hint| message(&hint).replace('\n', " ")),
+            message: escape::message(&text).replace('\n', " "),
+            hint: hint.map(|hint| escape::message(&hint).replace('\n', " ")),
         }
     }
 }
@@ -109,7 +110,7 @@ pub async fn doctor(
     match &trusted {
         Ok(trusted) => {
             let report = issuers::check(trusted, settings, store.as_ref(), clock).await;
-            results.extend(report.lines);
+            results.extend(report.results);
             gateways = report.gateways;
         }
         Err(error) => results.push(CheckResult::new(
@@ -140,7 +141,7 @@ pub async fn doctor(
         default_issuer: settings.file.issuer.as_deref(),
         break_glass_servers: &break_glass_servers,
         logged_in_issuers: &logged_in_issuers,
-        gateways: &certificate_gateways,
+        certificate_gateways: &certificate_gateways,
         search_path: env.var("PATH").unwrap_or_default(),
     };
     // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway check needs the token's size.

@@ -37,7 +37,8 @@ use recipient::Recipient;
 
 /// Writes a credential to `out`.
 ///
-/// kubectl runs a failing plugin several times for one command. Only the first run prints the error, and later runs do not retry.
+/// kubectl runs a failing plugin several times for one command. Only the first run prints the error. Later runs fail silently,
+/// without trying to get a new credential.
 pub fn get_credential(
     command: &GetCredentialArgs,
     env: &Environment,
@@ -125,6 +126,7 @@ fn exec_credential(
         let credential = match ctx.fresh_credential() {
             Some(cached) => cached,
             None if caller.was_reported(&ctx.credential_entry()) => return Err(Error::AlreadyReported),
+            // Shell completion must not start a login.
             None if is_completing() => {
                 let ui = &Terminal::NON_INTERACTIVE;
                 block_on(obtain(&AuthContext { ui, ..ctx }))??
@@ -176,7 +178,7 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Identifies the calling process (kubectl, Helm, k9s) and its request. Returns `None` if every error should be printed.
+    /// Identifies the calling process (kubectl, Helm, k9s) and its request. Returns `None` if the user ran the command directly.
     fn id(&self) -> Option<String> {
         Some(sha256_base64url(
             format!("{} {}", parent_pid(), self.exec_info?).as_bytes(),

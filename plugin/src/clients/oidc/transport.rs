@@ -1,4 +1,4 @@
-//! Sends oauth2's requests, and classifies their failures.
+//! Sends the `oauth2` crate's HTTP requests, and classifies their failures.
 
 use std::{cell::Cell, fmt::Display};
 
@@ -11,7 +11,7 @@ use crate::{
     text::escape::Escaped,
 };
 
-/// Sends oauth2's requests and remembers the last HTTP status, which oauth2's errors lack.
+/// An HTTP client that remembers the last response's status, because the `oauth2` crate's errors do not include it.
 pub(super) struct Transport<'a> {
     idp: &'a PinnedIdp,
     http: reqwest::Client,
@@ -41,7 +41,7 @@ impl<'a> Transport<'a> {
         Ok(response)
     }
 
-    /// Classifies a failed request.
+    /// Classifies a failed request as a refusal by the provider, or as an outage.
     pub(super) fn classify_error<T: ErrorResponseType + AsRef<str> + Display>(
         &self,
         error: RequestTokenError<HttpError, StandardErrorResponse<T>>,
@@ -70,7 +70,8 @@ impl<'a> Transport<'a> {
 }
 
 /// Whether the provider itself rejected the request. That is the case only for an OAuth error response, which is JSON with an `error`
-/// member (RFC 6749 section 5.2). Other responses come from proxies, firewalls or overloaded servers.
+/// member (RFC 6749 section 5.2). Other responses come from proxies, firewalls or overloaded servers. A status or error code that
+/// indicates a temporary failure is never a refusal.
 pub(super) fn is_refusal(status: u16, error: Option<&str>) -> bool {
     let is_busy = status >= 500 || status == 429;
     !is_busy && !matches!(error, None | Some("server_error" | "temporarily_unavailable"))
@@ -81,7 +82,7 @@ pub(super) fn unreachable_error(idp: &PinnedIdp, error: &HttpError) -> OidcError
     if error.is_unknown_ca() {
         problem.push_str(
             "; if your network inspects TLS, set `proxyCertificateAuthority` in ~/.config/gatepass/config.yaml; if the provider's CA has \
-             changed, run your platform team's setup command again: kubectl gatepass setup …; otherwise ask them to add the provider's \
+             changed, run your platform team's `kubectl gatepass setup` command again; otherwise ask that team to add the provider's \
              CA to the issuer's configuration (chart value idp.ca)",
         );
     }

@@ -95,7 +95,7 @@ fn available_shares(
     let stored_kits = kits.usable()?.into_iter();
     let mut shares: Vec<_> = stored_kits
         .filter_map(|kit| kits.share_files(&kit).map(|share_files| (kit, share_files)))
-        // Report a missing file now, before the holder has typed the six words.
+        // Skip missing files, so that a holder without a share file finds out before typing the six words.
         .filter(|(_, share_files)| share_files.share.exists())
         .collect();
     for (_, share_files) in &mut shares {
@@ -109,7 +109,8 @@ fn available_shares(
     }
 }
 
-/// Reads pasted requests until one is valid for one of the kits.
+/// Reads pasted requests until one is valid for one of the kits. A request for an unknown kit is checked against the first kit, which
+/// rejects it.
 fn read_request<'k>(
     shares: &'k [(Kit, ShareFiles)],
     ctx: &BreakGlassContext<'_>,

@@ -32,7 +32,7 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
             ctx.log_event(Event::Closed {
                 credential: session.credential_id.clone(),
             });
-            // Trigger the audit event last, because the server may not respond.
+            // Contact the server only after deleting the stored key, because the request may hang until it times out.
             if let Ok(key) = key {
                 probe::trigger_audit_event(session, &key);
             }

@@ -32,7 +32,7 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));
     check_writable(&args.out)?;
     let mut spec = kit_spec(args, ctx)?;
-    // A kit for a gateway stores the URL only once, as its server.
+    // If the server is the issuer's gateway, the kit stores that URL only as its server, and has no `issuer`.
     let gateway_url = spec.issuer.take_if(|issuer| same_url(issuer, &spec.server));
     spec.check()?;
     let stored_kits = kits
@@ -131,14 +131,14 @@ fn next_steps(
     let api_server_step = "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and \
                       append the output of this command to the API server's --client-ca-file:\n     \
                       kubectl gatepass break-glass verify --ca";
-    let (second, third) = match is_for_gateway {
+    let (step_2, step_3) = match is_for_gateway {
         true => (gateway_step.as_str(), drill_step),
         false => (drill_step, api_server_step),
     };
     format!(
         "\nCreated the kit for {}. These verification words identify it:\n\n    {}\n\nNext steps:\n  1. give each holder only their \
          own share file, then delete it from this machine:\n{}\n     Holders must be able to reach their share file and its key while \
-         your identity provider is down.\n  2. {second}\n  3. {third}\n  4. print the emergency runbook: kubectl gatepass break-glass \
+         your identity provider is down.\n  2. {step_2}\n  3. {step_3}\n  4. print the emergency runbook: kubectl gatepass break-glass \
          verify --print\nThe kit is not secret. Anyone who may need emergency access should store a copy: \
          kubectl gatepass break-glass verify {} --keep",
         Escaped(&kit.payload().cluster),

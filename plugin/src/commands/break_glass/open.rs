@@ -173,7 +173,7 @@ fn warn_about_kubeconfig(kit: &Kit, routes: &Routes, args: &CeremonyArgs, ctx: &
 }
 
 fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
-    // Tolerate extra spaces.
+    // Collapse repeated spaces, and trim leading and trailing ones.
     let words: Vec<_> = input.split(' ').filter(|word| !word.is_empty()).collect();
     match words.is_empty() {
         true => Err(BreakGlassError::Usage(
@@ -213,14 +213,14 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
             format_time(now.unix_timestamp())
         ));
     }
-    // The `Date` header has a resolution of one second.
+    // Ignore a small offset, because the `Date` header has a resolution of one second.
     match offset.abs() < Duration::seconds(2) {
         true => Duration::ZERO,
         false => offset,
     }
 }
 
-/// Runs the ceremony. Messages for remote holders are written to `out`.
+/// Runs the ceremony. `offset` is the result of [`clock_offset`]. Messages for remote holders are written to `out`.
 fn run_ceremony(
     kit: &Kit,
     requester: &Name,
@@ -244,6 +244,7 @@ fn run_ceremony(
         )
     };
     terminal.say("You are requesting:");
+    // This first ceremony has no shares. It serves only to show the request before any holder decrypts a share.
     terminal.print_table(&begin_ceremony(&[])?.request().describe(kit));
     let mut ceremony = begin_ceremony(&collect_local_shares(kit, requester, args, ctx)?)?;
     let request = ceremony.request().clone();

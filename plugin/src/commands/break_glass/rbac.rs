@@ -38,7 +38,7 @@ pub(super) fn describe_bindings() -> String {
              would have no permissions there.\n  next: in the Gatepass repository, run: kubectl apply -k deploy/break-glass"
         ),
         Ok(names) => format!(
-            "The group {GROUP} is bound in the cluster of kubectl's current context, by {}.",
+            "The group {GROUP} is bound in the cluster of kubectl's current context (ClusterRoleBindings: {}).",
             Escaped(&names.join(", "))
         ),
         Err(reason) => {

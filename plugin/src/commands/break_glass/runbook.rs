@@ -37,7 +37,7 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          IF YOU NEED ACCESS\n\
          1. Call {threshold} of the holders, or one fewer if you are a holder yourself.\n\
          2. Run this with your own reason. If your name in this list differs from\n\
-         \x20  your login name, add --as NAME:\n\
+         \x20  your OS account name, add --as NAME:\n\
          \x20  $ kubectl gatepass break-glass open --reason \"IdP down, ticket 4711\"\n\
          \n\
          3. The command prompts for share files: yours and those of holders who are with\n\
@@ -55,14 +55,14 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          \n\
          3. Check the requester and the reason. Type the six words that you HEAR.\n\
          4. Decrypt your share file with your passphrase or key file.\n\
-         5. Send back the printed message. Keep the command running until it exits.\n\
+         5. Send back the printed message. If the command waits for a reply, paste it.\n\
          \n\
          AFTERWARDS, to see who signed:\n\
          \x20  $ kubectl gatepass break-glass report\n\
          \n\
          Kept at      ___________________________ (kubectl-gatepass, kit and kubeconfig)\n\
          Server       {server}\n\
-         Kit          {first_words}\n\
+         Kit's words  {first_words}\n\
          \x20            {last_words}\n\
          CA, SHA-256  {fingerprint_start}\n\
          \x20            {fingerprint_end}\n\

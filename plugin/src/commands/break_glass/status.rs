@@ -71,7 +71,9 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
     let mut lines = Vec::new();
     if kit_statuses.is_empty() {
         lines.push(
-            "No break-glass kit is stored on this machine. Create one with `init`, or store a copy with `verify KIT --keep`.".to_owned(),
+            "No break-glass kit is stored on this machine. Create one with `kubectl gatepass break-glass init`, or store a copy \
+             with `kubectl gatepass break-glass verify KIT --keep`."
+                .to_owned(),
         );
     }
     for health in kit_statuses {

@@ -72,7 +72,7 @@ fn describe(kit: &Kit) -> String {
             kit.words()
         ),
         format!(
-            "  cluster       {}, {}",
+            "  cluster       {} (server {})",
             Escaped(&payload.cluster),
             Escaped(&payload.server)
         ),
@@ -82,7 +82,7 @@ fn describe(kit: &Kit) -> String {
                 payload
                     .issuer
                     .as_deref()
-                    .unwrap_or("none, or the same as the cluster's URL")
+                    .unwrap_or("none, or the same URL as the server")
             )
         ),
         format!("  created       {} UTC", format_time(payload.created)),

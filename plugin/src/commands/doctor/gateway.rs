@@ -61,7 +61,7 @@ pub(super) async fn check(
             return problems.iter().map(to_result).collect();
         }
         Ok(Ok(None)) => unknown("the issuer's version does not support this check", None),
-        // The issuer check connected without the kubeconfig's proxy and accepted the certificate, so that proxy is the likely cause.
+        // The issuer check, which does not use the kubeconfig's proxy, accepted the certificate. The proxy is therefore the likely cause.
         Ok(Err(error)) if error.is_unknown_ca() => CheckResult::failed(
             CHECK,
             format!("{url}: the kubeconfig's proxy-url seems to inspect TLS: {error}"),

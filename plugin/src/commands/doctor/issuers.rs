@@ -26,7 +26,7 @@ use crate::{
 const MAX_CLOCK_SKEW: Duration = Duration::seconds(30);
 
 pub(super) struct Report<'a> {
-    pub(super) lines: Vec<CheckResult>,
+    pub(super) results: Vec<CheckResult>,
     /// The reachable issuers that report a gateway.
     pub(super) gateways: Vec<(&'a TrustedIssuer, Authentication)>,
 }
@@ -47,7 +47,7 @@ pub(super) async fn check<'a>(
 ) -> Report<'a> {
     if trusted.is_empty() {
         return Report {
-            lines: vec![CheckResult::warning(
+            results: vec![CheckResult::warning(
                 "issuer",
                 "no cluster is set up on this machine yet",
                 SETUP_HINT,
@@ -75,17 +75,17 @@ pub(super) async fn check<'a>(
         run_probe("idp", &idp.issuer, discover).await
     });
     let (issuers, idps) = tokio::join!(join_all(issuers), join_all(idps));
-    let (mut lines, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
+    let (mut results, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
     let offsets = responses
         .iter()
         .flatten()
         .map(|response| (response.issuer.url.as_str(), response.offset));
-    lines.push(check_clock(&offsets.collect::<Vec<_>>()));
-    lines.extend(idps);
+    results.push(check_clock(&offsets.collect::<Vec<_>>()));
+    results.extend(idps);
     let gateways = responses.into_iter().flatten();
     let gateways = gateways.filter_map(|response| Some((response.issuer, response.gateway?)));
     Report {
-        lines,
+        results,
         gateways: gateways.collect(),
     }
 }
@@ -159,7 +159,7 @@ async fn run_probe(
     }
 }
 
-/// Compares the local clock with the issuer clock that differs least from it, because an issuer's clock may also be wrong.
+/// Compares the local clock with the closest issuer clock, so that one issuer with a wrong clock does not cause a warning.
 fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
     const CHECK: &str = "clock";
     let closest = offsets.iter().min_by_key(|(_, offset)| offset.abs());

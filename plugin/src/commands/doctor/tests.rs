@@ -105,7 +105,7 @@ fn reports_changed_issuer_or_provider_outage() {
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all().unwrap();
     let lines = block_on(issuers::check(&trusted, &settings, None, &SystemClock))
         .unwrap()
-        .lines;
+        .results;
     let [issuer, clock, idp] = &lines[..] else {
         panic!("{lines:?}")
     };

@@ -81,7 +81,8 @@ impl Api {
     ) -> Result<Self, ApiError> {
         let mut url = server.url.clone();
         if let Some(name) = &server.tls_server_name {
-            // If the name is invalid, the certificate is verified against the URL's host.
+            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real server. An invalid name leaves the URL
+            // unchanged.
             let _ = url.set_host(Some(name));
         }
         let route = (server.proxy.is_some() || url != server.url).then(|| Route {

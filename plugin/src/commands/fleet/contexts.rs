@@ -90,10 +90,10 @@ pub(super) fn select(
     contexts.sort_by_key(|(name, ..)| *name);
 
     let exists = |context_name: &str| contexts.iter().any(|(name, ..)| *name == context_name);
-    // A context's name may itself contain a comma.
-    let requested_names = selection.contexts.iter().flat_map(|list| match exists(list) {
-        true => vec![list.as_str()],
-        false => list.split(',').collect(),
+    // Split a value at commas unless it is the name of a context, because a name may contain a comma.
+    let requested_names = selection.contexts.iter().flat_map(|value| match exists(value) {
+        true => vec![value.as_str()],
+        false => value.split(',').collect(),
     });
     let requested_names: Vec<_> = requested_names.collect();
     if let Some(unknown) = requested_names.iter().find(|name| !exists(name)) {
@@ -152,7 +152,8 @@ pub(super) fn select(
     }
 }
 
-/// Reads the settings of a cluster entry, and inlines its CA. `insecure-skip-tls-verify` is ignored.
+/// Reads the settings of a cluster entry, and writes its CA back into the entry as `certificate-authority-data`.
+/// `insecure-skip-tls-verify` is ignored.
 fn read_server(
     cluster: &mut Value,
     user: &Value,

@@ -116,7 +116,7 @@ impl<T> From<&Error> for Reply<T> {
             Error::Issuer(IssuerError::Unreachable(..) | IssuerError::Outage(..)) => Outcome::Unreachable,
             _ => Outcome::Failed,
         };
-        // Replace the usual hint, which names a single issuer, because one login is enough for all clusters that share a session.
+        // The error's own hint would suggest a separate login for each issuer, but one login covers all clusters that share a session.
         let next = match outcome {
             Outcome::LoginRequired => {
                 Some("run the command in a terminal to log in; if the clusters use several identity providers, run it once for each".into())

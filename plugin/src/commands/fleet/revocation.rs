@@ -57,7 +57,7 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         .option("reason", command.reason.as_ref())
         .flag("dry-run", command.dry_run);
     let receipt = Receipt::new(command_line, &command.connection, output, results);
-    let print_result = receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out));
+    let result = receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out));
 
     let revoked = receipt
         .clusters
@@ -69,15 +69,15 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     if !warnings.is_empty() && warnings.iter().all(|warning| *warning == Some(UNKNOWN_NAME)) {
         fleet
             .ui
-            .say("WARNING: no cluster has recently issued a certificate with this name; check the name's spelling and prefix");
+            .say("WARNING: no cluster has recently issued a certificate for the revoked name; check its spelling and prefix");
     }
-    if print_result.is_ok() && !command.dry_run && output == OutputFormat::Text {
+    if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
         let login_note = new_logins_note(&targets, command.block);
         fleet.ui.say(&format!(
             "The revocation is in effect in every cluster above. {login_note}"
         ));
     }
-    print_result
+    result
 }
 
 async fn create(
@@ -143,7 +143,8 @@ async fn wait_until_accepted(api: &Api, revocation: &Revocation, deadline: Insta
         }
         let mut conditions = stored["status"]["conditions"].as_array().into_iter().flatten();
         match conditions.find(|condition| condition["type"] == "Accepted") {
-            // No API server has called this replica's webhook. Keep waiting, because another replica may be receiving the calls.
+            // The issuer replica that wrote this condition has had no webhook call from an API server. Keep waiting, because another
+            // replica may be receiving the calls.
             Some(condition) if condition["reason"] == NOT_ASKED => {
                 if Instant::now() >= deadline {
                     return Err(condition["message"].as_str().unwrap_or(NOT_ASKED).into());
@@ -241,7 +242,7 @@ mod tests {
     use super::*;
     use crate::commands::fleet::api::tests::fake_api;
 
-    fn get_response(user: &str, status: Option<&str>) -> (u16, Value) {
+    fn revocation_response(user: &str, status: Option<&str>) -> (u16, Value) {
         let conditions =
             status.map(|status| [json!({"type": "Accepted", "status": status, "reason": CHECKED})]);
         (
@@ -266,7 +267,7 @@ mod tests {
     #[tokio::test]
     async fn revoked_only_after_issuer_confirms() {
         let (created, conflict) = ((201, json!({})), (409, json!({})));
-        let (pending, accepted) = (get_response("alice", None), get_response("alice", Some("True")));
+        let (pending, accepted) = (revocation_response("alice", None), revocation_response("alice", Some("True")));
         for (responses, expected) in [
             (
                 vec![created.clone(), pending.clone(), accepted.clone()],
@@ -274,11 +275,11 @@ mod tests {
             ),
             (vec![conflict.clone(), accepted], Outcome::Revoked),
             (
-                vec![conflict, get_response("bob", Some("True"))],
+                vec![conflict, revocation_response("bob", Some("True"))],
                 Outcome::Unconfirmed,
             ),
             (
-                vec![created.clone(), get_response("alice", Some("False"))],
+                vec![created.clone(), revocation_response("alice", Some("False"))],
                 Outcome::Unconfirmed,
             ),
             (vec![created.clone(), (401, json!({}))], Outcome::Unconfirmed),
@@ -299,7 +300,7 @@ mod tests {
 
     #[tokio::test]
     async fn unenforced_revocation_is_unconfirmed() {
-        let mut unenforced = get_response("alice", Some("True"));
+        let mut unenforced = revocation_response("alice", Some("True"));
         unenforced.1["status"]["conditions"][0]["reason"] = NOT_ASKED.into();
         let responses = vec![(201, json!({})), unenforced];
         assert_eq!(

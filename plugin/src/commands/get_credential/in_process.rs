@@ -82,7 +82,7 @@ impl Invocation {
     }
 
     /// Returns the credential of an open emergency session, which takes precedence over the normal credential. Do not call this from async
-    /// code.
+    /// code, because it may start its own runtime to probe the gateway.
     pub fn emergency_credential(&self, services: Services<'_>) -> Option<ExecCredential> {
         let server_ca = self.info.server_ca();
         let request = CredentialRequest {
@@ -94,6 +94,7 @@ impl Invocation {
             clock: services.clock,
             ui: services.ui,
         };
+        // The error is a placeholder for "no emergency credential", and becomes `None`.
         emergency_credential_or(&request, self.recipient, || Err(Error::AlreadyReported)).ok()
     }
 
@@ -125,7 +126,8 @@ impl Invocation {
     }
 }
 
-/// Tries the sources of a credential in the same order as [`obtain`], but renews through the batch.
+/// Tries the sources of a credential in the same order as [`obtain`], but renews through the batch. Returns `None` if the caller must fall
+/// back to [`obtain`].
 async fn from_cache_or_batch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Option<Credential>, Error> {
     let fresh = ctx.fresh_credential();
     if fresh.is_some() || ctx.settings.workload.is_some() {
