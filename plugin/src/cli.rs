@@ -47,8 +47,8 @@ pub fn parse(args: &[OsString]) -> Command {
     get_credential_args.map_or_else(|| Cli::parse_from(args).command, Command::GetCredential)
 }
 
-/// Parses `get-credential`, which kubectl runs each time, without the cost of building the other commands. `arguments` excludes the
-/// program name. Returns `None` for any other or invalid command line.
+/// Parses `get-credential` without building the other commands' parsers, because every kubectl command waits for it. `arguments` excludes
+/// the program name. Returns `None` for any other command, and for invalid arguments.
 pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs> {
     if arguments.first()? != "get-credential" {
         return None;
@@ -162,7 +162,7 @@ impl Command {
     }
 }
 
-/// The options that a kubeconfig may set.
+/// The options that select an issuer and a profile. A kubeconfig may set them.
 #[derive(Clone, Debug, Default, Args)]
 pub struct TargetArgs {
     /// URL of the cluster's issuer

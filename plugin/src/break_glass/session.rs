@@ -56,13 +56,13 @@ pub struct EmergencySession {
 
 const VERSION: u8 = 1;
 
-/// Minimum remaining lifetime in seconds for a session to be served, so that kubectl's request can still use the certificate.
+/// A session with fewer seconds left counts as expired, because its certificate could expire before kubectl's request arrives.
 const MIN_REMAINING_SECONDS: i64 = 10;
 
 /// A local time more than this many seconds before the session was opened means that the clock was set back.
 const CLOCK_SET_BACK_SECONDS: i64 = 60;
 
-/// Maximum session lifetime. A clock offset above this value means that the local clock was wrong and may have been corrected since.
+/// Maximum session lifetime. It is also the clock offset above which [`EmergencySession::state`] allows for a corrected local clock.
 const MAX_LIFETIME_SECONDS: i64 = 3600;
 
 /// Maximum number of seconds that kubectl caches the credential, so that long-running clients notice a closed session.
@@ -81,7 +81,7 @@ pub enum State {
 
 impl EmergencySession {
     /// Creates a session for a certificate (PEM) that the kit's quorum signed for `who`. `now` is the local time, and `offset` is the API
-    /// server's clock minus the local clock, if known.
+    /// server's clock minus the local clock, or zero if that is unknown.
     pub fn new(
         kit: &Kit,
         who: &str,
@@ -90,10 +90,10 @@ impl EmergencySession {
         offset: Duration,
     ) -> Result<Self, EmergencySessionError> {
         let (_, leaf) =
-            parse_x509_pem(certificate.as_bytes()).map_err(|_| EmergencySessionError::NoCertificate)?;
+            parse_x509_pem(certificate.as_bytes()).map_err(|_| EmergencySessionError::MalformedCertificate)?;
         let parsed = leaf
             .parse_x509()
-            .map_err(|_| EmergencySessionError::NoCertificate)?;
+            .map_err(|_| EmergencySessionError::MalformedCertificate)?;
         let (payload, validity) = (kit.payload(), parsed.validity());
         Ok(Self {
             version: VERSION,
@@ -137,7 +137,8 @@ impl EmergencySession {
         }
     }
 
-    /// The local time at which kubectl must request the credential again: after `now`, and before the certificate expires.
+    /// The local time at which kubectl must request the credential again. For an open session, it is after `now` and before the certificate
+    /// expires. For any other session, it is `now`.
     pub fn expires(&self, now: OffsetDateTime) -> OffsetDateTime {
         let cache_seconds = match self.state(now) {
             State::Open(remaining) => remaining
@@ -148,12 +149,13 @@ impl EmergencySession {
         now.saturating_add(Duration::seconds(cache_seconds.min(MAX_CACHE_SECONDS)))
     }
 
-    /// Whether this kit's quorum signed the certificate.
+    /// Whether this kit's quorum signed the certificate, according to the recorded kit hash. The signature is not verified.
     pub fn is_signed_by(&self, kit: &Kit) -> bool {
         self.kit_hash == kit.hash()
     }
 
-    /// Whether the session is for this issuer's cluster. In a kit for a gateway, the server URL is the issuer's URL.
+    /// Whether the session is for this issuer's cluster. If the kit names no issuer, its server is compared instead, because a
+    /// gateway has the same URL as its issuer.
     pub fn is_for_issuer(&self, issuer: &str) -> bool {
         same_url(self.issuer.as_ref().unwrap_or(&self.server), issuer)
     }

@@ -17,7 +17,8 @@ use super::{
 /// The number of decryption attempts per holder. Retries are allowed so that one typo does not abort the ceremony for everyone.
 const MAX_ATTEMPTS: usize = 5;
 
-/// Decrypts a share file, and also returns the paths that worked. Prompts the holder for a missing key or passphrase.
+/// Decrypts a share file, and prompts the holder for a missing key or passphrase. Also returns `files`, with the key paths replaced if the
+/// holder entered one.
 pub fn decrypt(
     files: &ShareFiles,
     terminal: &Arc<CeremonyTerminal>,
@@ -64,7 +65,7 @@ pub fn decrypt(
     }
 }
 
-/// Tries each key in turn, so that one user's failing key does not block another user's share.
+/// Tries each key in turn, and continues after an error, because the keys may belong to several holders.
 fn decrypt_with_any_key(
     files: &ShareFiles,
     ciphertext: &str,
@@ -85,8 +86,7 @@ fn decrypt_with_any_key(
             Err(error) => last_error = Some(error),
         }
     }
-    // The keys may belong to several users. Try age plugin keys last, so that a user is not prompted to touch a hardware key for another
-    // holder's share.
+    // Try age plugin keys last, so that one holder is not prompted to touch a hardware key for another holder's share.
     keys.sort_by_key(|(_, key)| String::from_utf8_lossy(key).contains("AGE-PLUGIN-"));
     for (path, key) in keys {
         let keys = encryption::read_identities(&path.display().to_string(), &key, &prompter);

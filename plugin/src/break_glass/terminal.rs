@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 use super::error::BreakGlassError;
 use crate::{
     os::platform::{LineInput, can_read_stdin, drain_input, stdin_lines},
-    text::escape::message,
+    text::escape,
 };
 
 /// Writes prompts to stderr, and reads answers and messages line by line from stdin.
@@ -81,7 +81,7 @@ impl CeremonyTerminal {
     /// Prints to stderr.
     pub fn say(&self, text: &str) {
         // A closed stderr must not abort a ceremony.
-        let _ = writeln!(io::stderr(), "{}", message(text));
+        let _ = writeln!(io::stderr(), "{}", escape::message(text));
     }
 
     /// Prints rows of names and values.
@@ -99,7 +99,7 @@ impl CeremonyTerminal {
 
     fn read_answer(&self, question: &str) -> Result<String, BreakGlassError> {
         let mut input = self.input();
-        let _ = write!(io::stderr(), "{} ", message(question));
+        let _ = write!(io::stderr(), "{} ", escape::message(question));
         let _ = io::stderr().flush();
         loop {
             match input.next_item(self)? {
@@ -248,7 +248,7 @@ impl Prompter for CeremonyTerminal {
         self.input().consume_pending(self).ok()?;
         // Read from the terminal without echo. Secrets are never read from a pipe.
         let config = rpassword::ConfigBuilder::new().build();
-        let prompt = format!("{}: ", message(question));
+        let prompt = format!("{}: ", escape::message(question));
         let secret = rpassword::prompt_password_with_config(prompt, config);
         secret
             .ok()

@@ -127,7 +127,7 @@ pub struct RevocationsArgs {
     pub connection: ConnectionArgs,
 }
 
-/// The target of a revocation. `revoke` and `unrevoke` share these help texts.
+/// The target of a revocation. The help texts must suit both `revoke` and `unrevoke`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct RevocationTargetArgs {
     /// Username, including its prefix, as the API server sees it (not kubectl's own --user)

@@ -36,7 +36,7 @@ pub struct ExecInfo {
     /// A digest of the API server's CA. This field and the next five need `provideClusterInfo: true` in the kubeconfig, and a
     /// client that supports it.
     pub cluster_ca_digest: Option<String>,
-    /// URL of the API server.
+    /// URL of the API server or of the gateway.
     pub server: Option<String>,
     /// The name in the server's certificate, if it differs from the URL's host.
     tls_server_name: Option<String>,
@@ -109,7 +109,7 @@ struct Input {
 struct Spec {
     #[serde(default)]
     interactive: bool,
-    // The cluster's TLS settings never affect the plugin's connection to the issuer. `insecure-skip-tls-verify` is ignored, and the CA is
+    // The cluster's TLS settings never affect how the plugin verifies the issuer. `insecure-skip-tls-verify` is ignored, and the CA is
     // used only to distinguish servers, never as a trust anchor.
     cluster: Option<Cluster>,
 }
@@ -143,7 +143,7 @@ impl ExecInfo {
         let extension = cluster.config.filter(|config| !config.is_null());
         Ok(Self {
             api_version,
-            // kube-rs sends the same members in the same order, without the newline.
+            // Only the trailing newline distinguishes client-go from kube-rs, which sends the same members in the same order.
             is_client_go: text.starts_with(r#"{"kind":"ExecCredential","apiVersion""#)
                 && text.ends_with('\n'),
             interactive: input.spec.interactive,
@@ -186,7 +186,7 @@ impl ExecInfo {
         }
     }
 
-    /// The route to the server, if the kubeconfig names a proxy or a tunnel.
+    /// The route to the server, if the kubeconfig sets `proxy-url`, or sets `tls-server-name`, which indicates a tunnel.
     pub fn route(&self) -> Option<Route> {
         self.proxy_url.as_ref().or(self.tls_server_name.as_ref())?;
         Some(Route {

@@ -28,14 +28,14 @@ use crate::{
     text::{escape::Escaped, hints},
 };
 
-/// Delays between retries, long enough for an issuer to restart or another replica to respond. Retrying is safe even if the issuer
-/// processed the first request, because both certificates are then for the same key, which never leaves this machine.
+/// Delays between retries, long enough for an issuer to restart or another replica to respond. Retrying a certificate request is safe even
+/// if the issuer processed the first attempt, because both certificates are then for the same key, which never leaves this machine.
 pub const RETRY_DELAYS: [StdDuration; 3] = [
     StdDuration::from_millis(100),
     StdDuration::from_millis(400),
     StdDuration::from_millis(1200),
 ];
-/// No retry starts after this time, because a user is waiting.
+/// A failure is not retried once this much time has passed since the first attempt, because a user is waiting.
 const RETRY_TIMEOUT: StdDuration = StdDuration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -166,7 +166,7 @@ impl IssuerError {
         }
     }
 
-    /// Whether a fresher ID token may help.
+    /// Whether a refreshed ID token may be accepted.
     pub fn needs_fresh_token(&self) -> bool {
         matches!(
             self.code(),
@@ -294,7 +294,7 @@ impl<'a> IssuerClient<'a> {
         self.parse_body(&self.post_with_proof(path::SUDO, call, 200).await?)
     }
 
-    /// Waits a few seconds for a decision on the user's `sudo` request.
+    /// Long-polls the user's `sudo` request, and returns it when it changes or after a few seconds. `ticket` is [`SudoRequest::ticket`].
     pub async fn wait_for_sudo_decision(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
         self.parse_body(
@@ -380,7 +380,7 @@ impl<'a> IssuerClient<'a> {
             match attempt().await {
                 Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => {
                     tracing::info!(%error, "retrying the request to the issuer");
-                    // Add jitter so that concurrent processes do not all retry at once.
+                    // Add up to 50% jitter, so that concurrent processes do not all retry at once.
                     let jitter = u32::from(random::<1>(&SystemRandom::new())?[0]);
                     tokio::time::sleep(delay + delay * jitter / 510).await;
                 }

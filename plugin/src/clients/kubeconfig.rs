@@ -131,7 +131,7 @@ impl Config {
         Ok(serde_json::from_value(context_entries(None).await?)?)
     }
 
-    /// Whether any context uses this plugin for the given API server or issuer. Contexts that connect through the gateway are
+    /// Whether any context uses this plugin for the given API server or issuer. Contexts that connect through the gateway of `issuer` are
     /// ignored.
     pub fn uses_plugin_for(&self, server: &str, issuer: Option<&str>) -> bool {
         let mut contexts = self
@@ -224,7 +224,7 @@ pub(crate) fn same_url(url: &str, other: &str) -> bool {
 }
 
 impl Cluster {
-    /// Whether kubectl reaches the cluster through this issuer.
+    /// Whether the cluster's server is this issuer's gateway.
     pub(crate) fn is_behind(&self, issuer: &str) -> bool {
         same_url(&self.server, issuer)
     }
@@ -260,8 +260,8 @@ impl User {
         }
     }
 
-    /// Whether the exec command is the running executable or a program in `search_path`, such as a version manager's shim. This excludes a
-    /// program of the same name that an attacker placed next to a kubeconfig.
+    /// Whether the exec command is the plugin's bare name, the running executable, or a program in `search_path`, such as a version
+    /// manager's shim. This excludes a program of the same name that an attacker placed next to a kubeconfig.
     pub(crate) fn runs_this_program(&self, search_path: &str) -> bool {
         let Some(exec) = &self.exec else { return false };
         let path = Path::new(&exec.command);
@@ -365,7 +365,7 @@ mod tests {
                 "{args}"
             );
         }
-        // An emergency session is never served through the gateway.
+        // This context's server is the issuer itself, so it connects through the gateway and is ignored.
         let gateway_config = config(
             default_exec(),
             json!([{"name": EXTENSION, "extension": {"issuer": "https://api.example.com:6443"}}]),
@@ -446,7 +446,7 @@ mod tests {
         assert!(is_plugin(&path));
         assert_eq!(is_plugin("/shims/kubectl-gatepass"), cfg!(unix));
         if cfg!(windows) {
-            // This path is local, but its prefix looks remote, so it must not even be resolved.
+            // A path with a device prefix could be remote, so it is rejected without being resolved, although this one is local.
             assert!(!is_plugin(&format!(r"\\.\{path}")));
         }
         for other in ["./kubectl-gatepass", "/nowhere/kubectl-gatepass", "kubectl"] {

@@ -52,19 +52,20 @@ pub enum ErrorKind {
     Metadata,
     /// The provider returned an OAuth error.
     Refused,
-    /// The provider rejected the scopes that the issuer requires.
+    /// The provider rejected the scopes that the Gatepass issuer requires.
     Scopes,
     /// The returned tokens failed validation.
     Token,
     /// The redirect came from another provider: a mix-up attack (RFC 9207 section 2.4).
     MixUp,
-    /// The provider has no device flow that binds tokens to this machine.
+    /// The provider's device flow is missing, refused or unsafe, or its ID token lacks the nonce.
     Device,
 }
 
 impl fmt::Display for ErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            // An outage's `problem` starts with its own verb, such as "cannot be reached".
             Self::Outage => "",
             Self::Metadata => "cannot be used: ",
             Self::Refused => "refused: ",
@@ -93,7 +94,7 @@ impl OidcError {
     /// The suggested next step.
     pub fn hint(&self) -> &'static str {
         match self.kind {
-            // Some providers respond with 500 to every refresh for a disabled account.
+            // Also suggest a new login, because some providers respond with 500 to every refresh for a disabled account.
             ErrorKind::Outage => {
                 "try again. If the problem persists, log in again (kubectl gatepass login), or tell your platform team"
             }
@@ -123,6 +124,7 @@ impl OidcError {
 /// How error messages refer to the token endpoint's response.
 const TOKEN_RESPONSE: &str = "token response";
 
+/// The tokens of a login or a refresh, after the ID token was checked.
 pub struct RefreshResponse {
     /// The ID token or its validation error; `None` if the provider returned no ID token.
     pub id_token: Option<Result<IdToken, OidcError>>,
@@ -161,8 +163,8 @@ pub struct Redirect {
 }
 
 impl Redirect {
-    /// Parses a redirect's query string. Returns `None` if `state` does not match or a parameter is repeated (RFC 6749 section
-    /// 3.1).
+    /// Parses a redirect's query string. Returns `None` if `state` does not match, a parameter is repeated (RFC 6749 section 3.1), or
+    /// the query has both or neither of `code` and `error`.
     pub fn parse(query: &str, state: &str) -> Option<Self> {
         let parameter = |parameter_name: &str| {
             let mut values =
@@ -252,7 +254,7 @@ impl Provider {
             .set_pkce_challenge(challenge)
             .add_scopes(oauth::scopes(&requested.scopes))
             .add_extra_param("nonce", nonce);
-        // A malicious issuer must not be able to override `nonce`, `redirect_uri` or other parameters that protect the login.
+        // A malicious Gatepass issuer must not be able to override `nonce`, `redirect_uri` or other parameters that protect the login.
         for (name, value) in &requested.parameters {
             if is_login_parameter(name, value) {
                 request = request.add_extra_param(name.clone(), value.clone());

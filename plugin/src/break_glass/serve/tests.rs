@@ -197,7 +197,7 @@ fn removes_expired_session_with_its_key() {
 }
 
 #[test]
-fn gateway_gets_only_sessions_whose_kit_names_it() {
+fn serves_session_at_gateway_named_in_kit() {
     const GATEWAY: &str = "https://gateway.example.com";
     for (issuer, server, is_served) in [
         (None, GATEWAY, true),
@@ -269,7 +269,7 @@ fn damaged_session_file_only_warns() {
 }
 
 #[test]
-fn suggests_break_glass_after_expiry_or_outage() {
+fn suggests_break_glass_on_outage_or_missing_issuer() {
     let home = TestHome::new();
     let kit = crate::break_glass::health::tests::kit();
     KitStore::new(&home.paths).save(&kit).unwrap();

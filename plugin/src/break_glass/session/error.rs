@@ -9,7 +9,7 @@ use crate::{error::CommandError, os::paths::PathsError, store::StoreError, text:
 pub enum EmergencySessionError {
     /// The input is not PEM that starts with an X.509 certificate.
     #[error("the data that the quorum signed is not a valid certificate")]
-    NoCertificate,
+    MalformedCertificate,
     #[error("failed to store the certificate's private key: {0}")]
     KeyNotSaved(#[source] StoreError),
     #[error("failed to read the emergency session's private key: {0}")]
@@ -39,7 +39,7 @@ impl CommandError for EmergencySessionError {
             Self::Directory(_) | Self::File { .. } => {
                 "make sure that the file system is mounted, has free space and is writable".into()
             }
-            Self::NoCertificate => return None,
+            Self::MalformedCertificate => return None,
         })
     }
 }

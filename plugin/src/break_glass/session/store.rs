@@ -116,8 +116,8 @@ impl EmergencySessionStore {
                 State::Expired => sessions.expired.push(session),
                 State::ClockSetBack => {
                     sessions.warnings.push(format!(
-                        "ignoring the emergency session {escaped_path}, because this machine's clock was set back to before it was opened; \
-                         correct the clock, or close the session: kubectl gatepass break-glass close"
+                        "ignoring the emergency session {escaped_path}, because this machine's clock was set back to before the session \
+                         was opened; correct the clock, or close the session: kubectl gatepass break-glass close"
                     ));
                     sessions.clock_set_back.push(session);
                 }

@@ -43,7 +43,7 @@ pub(crate) fn session_at(certificate: &str, now: OffsetDateTime, offset: Duratio
     }
 }
 
-/// A session that starts five minutes before `NOW` by the API server's clock, opened while the local clock was off by `offset`.
+/// A session that starts five minutes before `NOW` by the API server's clock, opened while the local clock was behind by `offset`.
 fn session_with_offset(offset: Duration) -> EmergencySession {
     let (certificate, _) = certificate_and_key(NOW - Duration::minutes(5));
     session_at(&certificate, NOW - offset, offset)

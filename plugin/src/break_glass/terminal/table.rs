@@ -3,7 +3,7 @@
 
 use unicode_width::UnicodeWidthChar as _;
 
-use crate::text::escape::message;
+use crate::text::escape;
 
 /// The column at which values start.
 const INDENT: usize = 15;
@@ -12,8 +12,8 @@ const VALUE_WIDTH: usize = 64;
 
 pub(super) fn row(name: &str, value: &str) -> String {
     let indent = " ".repeat(INDENT);
-    // Escape before wrapping, because escape sequences take more columns.
-    let lines = message(value).lines().flat_map(wrap_line).collect::<Vec<_>>();
+    // Escape before wrapping, because escaping makes the text wider.
+    let lines = escape::message(value).lines().flat_map(wrap_line).collect::<Vec<_>>();
     let value = lines.join(&format!("\n{indent}"));
     match name.len() + 3 {
         0..=INDENT => format!("  {name:<12} {value}"),
@@ -37,28 +37,28 @@ fn wrap_line(value: &str) -> Vec<String> {
                 }
             }
         }
-        for letter in letters(word) {
-            if column > 0 && column + display_width(letter) > VALUE_WIDTH {
+        for grapheme in graphemes(word) {
+            if column > 0 && column + display_width(grapheme) > VALUE_WIDTH {
                 lines.push(std::mem::take(&mut line));
                 column = 0;
             }
-            line.push_str(letter);
-            column += display_width(letter);
+            line.push_str(grapheme);
+            column += display_width(grapheme);
         }
     }
     lines.push(line);
     lines
 }
 
-/// Splits a word into letters, each with its combining marks.
-fn letters(word: &str) -> impl Iterator<Item = &str> {
+/// Splits a word into approximate graphemes: each character with the zero-width characters, such as combining marks, that follow it.
+fn graphemes(word: &str) -> impl Iterator<Item = &str> {
     let mut rest = word;
     std::iter::from_fn(move || {
         let mut following = rest.char_indices().skip(1);
         let end = following.find(|(_, c)| c.width() != Some(0));
-        let (letter, remainder) = rest.split_at(end.map_or(rest.len(), |(index, _)| index));
+        let (grapheme, remainder) = rest.split_at(end.map_or(rest.len(), |(index, _)| index));
         rest = remainder;
-        (!letter.is_empty()).then_some(letter)
+        (!grapheme.is_empty()).then_some(grapheme)
     })
 }
 

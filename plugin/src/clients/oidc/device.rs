@@ -98,7 +98,7 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
             Value::String(quoted) => quoted.parse().ok(),
             other => other.as_f64(),
         });
-        // Limited to `u32`, because oauth2 adds these values to times.
+        // Limited to `u32`, so that oauth2 cannot overflow when it adds these values to a time.
         members.extend(seconds.map(|seconds: f64| (name.into(), (seconds.ceil() as u32).into())));
     }
     // Drafts of the RFC used `verification_url`. oauth2 treats it as an alias, and rejects a response with both names as a duplicate field.
@@ -109,8 +109,8 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
     response
 }
 
-/// Polls until the provider returns tokens or an error. oauth2 honors `interval` and `slow_down`, and stops on most other
-/// responses.
+/// Polls until the provider returns tokens or an error. oauth2 honors `interval`, `authorization_pending` and `slow_down`, but stops on
+/// most other responses, so [`or_keep_polling`] hides transient failures from it.
 async fn poll<'c, C: AsyncHttpClient<'c>>(
     client: &'c Client<EndpointSet>,
     code: &'c DeviceCode,
@@ -131,7 +131,7 @@ async fn poll<'c, C: AsyncHttpClient<'c>>(
 }
 
 /// Converts transient failures into a response that keeps polling. Broken connections, outages, rate limits and proxy error pages
-/// may clear while the user approves the login. Polling slows down if the provider may be overloaded (RFC 8628 section 3.5).
+/// may clear while the user approves the login. Polling slows down after a 429 or a failed connection (RFC 8628 section 3.5).
 fn or_keep_polling<E>(response: Result<HttpResponse, E>) -> HttpResponse {
     let status = response.as_ref().map_or(0, |response| response.status().as_u16());
     if let Ok(response) = response {

@@ -34,6 +34,7 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
     );
     let verifier = CoreIdTokenVerifier::new_public_client(client_id, issuer, CoreJsonWebKeySet::default())
         .insecure_disable_signature_check()
+        // Disables the expiry check, which is left to the Gatepass issuer.
         .set_time_fn(|| chrono::DateTime::UNIX_EPOCH)
         .set_other_audience_verifier_fn(|_| true);
     let verify_nonce = |token_nonce: Option<&Nonce>| match token_nonce {

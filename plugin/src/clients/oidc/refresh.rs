@@ -35,7 +35,8 @@ pub async fn refresh(
         response.map_err(|error| transport.classify_error(error))
     };
     let response = match exchange(scopes).await {
-        // Some providers ignore unknown scopes at login but reject them here. The rejection does not consume the refresh token.
+        // Some providers ignore unknown scopes at login but reject them here, so retry without scopes. The rejection does not consume the
+        // refresh token.
         Err(error) if error.code() == "invalid_scope" => exchange(&[]).await,
         result => result,
     }?;
