@@ -34,20 +34,23 @@ pub use tls::{
 
 /// Minimum age of a connection before it can be evicted. This leaves time for the handshake and a first request when thousands of clients
 /// reconnect after a restart.
-const GRACE_PERIOD: Duration = Duration::from_secs(1);
+const MIN_EVICTION_AGE: Duration = Duration::from_secs(1);
 
 /// Connection limits. Request limits are in [`gatepass_api::limit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of open connections. Further connections wait in the kernel's accept queue.
+    /// Maximum number of open connections. Further connections wait in the kernel's accept queue. Once a connection has
+    /// [authenticated](Connection::mark_authenticated), it counts against the gateway's limit instead.
     pub max_connections: usize,
     /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when `max_connections` is reached.
     pub evicts_unauthenticated: bool,
     /// Timeout for the TLS handshake.
     pub handshake_timeout: Duration,
-    /// Timeout for reading request headers, which is also the idle timeout between requests.
+    /// Timeout for reading request headers, which is also the idle timeout between requests. Connections that use the gateway or come from
+    /// a TLS-terminating proxy may get longer timeouts.
     pub header_timeout: Duration,
-    /// Maximum lifetime of a connection. A request in flight is completed first.
+    /// Maximum lifetime of a connection, unless it has authenticated or comes from a TLS-terminating proxy. When it is reached, requests
+    /// in flight get `shutdown_timeout` to complete.
     pub max_connection_age: Duration,
     /// How long shutdown waits for requests in flight.
     pub shutdown_timeout: Duration,
@@ -185,12 +188,12 @@ impl Acceptor {
     /// Evicts the oldest unauthenticated connection, so that anonymous clients cannot lock users out by holding connections open.
     async fn evict_oldest(&mut self) {
         while let Some((accepted_at, oldest)) = self.eviction_queue.front() {
-            if oldest.is_unauthenticated() {
-                tokio::time::sleep_until(*accepted_at + GRACE_PERIOD).await;
+            if oldest.is_evictable() {
+                tokio::time::sleep_until(*accepted_at + MIN_EVICTION_AGE).await;
             }
             // The connection may have authenticated during the sleep.
             if let Some((_, oldest)) = self.eviction_queue.pop_front()
-                && oldest.is_unauthenticated()
+                && oldest.is_evictable()
             {
                 return oldest.cancel();
             }
@@ -201,7 +204,7 @@ impl Acceptor {
         let cancel_handle = CancelHandle::default();
         if self.eviction_queue.len() > 2 * self.handler.limits.max_connections {
             self.eviction_queue
-                .retain(|(_, cancel_handle)| cancel_handle.is_unauthenticated());
+                .retain(|(_, cancel_handle)| cancel_handle.is_evictable());
         }
         self.eviction_queue
             .push_back((Instant::now(), cancel_handle.clone()));
@@ -217,7 +220,7 @@ impl Acceptor {
 /// Waits until `stopping` is true or its sender is dropped.
 pub(crate) async fn wait_for_stop(mut stopping: watch::Receiver<bool>) {
     // An error means that the sender was dropped, so the server has stopped too.
-    let _guard_is_not_kept = stopping.wait_for(|stop| *stop).await.is_ok();
+    let _was_signalled = stopping.wait_for(|stop| *stop).await.is_ok();
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The routes for browsers. The credential is in a cookie, which browsers also attach to requests that other sites trigger, so each route
-//! that accepts the cookie first checks the request's `Sec-Fetch-*` or `Origin` headers.
+//! that returns a user's data or acts for a user first checks the request's `Sec-Fetch-*` or `Origin` headers. The OIDC callback checks
+//! its `state` parameter instead.
 //!
 //! | module | contents |
 //! |---|---|
@@ -24,7 +25,7 @@ use gatepass_api::path;
 use super::replicas;
 use crate::app::App;
 
-/// Returns the browser routes. They require the gateway as a request extension.
+/// Returns the browser routes, and the route that replicas use to query each other. They require the gateway as a request extension.
 pub(super) fn routes() -> Router<App> {
     Router::new()
         .route("/ui", get(async || Redirect::to("/ui/")))

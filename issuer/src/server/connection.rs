@@ -40,7 +40,7 @@ struct State {
     certificate: Option<ClientCertificate>,
     /// See [`Connection::credential`].
     credential: Mutex<Option<CachedCredential>>,
-    /// The connection's slots in the overall connection limit and in the per-user limit.
+    /// The connection's slots in the overall connection limit and in the per-user limit. The latter counts the clones of the user's `Arc`.
     slots: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
     tunnel: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Held while a request body is read into memory.
@@ -81,7 +81,8 @@ impl CancelHandle {
     }
 
     /// Whether the connection is still open and has not authenticated.
-    pub(super) fn is_unauthenticated(&self) -> bool {
+    pub(super) fn is_evictable(&self) -> bool {
+        // After the connection closes, the handle in the eviction queue is the only one left.
         Arc::strong_count(&self.uses) > 1 && !self.is_authenticated()
     }
 
@@ -182,15 +183,15 @@ impl Connection {
         &self.cancel_handle
     }
 
-    /// Exempts the connection from the maximum age, so it stays open while it is [used](CancelHandle::mark_used). From now on it counts
-    /// against the limit that `slot` belongs to, and it holds `user_slot` until it closes.
+    /// Exempts the connection from the maximum age, so it stays open while it is [used](CancelHandle::mark_used). Releases its slot in the
+    /// listener's connection limit. Instead, it holds `slot` in the gateway's limit and `user_slot` in the user's limit.
     pub fn mark_authenticated(&self, slot: OwnedSemaphorePermit, user_slot: Arc<()>) {
         *self.state.slots.lock().unwrap_or_else(PoisonError::into_inner) = (Some(slot), user_slot);
         self.cancel_handle.is_authenticated.store(true, Ordering::Release);
     }
 
-    /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse a connection until its
-    /// client has read the response, so one user could otherwise occupy all of the proxy's connections.
+    /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse an HTTP/1.1 connection
+    /// until its client has read the response, so one user could otherwise occupy all of the proxy's connections.
     pub fn reassign_user_slot<E>(&self, user_slot: impl FnOnce() -> Result<Arc<()>, E>) -> Result<(), E> {
         let mut slots = self.state.slots.lock().unwrap_or_else(PoisonError::into_inner);
         // Release the previous slot first. It may belong to the same user, who could otherwise be rejected at the limit.
@@ -200,7 +201,8 @@ impl Connection {
     }
 
     /// Waits for this request's turn to read a body into memory. Returns `None` if too many are already waiting: HTTP/2 lets a client start
-    /// a hundred requests, and their headers use memory too. On a shared connection, the limit applies to the client's address instead.
+    /// a hundred requests, and their headers use memory too. On a shared connection, this never waits, and returns `None` if too many
+    /// bodies from the client's address are being read.
     pub async fn acquire_body_permit(&self) -> Option<BodyPermit<'_>> {
         if let Some((client, slots)) = &self.proxied {
             return slots

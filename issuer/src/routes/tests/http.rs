@@ -181,7 +181,8 @@ async fn oversized_request_receives_413() {
     ] {
         let head = "POST /v1/certificates HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Type: application/json\r\n";
         let socket = TcpSocket::new_v4().unwrap();
-        // With a larger buffer, the kernel would accept the whole body before the server could close the connection.
+        // The server must read an oversized body before it closes the connection, or the client's write fails. A large send buffer would
+        // hide that failure, because the kernel would accept the whole body at once.
         socket.set_send_buffer_size(64 * 1024).unwrap();
         let mut stream = socket.connect(address).await.unwrap();
         stream
@@ -294,7 +295,7 @@ async fn discovery_includes_client_settings() {
 }
 
 #[tokio::test]
-async fn discovery_lists_each_client() {
+async fn discovery_lists_each_provider() {
     let outcome = Outcome::read(
         issuer_with_two_providers()
             .send(Request::get("/v1/cluster").body(Body::empty()).unwrap())

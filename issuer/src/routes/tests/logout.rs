@@ -1,4 +1,4 @@
-//! `POST /v1/logout`: only the holder of a session's key can revoke that session.
+//! `POST /v1/logout`: only a client that has a session's key can revoke that session.
 
 use gatepass_api::revocation::{Subject, Target};
 use gatepass_core::flows::logout::{MAX_REVOKED_SESSIONS, MAX_REVOKED_TOKENS};
@@ -158,7 +158,7 @@ async fn enforces_logout_limit_across_replicas() {
 }
 
 #[tokio::test]
-async fn revokes_session_for_its_lifetime() {
+async fn revocation_lasts_until_session_expires() {
     let issuer = TestIssuer::new();
     let request = ExchangeRequest::new();
     let session = issuer.exchange(&request).await.assert_issued()["session"]

@@ -173,7 +173,7 @@ async fn grant_expiry_is_fixed_at_approval() {
     bob.approve(&id).await.assert_state("granted");
     for offset in [3000, 4000] {
         issuer.set_clock_offset(offset);
-        // Alice's ID tokens are valid for two minutes, as GitLab's are.
+        // The certificate lasts until the grant ends, although Alice's ID tokens are valid for only two minutes, as GitLab's are.
         assert_eq!(
             alice.request_token(&id).await.assert_issued()["notAfter"],
             "2026-09-21T15:33:20Z"
@@ -567,6 +567,7 @@ async fn rejects_workloads() {
             .replace("prefix: \"\"", "prefix: d")
             + ROLES
     });
+    // The prefix `d` turns the group `ev` into `dev`, which is eligible for the role.
     test_user(&issuer, "job", &["ev"])
         .send_and_confirm(&role_request(json!({})))
         .await
@@ -577,6 +578,7 @@ async fn rejects_workloads() {
 async fn limits_stored_requests_per_user() {
     let issuer = issuer();
     let mut alice = test_user(&issuer, "alice", &["dev"]);
+    // The last request repeats the first. A duplicate is not stored again, so it is accepted even at the limit.
     for number in (0..200).chain([0]) {
         alice
             .send_and_confirm(&role_request(json!({"reason": format!("INC-{number}")})))
@@ -595,7 +597,7 @@ async fn limits_stored_requests_per_user() {
 }
 
 #[tokio::test]
-async fn accepts_implicit_role_with_longest_reason() {
+async fn accepts_omitted_role_and_reason_of_maximum_length() {
     let issuer = issuer();
     let role_request = role_request(json!({"role": null, "reason": "x".repeat(500)}));
     test_user(&issuer, "dora", &["dba"])

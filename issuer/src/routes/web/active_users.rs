@@ -107,7 +107,8 @@ fn revocation_error(user: &str, operator: &str) -> Option<String> {
     }
 }
 
-/// Sends a request through the gateway as the requesting user. It creates `new_revocation`, or lists revocations if that is `None`.
+/// Sends a request through the gateway as the requesting user. It creates `new_revocation`. If that is `None`, it lists revocations, which
+/// callers do only to check that the user has permission to.
 async fn call_revocations_api(
     browser: &BrowserRequest,
     source: CredentialSource,
@@ -143,13 +144,15 @@ async fn require_success(response: Response, error_title: &str) -> Result<(), Ea
     let status_object: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     let detail = status_object["message"].as_str().unwrap_or(status.as_str());
     let cause = match status {
-        StatusCode::FORBIDDEN => "this page requires permission to revoke access",
+        StatusCode::FORBIDDEN => {
+            "this page requires permission to list revocations, and its buttons also require permission to revoke access"
+        }
         _ => "the request to the API server failed",
     };
     Err(EarlyResponse::new(
         status,
         error_title,
-        format!("{cause}. The API server responded: {detail}"),
+        format!("{cause}. Details: {detail}"),
     ))
 }
 

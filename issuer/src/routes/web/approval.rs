@@ -24,7 +24,7 @@ use crate::routes::sudo::SudoHandler;
 use crate::telemetry::audit::Event;
 
 /// A hidden form field, protected by a MAC, which proves that the sudo request was displayed to this browser session. The value appears
-/// only in the approval page, which scripts cannot read.
+/// only in the approval page. The dashboard's scripts share that page's origin but cannot read it, so they cannot submit the form.
 #[derive(Deserialize, Serialize)]
 struct ApprovalForm {
     session: String,
@@ -64,8 +64,8 @@ async fn render_page(
         State::Waiting if request.terms.user == credential.username => {
             notice("This is your own request. Send the link to this page to an approver.")
         }
-        // If a configuration change lowered the number of required approvals, this arm may not match. The form is then shown again, because
-        // approving a second time grants the request.
+        // A waiting request can already have enough approvals, if a configuration change lowered the required number. In that case, fall
+        // through to the form, because the request is granted only when someone approves it again.
         State::Waiting if has_valid_approval && request.approved_by.len() < request.needed => {
             notice("You have approved this request. It still needs more approvals.")
         }
@@ -125,6 +125,7 @@ pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Re
     let sudo = sudo_handler(&browser, &credential, None, &mut audit_context)
         .map_err(|refusal| refuse(&browser, &audit_context, refusal))?;
     let result = match browser.field("agree").as_str() {
+        // Without a confirming ID token, `approve` records no approval. It returns the parameters for the login that confirms it.
         "yes" => sudo
             .approve(&id, &mut audit_context)
             .await

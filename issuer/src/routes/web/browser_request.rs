@@ -94,18 +94,16 @@ impl BrowserRequest {
             .authenticate(&self.context.head.headers, &self.context.head.extensions, source)
     }
 
-    /// Returns the credential in the cookie, even if it has expired or was revoked, because shells that were opened with it may still be
-    /// running.
+    /// Returns the credential in the cookie, even if it has expired or was revoked. The session's shells may still be running, so a
+    /// logout must still be able to identify the session.
     ///
     /// Returns `None` once the session has reached `session.maxAge` or the credential's signing key is retired. Later cookies have the same
     /// session ID, so without this limit an attacker could use a copy of an old cookie to log the user out at any time.
     pub(super) fn last_credential(&self) -> Option<Arc<GatewayCredential>> {
-        let RequestContext {
-            head, config: active, ..
-        } = &self.context;
-        let (now, max_age) = (self.now(), active.cluster.lifetimes.session.as_secs());
+        let RequestContext { head, config, .. } = &self.context;
+        let (now, max_age) = (self.now(), config.cluster.lifetimes.session.as_secs());
         let credential = CredentialSource::Cookie
-            .credential(&head.headers, head.extensions.get()?, &active.cluster, now)
+            .credential(&head.headers, head.extensions.get()?, &config.cluster, now)
             .ok()?;
         let is_recent = credential.parsed_marker()?.login_time.abs_diff(now) < max_age;
         (is_recent && credential.check_expiry(now) != Err(CredentialError::RetiredSigner))

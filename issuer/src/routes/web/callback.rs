@@ -100,6 +100,7 @@ async fn redeem_code(
     Ok(response)
 }
 
+/// Issues the token for the browser's cookie. The token is a certificate whose key is never used, so the key is generated and discarded.
 async fn issue_gateway_token(
     browser: &BrowserRequest,
     auth: &BrowserAuth,

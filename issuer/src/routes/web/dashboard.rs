@@ -102,7 +102,7 @@ pub(super) async fn current_user(browser: BrowserRequest) -> Result<Json<Value>,
     ))
 }
 
-/// Logs this browser out, even if its session cannot be revoked.
+/// `POST …/set-token`, which Headlamp calls to log out. Logs this browser out, even if its session cannot be revoked.
 pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     require_same_origin_script(&browser)?;
     let revocation_result = revoke_session(&browser).await;
@@ -173,7 +173,7 @@ fn require_same_origin_script(browser: &BrowserRequest) -> Result<(), EarlyRespo
         "" => {
             browser.header("sec-fetch-site") == "same-origin" && browser.header("sec-fetch-dest") == "empty"
         }
-        // WebSocket handshakes have no `Sec-Fetch-*` headers.
+        // Not all browsers send `Sec-Fetch-*` headers in a WebSocket handshake.
         _ => browser.header("origin") == browser.cluster().url,
     };
     let refusal = || Rejection::forbidden("Gatepass: only the dashboard may call this endpoint");

@@ -22,8 +22,8 @@ use crate::oidc::jwks::supported_scopes;
 /// Time allowed to complete a login, in seconds.
 const LOGIN_TIMEOUT: i64 = 900;
 
-/// A login in progress. Each login is stored in its own cookie, so two tabs can log in concurrently, and only the browser that started a
-/// login can complete it.
+/// A login in progress. Each login is stored in its own cookie, named after its OAuth `state`, so two tabs can log in concurrently, and
+/// only the browser that started a login can complete it.
 #[derive(Deserialize, Serialize)]
 pub(super) struct PendingLogin {
     pub(super) begun: FlowState,
@@ -109,8 +109,8 @@ impl BrowserRequest {
     }
 
     pub(super) fn code_flow(&self) -> Result<CodeFlow<'_>, EarlyResponse> {
-        let (auth, active) = (self.browser_auth()?, &self.context.config);
-        let provider = active.jwks.client_and_metadata(auth.provider);
+        let (auth, config) = (self.browser_auth()?, &self.context.config);
+        let provider = config.jwks.client_and_metadata(auth.provider);
         let (http, metadata) = provider.ok_or_else(|| {
             login_failed(
                 "the issuer cannot reach the identity provider; contact your platform team",
@@ -121,8 +121,8 @@ impl BrowserRequest {
             http,
             metadata,
             client_id: &auth.client().id,
-            secret: active.web.client_secret.as_ref().map(Token::expose),
-            redirect: format!("{}{}", active.cluster.url, path::CALLBACK),
+            secret: config.web.client_secret.as_ref().map(Token::expose),
+            redirect: format!("{}{}", config.cluster.url, path::CALLBACK),
         })
     }
 

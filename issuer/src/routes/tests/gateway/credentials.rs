@@ -114,7 +114,7 @@ fn assert_unauthorized((status, body): (u16, Value), expected: impl ToString) {
 }
 
 #[tokio::test]
-async fn every_method_yields_the_same_identity() {
+async fn every_auth_method_yields_the_same_identity() {
     let extra = "    claimMappings:\n      extra: [{key: example.com/team, valueExpression: claims.sub}]\n";
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replacen("    claimMappings:\n", extra, 1) + "gateway: {bearerTokens: always}\n"
@@ -149,7 +149,7 @@ async fn every_method_yields_the_same_identity() {
 }
 
 #[tokio::test]
-async fn issuer_advertises_its_methods() {
+async fn issuer_advertises_its_auth_methods() {
     let advertised_methods = async |issuer: &TestIssuer| {
         let request = Request::get("/v1/cluster").body(Body::empty()).unwrap();
         let cluster = Outcome::read(issuer.send(request).await).await.body;
@@ -579,7 +579,7 @@ async fn access_reviews_count_as_open_requests() {
         arrival_receiver.recv().await;
     }
     fixture.assert_metric("open_requests 2");
-    // A revocation can only close requests that are registered.
+    // Because both requests count as open while their reviews are pending, a revocation closes them.
     fixture.revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": true}));
     fixture.reauthorize_streams().await;
     for request in pending_requests {

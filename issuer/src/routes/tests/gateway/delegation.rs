@@ -17,7 +17,7 @@ pub(super) async fn with_delegation(mut fixture: GatewayFixture) -> GatewayFixtu
 }
 
 #[tokio::test]
-async fn issues_audited_delegation_only_with_gateway() {
+async fn delegation_requires_gateway_and_is_audited() {
     let refusal = TestIssuer::new().exchange(&delegation_request()).await;
     assert!(refusal.body["detail"].as_str().unwrap().contains("gateway"));
     let fixture = with_delegation(GatewayFixture::new().await).await;

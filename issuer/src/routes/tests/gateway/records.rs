@@ -3,7 +3,7 @@
 use super::*;
 
 impl GatewayFixture {
-    /// Returns the method, path and status of each gateway audit record.
+    /// Returns the method, path and status of each `gateway.passed` audit record.
     async fn audited_requests(&self) -> Vec<String> {
         // Issuing a certificate waits for its audit record, which flushes all earlier records.
         self.issuer
@@ -45,7 +45,7 @@ async fn audits_plain_reads_only_under_sudo() {
         fixture.audited_requests().await,
         ["POST /api/v1/secrets 201", "GET /api/v1/nodes 200"]
     );
-    // Watches are excluded because they would distort the latency metric.
+    // The latency metric counts three of the four requests. It excludes watches, which would distort it.
     fixture.assert_metric("seconds_count 3");
 
     let (fixture, _) = sudo_fixture().await;
@@ -64,6 +64,7 @@ async fn audits_plain_reads_only_under_sudo() {
 async fn counts_refusals_separately_from_failures() {
     let fixture = GatewayFixture::new().await;
     fixture.get_with_key("/api/v1/pods", None, &[]).await;
+    // Let the revocation cache go stale, which makes requests fail.
     fixture.issuer.clock.store(NOW + 31, Ordering::Relaxed);
     for _ in 0..2 {
         fixture.list_pods(&[]).await;

@@ -108,6 +108,7 @@ async fn removing_authn_context_invalidates_request() {
     let is_authentic =
         |object: &Value| RoleRequest::from_object(&id, object, &cluster.id, &cluster.hmac_keys).is_some();
     assert!(is_authentic(&object));
+    // The authentication context is stored as an extra group, so this removes it.
     object["spec"]["asker"]["groups"] = json!(["dev"]);
     assert!(!is_authentic(&object));
 }

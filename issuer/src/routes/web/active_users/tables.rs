@@ -5,7 +5,7 @@ use gatepass_api::people::{Present, Refused};
 use gatepass_break_glass::certificate::USER_PREFIX;
 
 /// Renders all sessions of each user who has a session that matches `filter`. The user's other sessions are shown too, because the *Revoke*
-/// button revokes all of them.
+/// button revokes all of them. `sessions` must be sorted by user.
 pub(super) fn sessions(sessions: &[Present], viewer: &str, filter: &str) -> String {
     let is_match = |session: &Present| {
         let addresses = session.from.iter();
