@@ -88,11 +88,11 @@ impl SessionKey {
     }
 
     /// Returns the OIDC nonce that binds an ID token to this key: a hash of the key's thumbprint and the salt.
-    pub fn commitment(&self, salt: &Salt) -> String {
+    pub fn nonce(&self, salt: &Salt) -> String {
         sha256_base64url(&salt.commitment_preimage(&self.thumbprint))
     }
 
-    /// A proof without its signature (RFC 9449 section 4.2).
+    /// The JWS signing input of a proof (RFC 9449 section 4.2): its encoded header and claims.
     pub fn signing_input(&self, claims: &impl Serialize) -> String {
         let header = json!({"typ": PROOF_TYPE, "alg": "ES256", "jwk": self.public});
         [header, json!(claims)]

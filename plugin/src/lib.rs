@@ -75,7 +75,7 @@ use crate::{
     },
 };
 
-// Further parsers of untrusted input, exported for `tests/fuzz`.
+// Parsers of untrusted input in private modules, exported for `tests/fuzz`.
 pub use crate::clients::{
     exec_credential::ExecInfo,
     kubeconfig::Config as Kubeconfig,
@@ -94,7 +94,7 @@ pub fn main() -> ExitCode {
     let Err(error) = run(command, &env, &SystemClock, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };
-    // kubectl runs a failing plugin several times and shows every message, so print the error only once.
+    // Do not repeat an error that a child process or an earlier run has printed. kubectl runs a failing plugin several times.
     if !matches!(error, Error::AlreadyReported | Error::ChildExited(_)) {
         terminal::show_error(&format!("kubectl-gatepass: {}", with_hint(&error, error.hint())));
     }
@@ -108,6 +108,7 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
     {
         return Err(Error::ForbiddenInKubeconfig(command));
     }
+    // Under `sudo`, this may also re-execute the plugin as the owner of the home directory.
     let load_paths = || {
         let paths = Paths::from_env(|name| env.var(name).map(PathBuf::from))?;
         if let Some(home) = env.var(HOME) {

@@ -9,13 +9,14 @@ use zeroize::Zeroizing;
 
 use crate::keys::{KeyError, SessionKey, random, sha256_base64url};
 
-/// A session as stored in the keyring. All fields are secret.
+/// A session as stored in the keyring. It is secret, because it contains the session key and the tokens.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Session {
     version: u8,
     /// The account's `sub` at the identity provider.
     pub subject: String,
+    /// The session key, base64-encoded, in a format that [`SessionKey::read`] accepts.
     key: Zeroizing<String>,
     salt: [u8; SALT_LEN],
     /// The first ID token, returned by the login itself. Its nonce binds the session to its key.
@@ -99,7 +100,7 @@ impl Commitment {
         let login_time = now.unix_timestamp().try_into().unwrap_or_default();
         let salt = Salt::new(login_time, random(&SystemRandom::new())?);
         Ok(Self {
-            nonce: SessionKey::read(&key)?.commitment(&salt),
+            nonce: SessionKey::read(&key)?.nonce(&salt),
             key,
             salt,
         })
@@ -129,10 +130,10 @@ pub struct Tokens {
 
 const VERSION: u8 = 1;
 
-/// A session is deleted after this time, even if issuers would still accept it.
+/// The plugin stops using a session this long after its login, even if issuers would still accept it.
 pub const MAX_AGE: Duration = Duration::days(30);
 
-/// An ID token is refreshed at this fraction of its maximum age.
+/// An ID token is refreshed at this fraction of the maximum token age that the issuer accepts.
 const REFRESH_FRACTION: f64 = 0.8;
 
 impl Session {
@@ -156,7 +157,8 @@ impl Session {
         }
     }
 
-    /// Returns the sessions that this session replaced, followed by this session itself, keeping only the fields that a logout needs.
+    /// Returns the sessions that this session replaced, followed by this session itself without its refresh token, refreshed ID token
+    /// and identity provider CA. `clusters` are the IDs of the clusters at which it was used.
     pub fn into_replaced(mut self, clusters: Vec<String>) -> Vec<ReplacedSession> {
         let mut replaced = std::mem::take(&mut self.replaced);
         (self.refresh_token, self.refreshed, self.idp_ca) = (None, None, None);
@@ -207,7 +209,7 @@ impl Session {
 
     /// The OIDC nonce that was requested at login.
     pub fn nonce(&self) -> Result<String, KeyError> {
-        Ok(self.key()?.commitment(&self.salt()))
+        Ok(self.key()?.nonce(&self.salt()))
     }
 
     /// Stores the tokens that a refresh returned, keeping the previous ones if it omitted them.
@@ -223,7 +225,7 @@ impl Session {
             .map_or(&self.login_token, |latest| &latest.token)
     }
 
-    /// Returns the first ID token if the latest one lacks the nonce. The issuer then needs both tokens to verify the binding to the key.
+    /// Returns the login token if the latest ID token lacks the nonce. The issuer then needs both tokens to verify the binding to the key.
     pub fn login_token_to_send(&self) -> Option<&Token> {
         self.refreshed
             .as_ref()
@@ -260,7 +262,8 @@ impl Session {
         age <= max_token_age && !self.is_id_token_expired(now)
     }
 
-    /// The `required` scopes that were not requested at login. Returns `None` if there are none or the requested scopes are unknown.
+    /// The `required` scopes that were not requested at login, separated by spaces. Returns `None` if there are none or the requested
+    /// scopes are unknown.
     pub fn missing_scopes(&self, required: &[String]) -> Option<String> {
         let missing = required.iter().filter(|scope| !self.scopes.contains(scope));
         let missing: Vec<_> = missing.map(String::as_str).collect();

@@ -1,7 +1,7 @@
 //! Stores secrets: the credential of each cluster, the session of each identity provider, and the keys of emergency sessions.
 //!
-//! Each storage location implements [`Backend`]. The kernel keyring, Secret Service and file backends are implemented in this crate,
-//! because existing crates open unlock dialogs on reads and support neither timeouts nor expiry. macOS and Windows use existing crates.
+//! Each storage location implements [`Backend`]. The macOS and Windows keyrings are accessed through keyring-core. The kernel keyring,
+//! Secret Service and file backends are written here, because ready-made ones open unlock dialogs on reads and lack timeouts and expiry.
 
 mod encrypted;
 mod entry;
@@ -35,8 +35,9 @@ pub use error::StoreError;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StoreKind {
-    /// Stores credentials in the kernel keyring if it is allowed and has room, and in memory otherwise. Other secrets go to the desktop
-    /// keyring or, without a desktop, to the same backend as credentials.
+    /// Stores credentials in the kernel keyring if it is allowed and has room, and in memory otherwise. Sessions go to the desktop
+    /// keyring or, without a desktop, to the same backend as credentials. On macOS and Windows, all secrets are encrypted files whose key
+    /// is in the system keyring.
     #[default]
     Keyring,
     /// Stores everything in the kernel keyring or its fallback. This needs no desktop, but a reboot deletes all secrets.
@@ -60,7 +61,7 @@ pub struct Store {
     last_hint: Mutex<Option<String>>,
 }
 
-/// Stores secrets by key. A backend opens nothing until it is first used.
+/// Stores secrets by key, which here means an entry's name ([`Entry::key`]). A backend opens nothing until it is first used.
 trait Backend: Debug + Send + Sync {
     /// The backend's name in messages.
     fn name(&self) -> &'static str;
@@ -85,7 +86,7 @@ struct Attributes {
     expires_in: Option<Duration>,
 }
 
-/// The prefix of every entry's key, and the `service` attribute by which `secret-tool` finds the entry.
+/// Marks Gatepass's entries in a backend: as a prefix of their names, or as the `service` attribute by which `secret-tool` finds them.
 const SERVICE: &str = "gatepass";
 
 /// The kernel keyring's name in messages. A reboot clears this backend.
@@ -147,7 +148,7 @@ impl Store {
     }
 
     /// The directory for the state files and locks that belong to these secrets. If secrets are stored in memory, this directory is in
-    /// memory too and is separate for each login user. Administrators who share the root account then do not share locks or login records.
+    /// memory too and is separate for each login UID. Administrators who share the root account then do not share locks or login records.
     pub fn metadata_dir(&self) -> PathBuf {
         let is_in_memory = (self.volatile.first()).is_some_and(|backend| backend.name() == MEMORY);
         let tmpfs_dir = is_in_memory.then(|| fallback_for(&self.state_dir, true));
@@ -170,7 +171,7 @@ impl Store {
 
     /// Like [`Store::load`], but also returns the backend's name.
     ///
-    /// A fallback backend is read only if the preferred one lacks the entry.
+    /// Stops at the first backend that has the entry.
     pub fn find(&self, entry: &Entry<'_>) -> Result<Option<StoredSecret>, StoreError> {
         self.read_backends(entry).next().transpose()
     }
@@ -264,6 +265,7 @@ impl Store {
     /// Lists the sessions of this home directory.
     pub fn sessions(&self) -> Result<Vec<SessionName>, StoreError> {
         let mut names = Vec::new();
+        // `Entry::Probe` selects the same backends as a session.
         for (backend, falls_back) in self.backends(&Entry::Probe) {
             match backend.keys() {
                 Err(error) if falls_back(&error) => {}
@@ -289,7 +291,7 @@ impl Store {
         let (backends, starts_persistent): (Vec<_>, _) = match entry {
             // Keep credentials out of the desktop keyring. Every kubectl process reads one, and hundreds at once would overload it.
             Entry::Credential { .. } if !self.volatile.is_empty() => (volatile.collect(), false),
-            // Prefer the volatile backends, because credentials and break-glass keys expire within an hour.
+            // Prefer the volatile backends, because break-glass keys expire within an hour. Credentials get here only if there are none.
             Entry::Credential { .. } | Entry::BreakGlass { .. } => {
                 (volatile.chain(persistent).collect(), false)
             }
@@ -331,6 +333,7 @@ fn keyrings(dir: &Path, kernel_allowed: Option<bool>, timeout: Duration) -> Resu
 #[cfg(not(target_os = "linux"))]
 use native::keyrings;
 
+/// The desktop keyring, and the volatile backends in order of preference.
 type Keyrings = (Arc<dyn Backend>, Vec<Arc<dyn Backend>>);
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::os::platform::open_file;
 /// accessible only to its owner.
 pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let file = open_file(path, options, true).map_err(|error| {
-        // The OS error is clear for a directory, but a socket yields a confusing "no such device".
+        // If the path is not a regular file, report that instead of the OS error, which for a socket is a confusing "no such device".
         let file_check = fs::metadata(path).and_then(ensure_regular);
         match error.kind() {
             io::ErrorKind::NotFound => error,
@@ -57,7 +57,7 @@ impl Drop for LockGuard {
     }
 }
 
-/// Acquires a lock that is held only during a write. A process that holds it for longer than `timeout` is assumed to be hung.
+/// Waits up to `timeout` for the lock. Use it only for locks that are held briefly, because the timeout error blames a hung process.
 pub fn lock_with_timeout(path: &Path, timeout: Duration) -> io::Result<LockGuard> {
     let file = open_lock(path)?;
     let (sender, receiver) = mpsc::sync_channel(0);

@@ -55,9 +55,9 @@ pub fn dir(_: bool) -> Option<PathBuf> {
     None
 }
 
-/// The tmpfs directory to use while `home` is not writable. `create` is passed to [`dir`].
-pub fn fallback_for(home: &Path, create: bool) -> Option<PathBuf> {
-    Some(dir(create)?.join(sha256_base64url(home.as_os_str().as_encoded_bytes())))
+/// The tmpfs directory to use in place of `original` if that is not writable. `create` is passed to [`dir`].
+pub fn fallback_for(original: &Path, create: bool) -> Option<PathBuf> {
+    Some(dir(create)?.join(sha256_base64url(original.as_os_str().as_encoded_bytes())))
 }
 
 /// Whether the current user cannot write to a directory, or cannot create it if it is missing.

@@ -49,7 +49,7 @@ impl Paths {
         self.config.join("config.yaml")
     }
 
-    /// The directory for non-secret state.
+    /// The directory for state files and locks. The store keeps its files in subdirectories.
     pub fn state_dir(&self) -> &Path {
         &self.state
     }
@@ -115,7 +115,7 @@ fn unusable(path: &Path, source: io::Error) -> PathsError {
 pub fn permission_hint(path: &Path) -> String {
     match topmost_foreign_entry(path) {
         Some(dir) => format!(
-            "{0} was created by another user, such as root; to take ownership, run: sudo chown -R \"$(id -u)\" {0}",
+            "take ownership of {0}, which another user such as root created, by running: sudo chown -R \"$(id -u)\" {0}",
             escape::argument(&dir.to_string_lossy(), "DIRECTORY")
         ),
         None => "make sure that the directory is writable by you and not by other users; if chmod does not help, set XDG_STATE_HOME \

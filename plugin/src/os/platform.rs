@@ -38,10 +38,10 @@ pub fn process_ancestry() -> Vec<(u32, Vec<OsString>)> {
         return Vec::new();
     };
     let mut ancestry = Vec::new();
-    while let Some(process) = next_pid.filter(|_| ancestry.len() < MAX_DEPTH) {
+    while let Some(pid) = next_pid.filter(|_| ancestry.len() < MAX_DEPTH) {
         let command_line = ProcessRefreshKind::nothing().with_cmd(UpdateKind::Always);
-        system.refresh_processes_specifics(ProcessesToUpdate::Some(&[process]), false, command_line);
-        let process = system.process(process);
+        system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, command_line);
+        let process = system.process(pid);
         ancestry.extend(process.map(|process| (process.pid().as_u32(), process.cmd().to_vec())));
         next_pid = process.and_then(|process| process.parent());
     }

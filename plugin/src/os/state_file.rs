@@ -63,7 +63,7 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
         }
     }
 
-    /// Reads, modifies and writes the file under a lock. Content that a crash truncated is treated as empty.
+    /// Reads, modifies and writes the file under a lock. Content that does not parse, for example after a crash, is treated as empty.
     pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> io::Result<R> {
         let path = self.tmpfs_path(true).unwrap_or_else(|| self.path.clone());
         let dir = parent_dir(&path);

@@ -13,7 +13,7 @@ use crate::{
     os::platform::{
         can_read_stdin, drain_input, is_in_raw_mode, process_ancestry, stdin_is_idle, stdin_lines,
     },
-    text::escape::message,
+    text::escape,
 };
 
 /// Shows messages and prompts to the user.
@@ -28,7 +28,7 @@ pub trait Ui: Sync {
     }
     /// Asks a yes/no question. Returns `false` if the user cannot or does not respond.
     fn confirm(&self, question: &str) -> bool;
-    /// Receives the lines that the user enters until the returned value is dropped.
+    /// Receives the lines that the user enters until the returned value is dropped. The default implementation yields none.
     fn lines(&self) -> LineReceiver {
         LineReceiver(mpsc::channel(1).1)
     }
@@ -82,11 +82,11 @@ impl Terminal {
         opens_browser: false,
     };
 
-    /// For `get-credential`. `has_stdin` is the ExecCredential's `spec.interactive`, meaning that stdin is a terminal. That is not enough
-    /// to prompt: under k9s a prompt would freeze the screen, and a background command (`kubectl … &`) would be suspended.
-    pub fn for_kubectl(has_stdin: bool, opens_browser: bool) -> Self {
+    /// For `get-credential`. `stdin_is_terminal` is the ExecCredential's `spec.interactive`. A terminal alone is not enough to prompt:
+    /// under k9s a prompt would freeze the screen, and a background command (`kubectl … &`) would be suspended.
+    pub fn for_kubectl(stdin_is_terminal: bool, opens_browser: bool) -> Self {
         Self {
-            interactive: has_stdin && !is_in_raw_mode(io::stdin()) && can_read_stdin(),
+            interactive: stdin_is_terminal && !is_in_raw_mode(io::stdin()) && can_read_stdin(),
             opens_browser,
         }
     }
@@ -97,7 +97,7 @@ impl Ui for Terminal {
         // Only errors justify writing over a full-screen program such as k9s.
         if !is_in_raw_mode(io::stderr()) {
             // A closed stderr must not abort a login.
-            let _ = writeln!(io::stderr(), "{}", message(text));
+            let _ = writeln!(io::stderr(), "{}", escape::message(text));
         }
     }
 
@@ -123,7 +123,7 @@ impl Ui for Terminal {
     fn lines(&self) -> LineReceiver {
         let (sender, lines) = mpsc::channel(1);
         // Terminal reads block, so they need a thread. A read cannot be cancelled and would steal a line from the terminal's next
-        // reader, so wait until a line is available.
+        // reader, so start a read only when a line is available.
         thread::spawn(move || {
             while !sender.is_closed() {
                 if stdin_is_idle() {
@@ -141,7 +141,7 @@ impl Ui for Terminal {
     }
 }
 
-/// Buffers messages instead of printing them, for callers that may parse stderr together with stdout. This UI never prompts, because a
+/// Buffers messages instead of printing them, for clients that may parse stderr together with stdout. This UI never prompts, because a
 /// buffered prompt would not be visible.
 pub struct DeferredUi {
     messages: Mutex<Vec<String>>,
@@ -183,8 +183,8 @@ impl Ui for DeferredUi {
     }
 }
 
-/// Whether the plugin was started for shell completion. The shell passes one of these arguments to kubectl, Helm and other
-/// programs built with Cobra.
+/// Whether the plugin was started for shell completion. The shell then runs kubectl, Helm or another program built with Cobra with the
+/// argument `__complete` or `__completeNoDesc`.
 pub fn is_completing() -> bool {
     let mut args = process_ancestry()
         .into_iter()
@@ -199,7 +199,7 @@ pub fn columns() -> usize {
 
 /// Shows why the command failed.
 pub fn show_error(text: &str) {
-    let text = message(text);
+    let text = escape::message(text);
     let text = match is_in_raw_mode(io::stderr()) {
         // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near the bottom, where its tables are
         // usually empty and are not redrawn, then restore the cursor.

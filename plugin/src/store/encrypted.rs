@@ -41,12 +41,12 @@ pub(super) struct Encrypted<B> {
     pub(super) should_encrypt: fn(&str) -> bool,
 }
 
-/// The name of the key's entry.
+/// The name of the encryption key's entry. Despite the name, this is not a session's P-256 key.
 const KEY_ENTRY: &str = "session-key";
 const LOCK_FILE: &str = "session-key.lock";
 
 impl<B: Backend> Encrypted<B> {
-    /// Stores the key in the home directory, or in memory if that is not writable.
+    /// Wraps `backend`. The encryption key will be stored in `state_dir`, or in memory if that is not writable.
     pub(super) fn new(state_dir: &Path, backend: B, should_encrypt: fn(&str) -> bool) -> Self {
         Self {
             name: backend.name(),

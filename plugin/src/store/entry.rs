@@ -1,4 +1,4 @@
-//! Entry names, which are the same in every store. They are human-readable and can be parsed back into their parts.
+//! Entry names, which are the same in every backend. They are human-readable and can be parsed back into their parts.
 
 use std::path::Path;
 

@@ -100,7 +100,7 @@ impl StoreError {
         matches!(self, Self::NoBus | Self::NoService | Self::NeedsPrompt)
     }
 
-    /// Whether to try the next backend.
+    /// Whether to try the next backend after this error from a volatile backend.
     pub(super) fn allows_fallback(&self) -> bool {
         matches!(
             self,

@@ -122,7 +122,7 @@ pub(super) fn is_usable() -> bool {
     user_keyring().is_ok()
 }
 
-/// Turns a missing key from an error into `None`.
+/// Returns `None` instead of an error if the key is missing, expired or revoked.
 fn none_if_missing<T>(result: Result<T, KeyError>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(found) => Ok(Some(found)),

@@ -31,8 +31,8 @@ use crate::{
 /// The operation that a lock protects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockKind {
-    /// Refreshing the session at its identity provider, and updating the stored session. Never held while waiting for the user or an
-    /// issuer.
+    /// Refreshing the session at its identity provider, and updating the stored session. Never held while waiting for a login. Only a
+    /// logout holds it while waiting for an issuer.
     Refresh,
     /// Requesting a certificate from one issuer. This is separate from `Refresh`, so that an unresponsive issuer does not block other
     /// clusters that share the session.
@@ -85,9 +85,9 @@ impl Locks {
             Err(busy_lock) => busy_lock,
         };
         let (sender, receiver) = oneshot::channel();
-        // Use a blocking call, which returns as soon as the lock is free. Run it on a dedicated thread, because Tokio waits for
-        // `spawn_blocking` tasks at shutdown. If the call returns after the timeout, the guard has no receiver and is dropped, which
-        // releases the lock.
+        // The blocking call returns as soon as the lock is free, but cannot be cancelled. It runs on a detached thread, so that it never
+        // delays the runtime's shutdown. If it returns after the timeout, the guard has no receiver and is dropped, which releases the
+        // lock.
         let wait = move || drop(sender.send(lock(file)));
         let unusable = |source| LockError::Unusable {
             path: path.clone(),

@@ -35,7 +35,7 @@ use platform::NAME;
 /// update of the plugin.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Opens the system keyring. Neither system has a kernel keyring.
+/// Opens the system keyring. There are no volatile backends, because neither system has a kernel keyring.
 pub(super) fn keyrings(dir: &Path, _: Option<bool>, limit: Duration) -> Result<Keyrings, StoreError> {
     let encrypted = Encrypted {
         name: NAME,
@@ -124,7 +124,7 @@ fn store_error(error: &Error) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Uses a separate entry name, so that macOS does not prompt the developer for their real session key.
+    /// Uses a separate entry name, so that macOS does not prompt the developer for access to their real encryption key.
     #[test]
     fn round_trips_key_through_system_keyring() {
         let (keyring, key) = (Keyring::new(PROMPT_TIMEOUT).unwrap(), [200; 32]);

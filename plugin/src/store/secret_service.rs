@@ -143,7 +143,7 @@ impl From<&ServiceError> for StoreError {
     fn from(error: &ServiceError) -> Self {
         match error {
             ServiceError::Locked => Self::Locked,
-            // The keyring was checked to be unlocked, so this prompt is a request to confirm the change.
+            // `set` and `delete` first check that the keyring is unlocked, so this prompt asks the user to confirm the change.
             ServiceError::Prompt => Self::NeedsPrompt,
             ServiceError::NoResult => Self::NoCollection,
             ServiceError::Unavailable => Self::NoService,

@@ -332,7 +332,7 @@ fn session_delete_reports_unreachable_desktop() {
 }
 
 #[test]
-fn reports_kernel_result_without_desktop() {
+fn missing_desktop_does_not_mask_kernel_result() {
     let denied = StoreError::Denied { store: KERNEL };
     let store = store_with(
         FakeBackend::failing(denied.clone()),
@@ -370,7 +370,7 @@ fn emergency_key_falls_back_to_desktop() {
 }
 
 #[test]
-fn full_kernel_keyring_drops_stale_secret() {
+fn fallback_save_deletes_stale_kernel_secret() {
     /// Rejects writes but keeps its existing entries.
     #[derive(Debug)]
     struct FullBackend(FakeBackend);

@@ -161,6 +161,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
             let _ = stream.flush();
             let _ = stream.read(&mut [0; 64]);
         }
+        // Keep the unanswered connections open until the process exits.
         while !stalled_connections.is_empty() {
             thread::park();
         }

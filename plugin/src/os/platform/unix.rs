@@ -66,8 +66,8 @@ pub struct Signal(process::Signal);
 impl Signal {
     /// Delivers the signal to a child process, which decides when to exit.
     pub fn forward(self, child: &mut Child) {
-        // Do not forward Ctrl-C in the foreground, because the terminal has already sent it to the whole process group. Terraform skips
-        // its cleanup if it receives the signal twice.
+        // Do not forward Ctrl-C or Ctrl-\ in the foreground, because the terminal has already signaled the whole process group. Terraform
+        // skips its cleanup if it receives the signal twice.
         if matches!(self.0, process::Signal::INT | process::Signal::QUIT) && is_in_foreground() {
             return;
         }
@@ -94,8 +94,8 @@ pub fn parent_pid() -> u32 {
 }
 
 /// Re-executes the plugin as the home directory's owner if root runs it in another user's home, for example under `sudo kubefwd`.
-/// Otherwise root would create files there that the user cannot access. CI jobs and pods are exempt: their home may belong to anyone, and
-/// they may need files that only root can read.
+/// Otherwise root would create files there that the user cannot access. CI jobs and pods (`is_workload`) are exempt: their home may belong
+/// to anyone, and they may need files that only root can read.
 pub fn reexec_as_home_owner(home: &Path, is_workload: bool) {
     if geteuid().is_root()
         && !is_workload
@@ -104,8 +104,8 @@ pub fn reexec_as_home_owner(home: &Path, is_workload: bool) {
     {
         let mut command = Command::new(program);
         command.args(args_os().skip(1)).uid(home.uid()).gid(home.gid());
-        // `exec` returns if root cannot switch users, as in some containers. In that case root cannot write to the home directory
-        // either.
+        // `exec` returns if root cannot switch users, as in some containers. Continuing is then harmless, because such a restricted root
+        // cannot write to the home directory either.
         let _ = command.exec();
     }
 }
@@ -174,7 +174,7 @@ fn has_unread_input(terminal: impl AsFd) -> bool {
     let poll_result = retry_on_intr(|| poll(&mut poll_fds, timeout.as_ref()));
     let events = poll_fds[0].revents();
     if poll_result.is_err() || events.contains(PollFlags::NVAL) {
-        // This system cannot poll terminals, so just wait. Any input that arrives during the wait is discarded, even a paste.
+        // This system cannot poll terminals, so give a paste time to arrive and then report no input, even if some has arrived.
         #[expect(clippy::disallowed_methods, reason = "there is no condition to wait for")]
         thread::sleep(PASTE_IDLE_TIMEOUT);
     }

@@ -83,7 +83,7 @@ pub fn reexec_as_home_owner(_: &Path, _: bool) {}
 /// Opens a URL with a detached program. The Windows shell launches the program, because a direct child of this process would hold
 /// kubectl's pipe open and make kubectl wait. An argument that contains a space must include its own quotes.
 pub fn launch_browser(program: &str, arguments: &[String], url: &str, _: Duration) -> io::Result<()> {
-    // Switch to the plugin's own directory, because Windows searches the current directory for the program first, and it is untrusted.
+    // Switch to the plugin's own directory, because Windows would otherwise look for the program in the untrusted current one first.
     let original_dir = current_dir()?;
     set_current_dir(current_exe()?.parent().ok_or(io::ErrorKind::NotFound)?)?;
     let opened = open::with_detached(format!("{} \"{url}\"", arguments.join(" ")), program);
@@ -124,7 +124,7 @@ pub fn is_in_raw_mode(terminal: impl IsTerminal) -> bool {
     terminal.is_terminal() && is_raw_mode_enabled().unwrap_or(false)
 }
 
-/// Whether this process can read stdin. Git Bash provides a pipe instead of a console.
+/// Whether this process can read stdin. Returns false in Git Bash, whose terminal is a pipe instead of a console.
 pub fn can_read_stdin() -> bool {
     !io::stdin().is_terminal() || io::stdin().is_tty()
 }

@@ -1,12 +1,12 @@
 use super::*;
 
 /// One entry of a store.
-struct Entry {
+struct TestEntry {
     store: Files,
     path: PathBuf,
 }
 
-impl Entry {
+impl TestEntry {
     fn set_secret(&self, secret: &[u8]) -> Result<(), StoreError> {
         self.store.set("session:a", secret, &Attributes::default())
     }
@@ -17,11 +17,11 @@ impl Entry {
     }
 }
 
-fn temp_entry() -> (tempfile::TempDir, Entry) {
+fn temp_entry() -> (tempfile::TempDir, TestEntry) {
     let home = tempfile::tempdir().unwrap();
     let store = Files::new(home.path().join("secrets"));
     let path = store.path("session:a");
-    (home, Entry { store, path })
+    (home, TestEntry { store, path })
 }
 
 #[test]
@@ -93,7 +93,7 @@ mod permissions {
 
     use super::*;
 
-    fn untrusted_reason(entry: &Entry) -> Option<&'static str> {
+    fn untrusted_reason(entry: &TestEntry) -> Option<&'static str> {
         match entry.get_secret().unwrap_err() {
             StoreError::Untrusted { fault, .. } => Some(fault),
             _ => None,

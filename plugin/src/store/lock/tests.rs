@@ -96,7 +96,7 @@ fn holds_lock_until_stdin_closes() {
     let locks = Locks::new(env::current_dir().unwrap().canonicalize().unwrap());
     let guard = locks.try_acquire(&SESSION, LockKind::Refresh);
     let mut out = std::io::stdout();
-    writeln!(out, "lock: {}", if guard.is_some() { "held" } else { "busy" }).unwrap();
+    writeln!(out, "lock: {}", if guard.is_some() { "acquired" } else { "busy" }).unwrap();
     out.flush().unwrap();
     let _ = std::io::stdin().read(&mut [0]);
 }
@@ -105,7 +105,7 @@ fn holds_lock_until_stdin_closes() {
 async fn killed_process_releases_lock() {
     let (_dir, locks) = temp_locks();
     let (mut holder, reply) = spawn_lock_holder(&locks);
-    assert_eq!(reply, "held");
+    assert_eq!(reply, "acquired");
     assert!(is_held(&locks, LockKind::Refresh));
     let start = Instant::now();
     let kill_holder = async {
