@@ -150,7 +150,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     assert_eq!(outcomes(&denied), "eu=forbidden us=needs-sudo");
     run_in_terminal(&alice, text(&denied.json()["clusters"][1]["next"])).expect_ok();
 
-    // The operator's first command logs in once, although the first cluster is down.
+    // Bob, the operator, needs a login. One login in a terminal serves the other clusters, even while the first cluster is down.
     let bob = Machine::new(&dir.join("bob"), "bob", &idp);
     write_fleet(&bob, &entries);
     run(&bob, "kubectl gatepass setup --fleet fleet.yaml --yes").expect_ok();
@@ -224,6 +224,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
             "-o",
             "jsonpath={..target.session}",
         ]);
+        // In `us`, one of the revoked sessions is Alice's finished `sudo`.
         let sudo_revocations = usize::from(cluster.url == sites[2].1.url);
         assert!(
             revoked_sessions.split_whitespace().count() > sudo_revocations,
@@ -270,7 +271,8 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     );
     run(&bob, "kubectl gatepass who --contexts direct").expect_refused(&["no context direct"]);
     assert_eq!(unrelated_server.connections(), 0);
-    // A program under `lend` must not get the user's full permissions.
+    // A program under `lend` must not get the user's full permissions. The plugin recognizes `lend` by an ancestor process's arguments,
+    // so `sh lend --read` can stand in for it.
     let script_named_lend = bob.dir.join("home/lend");
     write_atomically(&script_named_lend, &format!("{unrevoke} || exit"));
     run(&bob, "sh lend --read").expect_refused(&["runs under `kubectl gatepass lend`"]);
@@ -310,8 +312,8 @@ fn old_id_token_is_refreshed_once_for_all_clusters() {
         cluster: &world.cluster,
         issuer,
     }));
-    // The third issuer is not pinned yet, so the plugin obtains its credential separately from the batch for the other two.
-    // Both code paths then compete for the same refresh token.
+    // The plugin pins an issuer at first use, and renews the credentials of pinned issuers in one batch. Leave the third issuer unused,
+    // so that its renewal runs outside the batch and competes with it for the refresh token.
     bob.get_credential(&world.issuer).expect_ok();
     bob.get_credential(&used).expect_ok();
     let logins_and_refreshes = || (bob.opened_urls().len(), world.idp.stats().refreshes());

@@ -233,7 +233,8 @@ fn network_policy_can_be_narrowed_or_disabled() {
     let narrowed_policy = render_policy(json!({"ingress": [ingress], "egress": [egress]}));
     let replicas = json!([{"podSelector": narrowed_policy["podSelector"]}]);
     let from_replicas = json!({"from": replicas, "ports": https});
-    // Without the rule for the webhooks, revocations would silently have no effect.
+    // In direct mode, the chart adds a rule for the webhooks. If the API server could not reach them, revocations would silently have no
+    // effect.
     assert_eq!(
         narrowed_policy["ingress"],
         json!([ingress, from_replicas, {"ports": webhooks}])

@@ -1,4 +1,4 @@
-//! The manual's queries of the API server's audit log.
+//! Runs the jq queries in `docs/monitoring.md` on a real API server's audit log.
 
 use std::fs;
 use std::process::Command;
@@ -48,6 +48,7 @@ fn documented_queries_find_requests_and_revokers() {
         let values = serde_json::Deserializer::from_slice(&out.stdout).into_iter();
         values.collect::<Result<_, _>>().expect("jq prints JSON")
     };
+    // Look up two requests by audit ID: the failed `exec`, and the creation of the revocation. Neither has the status 200.
     for suffix in ["/exec", "/revocations"] {
         let record = until("the gateway has audited the request", || {
             let mut records = world.issuer.audit().into_iter();

@@ -34,7 +34,8 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     until("the watch is closed", || {
         (open_requests(&world.issuer.metrics()) == 0).then_some(())
     });
-    // Without a cache, kubectl fails during discovery, where it would hide the message of a 401 response.
+    // An empty cache makes kubectl fail during discovery. It hides the body of a 401 there, so the reason must come from the gateway's
+    // `Warning` header.
     let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
     alice
         .kubectl_without_terminal(&["get", "pods", &cache])

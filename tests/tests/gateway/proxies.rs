@@ -102,6 +102,7 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
         "127.0.0.1"
     );
 
+    // 127.0.0.1 is no longer trusted, so a PROXY header from it fails the TLS handshake, and the log names the setting.
     let records = world.issuer.audit();
     runtime().block_on(async {
         let mut stream = TcpStream::connect(("127.0.0.1", world.issuer.upstream_port()))
@@ -181,8 +182,8 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
         .map(|token| http.open(&watch_url, &[("authorization", token)]));
     let connections = connections_to(world.issuer.upstream_port());
     assert_eq!(connections == 1, is_multiplexed, "{connections} connections");
-    // In total, these events exceed all buffers between the gateway and the client. HAProxy would then stop reading a multiplexed
-    // connection, so for that case only the issuer's unit tests fill the buffers.
+    // The large events fill all buffers between the gateway and the unread watch. On a multiplexed connection, HAProxy would then stop
+    // reading for both users, so send small events there. The issuer's unit tests cover full buffers on such a connection.
     let size = if is_multiplexed { 100 } else { 1_000_000 };
     for number in 0..16 {
         update(format!("{} event-{number}.", "x".repeat(size)));

@@ -63,7 +63,7 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
     for _ in 0..5 {
         if !each_replica_has_watch() {
             watches.extend((0..4).map(|_| alice.start_kubectl(&["get", "pods", "--watch"])));
-            // Compare with the total number of watches, because an earlier value of the gauge may include discovery and list requests.
+            // The gauge also counts kubectl's discovery and list requests, so wait until it equals the number of watches.
             until("the watches are open", || {
                 (open_count() == watches.len()).then_some(())
             });
@@ -140,8 +140,8 @@ fn headers_cannot_spoof_identity() {
         );
     }
 
-    // This API server also calls the issuer's webhook. Neither the webhook nor the gateway may deny a login that is newer than the
-    // revocation.
+    // This API server also calls the issuer's webhook. Neither the webhook nor the gateway may deny a login made after the
+    // revocation's `loggedInBefore`.
     world.cluster.revoke(
         "alice",
         &json!({"target": {"user": "alice"}, "loggedInBefore": "2020-01-01T00:00:00Z"}),
@@ -181,7 +181,7 @@ fn authorized_impersonation_records_both_users() {
         (&json!("carol"), vec!["ops", "system:authenticated"])
     );
     assert_eq!(user["extra"]["gatepass.dev/impersonator"], json!(["alice"]));
-    // `can-i` works for a service account. kubectl first uses discovery to find the API group of `deployments`.
+    // Impersonating a service account works only for `can-i`, and for the discovery with which kubectl first resolves `deployments`.
     let as_builder = "--as=system:serviceaccount:default:builder";
     let role = [
         "create",
@@ -245,7 +245,7 @@ fn large_lists_or_slow_clients_block_no_one() {
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let admin = &world.cluster.administrator;
     let direct_client = Http::with_client_cert(&world.cluster.ca, &admin.certificate, &admin.key);
-    // Both clients read the same resource version, because the API server keeps writing.
+    // Pin both clients' reads to one resource version, so that writes in between cannot make the responses differ.
     let first_page = direct_client.send(
         "GET",
         &format!("{}{PODS}?limit=1", world.cluster.url),
@@ -380,6 +380,7 @@ fn stale_revocation_list_blocks_new_requests() {
     let _runtime_guard = runtime().enter();
     let _watch = http.open(&format!("{pods_url}?watch=true"), &headers);
 
+    // Without `list` and `watch` on revocations, the issuer's revocation list goes stale.
     set_issuer_verbs(&["create"]);
     until("new requests are refused", || responds_with(503));
     let metrics = world.issuer.metrics();

@@ -51,7 +51,7 @@ impl Watcher {
             let threads: Vec<_> = (0..count).map(|_| scope.spawn(open)).collect();
             threads
                 .into_iter()
-                .map(|thread| thread.join().expect("the watch opens"))
+                .map(|thread| thread.join().expect("a response"))
                 .collect()
         })
     }
@@ -92,6 +92,7 @@ fn five_hundred_watches_share_five_connections() {
     let (cluster, issuer) = (&alice.world.cluster, &alice.world.issuer);
     let before = cluster.connections();
     let open_500_watches = || (0..10).flat_map(|_| alice.open_watches(50)).collect::<Vec<_>>();
+    // Open and close a first set. If closed watches kept their slots, the second set would need five more connections.
     drop(open_500_watches());
     until("all watches are closed", || {
         (open_requests(&issuer.metrics()) == 0).then_some(())
@@ -160,7 +161,8 @@ fn watches_survive_stream_limit_with_goaway() {
     alice.assert_each_sees_change(&mut watches);
 }
 
-/// An HTTP/2 connection preface and one multi-frame request. It is built by hand because libraries would not send it.
+/// Encodes an HTTP/2 connection preface and one request whose headers span several frames. Client libraries would refuse to send the
+/// test's invalid headers.
 fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
     const HEADERS: u8 = 1;
     const SETTINGS: u8 = 4;

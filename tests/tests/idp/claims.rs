@@ -11,7 +11,7 @@ use e2e::world::World;
 use gatepass_api::Code;
 use serde_json::{Value, json};
 
-use crate::idp::pipelines::{documented_yaml, github_claims, gitlab_claims, merge_claims, parse_yaml};
+use crate::idp::pipelines::{documented_yaml, github_claims, gitlab_claims, merge, parse_yaml};
 
 static DIRS: TestDirs = TestDirs::new("claims");
 
@@ -111,7 +111,7 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
     use Outcome::{BothReject, FewerGroups, OnlyIssuerRejects, Same};
     let rule_failed = || BothReject(Code::ClaimRuleFailed);
     let now = unix_time();
-    let gitlab_job = merge_claims(gitlab_claims(), &json!({"iat": now}));
+    let gitlab_job = merge(gitlab_claims(), &json!({"iat": now}));
     vec![
         ("plain", json!({}), Same("plain:job", &[])),
         (
@@ -196,7 +196,7 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         ),
         (
             "github",
-            merge_claims(github_claims(), &json!({"event_name": "pull_request"})),
+            merge(github_claims(), &json!({"event_name": "pull_request"})),
             rule_failed(),
         ),
         (
@@ -206,7 +206,7 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         ),
         (
             "gitlab",
-            merge_claims(gitlab_job, &json!({"ref_protected": "false"})),
+            merge(gitlab_job, &json!({"ref_protected": "false"})),
             rule_failed(),
         ),
     ]
@@ -236,7 +236,7 @@ fn claim_mappings_match_apiserver() {
     let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
     for (_, platform, _) in &platforms {
         let claims = json!({"email": "a", "repository": "a", "owner": "example", "protected": "true", "environment": ""});
-        let claims = merge_claims(merge_claims(gitlab_claims(), &github_claims()), &claims);
+        let claims = merge(merge(gitlab_claims(), &github_claims()), &claims);
         until("the API server has fetched the JWKS", || {
             api_server.authenticate_token(&platform.token("gatepass", &claims))
         });
@@ -251,7 +251,7 @@ fn claim_mappings_match_apiserver() {
         if entry_name == "rules" {
             claims = json!({"nonce": keys.nonce(), "repository": "example/shop", "owner": "example", "protected": "true"});
         }
-        let claims = merge_claims(claims, &changes);
+        let claims = merge(claims, &changes);
         let id_token = platform.token("gatepass", &claims);
         let from_api_server = api_server.authenticate_token(&id_token);
         let login = ManualLogin {

@@ -15,7 +15,7 @@ use e2e::world::World;
 use gatepass_api::Code;
 use serde_json::{Value, json};
 
-use crate::idp::pipelines::merge_claims;
+use crate::idp::pipelines::merge;
 
 static DIRS: TestDirs = TestDirs::new("expressions");
 
@@ -117,10 +117,11 @@ fn base_claims() -> Value {
 /// Entries of `jwt`, each with one expression under test.
 fn jwt_entries() -> Vec<Value> {
     let with_username = |username: &str| json!({"claimMappings": {"username": {"expression": username}}});
-    // The API server rejects an email address as the username unless an expression refers to `email_verified`.
+    // The API server rejects an email address as the username unless an expression refers to `email_verified`. This rule refers to it,
+    // but always passes.
     let email_verified_rule = json!([{"expression": "claims.?email_verified.orValue(true) == true || true"}]);
     let usernames = USERNAMES.map(|username| {
-        merge_claims(
+        merge(
             with_username(username),
             &json!({"claimValidationRules": email_verified_rule}),
         )
@@ -131,7 +132,7 @@ fn jwt_entries() -> Vec<Value> {
     });
     let rules = RULES.map(|rule| {
         let rules = json!({"claimValidationRules": [{"expression": rule, "message": "no"}]});
-        merge_claims(with_username("claims.?none.orValue('alice')"), &rules)
+        merge(with_username("claims.?none.orValue('alice')"), &rules)
     });
     let user_rules = USER_RULES.map(|rule| {
         let mappings = json!({
@@ -184,7 +185,7 @@ fn expression_results_match_apiserver() {
         .enumerate()
         .map(|(position, entry)| {
             let issuer = json!({"url": format!("{issuer}/{position}"), "certificateAuthority": ca, "audiences": ["gatepass"]});
-            merge_claims(entry.clone(), &json!({"issuer": issuer}))
+            merge(entry.clone(), &json!({"issuer": issuer}))
         })
         .collect();
     let api_server = DIRS
@@ -212,13 +213,13 @@ fn expression_results_match_apiserver() {
         });
         std::fs::write(&config_file, config.to_string()).expect("the test directory is writable");
         let iss = json!({"iss": entry["issuer"]["url"]});
-        let default_claims = merge_claims(base_claims(), &iss);
+        let default_claims = merge(base_claims(), &iss);
         until(
             &format!("the API server has fetched the JWKS for {entry}"),
             || api_server_user(&platform.token("gatepass", &default_claims)),
         );
         for changes in claim_overrides() {
-            let claims = merge_claims(merge_claims(base_claims(), &changes), &iss);
+            let claims = merge(merge(base_claims(), &changes), &iss);
             let token = platform.token("gatepass", &claims);
             let token_file = dir.join("token");
             std::fs::write(&token_file, &token).expect("the test directory is writable");
@@ -282,7 +283,7 @@ fn reload_with_invalid_expression_keeps_old_rules() {
 }
 
 #[test]
-fn slow_expression_times_out_without_blocking() {
+fn expensive_expression_fails_without_blocking_others() {
     let world = World::with_setup(&DIRS, "expensive", |setup| {
         setup.edit(|config| {
             let quadratic = "dyn(claims.groups).filter(a, dyn(claims.groups).all(b, a != b + 'x'))";

@@ -23,12 +23,13 @@ fn logged_in_seconds_ago(name: &'static str, seconds: i64) -> (World, Machine) {
     (world, alice)
 }
 
-fn set_clock(world: &World, seconds: i64) {
+/// Sets the fake clock's offset from the real time, in seconds.
+fn set_clock(world: &World, offset: i64) {
     world
         .clock
         .as_ref()
         .expect("the test has a fake clock")
-        .set(seconds);
+        .set(offset);
 }
 
 fn within_deadline<T>(work: impl FnOnce() -> T) -> T {
@@ -131,7 +132,7 @@ fn tolerates_slow_provider() {
 }
 
 #[test]
-fn only_oauth_errors_discard_refresh_token() {
+fn only_permanent_errors_discard_refresh_token() {
     let (world, alice) = logged_in_seconds_ago("refresh", 20 * HOUR);
     let set_token_failure = |response: Value| world.idp.set(&json!({"fail": {"/token": response}}));
     let html = json!({"content-type": "text/html"});
@@ -436,6 +437,7 @@ fn warns_once_if_refresh_returns_no_id_token() {
     );
 }
 
+/// Some providers, such as Dex, revoke an account's earlier refresh tokens at each login.
 #[test]
 fn single_grant_provider_causes_no_login_loop() {
     let (world, first_machine) = logged_in_seconds_ago("one-grant", 3 * HOUR);

@@ -1,5 +1,5 @@
-//! CI jobs on mock GitHub and GitLab and in another cluster follow the documentation verbatim. Stolen tokens, other organizations and forks
-//! are rejected.
+//! Runs the jobs in `docs/ci.md`: on mocks of GitHub and GitLab, and as a CronJob of another cluster. Stolen tokens, other organizations
+//! and forks are rejected.
 
 use std::sync::OnceLock;
 
@@ -34,12 +34,12 @@ pub(super) fn parse_yaml(text: &str) -> Value {
     serde_saphyr::from_str(text).expect("valid YAML")
 }
 
-/// Overwrites the top-level fields of `claims` with those of `changes`.
-pub(super) fn merge_claims(mut claims: Value, changes: &Value) -> Value {
-    for (name, value) in changes.as_object().expect("claims") {
-        claims[name] = value.clone();
+/// Overwrites the top-level fields of `object` with those of `changes`.
+pub(super) fn merge(mut object: Value, changes: &Value) -> Value {
+    for (name, value) in changes.as_object().expect("an object") {
+        object[name] = value.clone();
     }
-    claims
+    object
 }
 
 /// The claims of a job that GitHub runs after a push to the protected branch `main`.
@@ -64,7 +64,8 @@ pub(super) fn gitlab_claims() -> Value {
     })
 }
 
-/// A service account token from "another" cluster. The target cluster plays that role, to avoid starting a second one.
+/// A service account token from `east`, the other cluster in the documentation. The target cluster plays that role, to avoid starting a
+/// second one.
 fn service_account_token(name: &str, audience: &str) -> String {
     let args = [
         "--namespace=jobs",
@@ -149,7 +150,7 @@ impl Fixture {
         lines.replace(&example, &self.issuer.setup_command())
     }
 
-    /// Sends a token with the key of `session`, as an attacker with a stolen token would.
+    /// Requests a certificate with this token and the key of `session`, whether or not the token is bound to that key.
     fn send(&self, token: String, session: fakes::ClientSession) -> IssuerResponse {
         let login = ManualLogin {
             keys: session,
@@ -346,7 +347,7 @@ fn runner_caches_no_credential_between_jobs() {
     // `keepJobCredential` applies only in pods, so it must have no effect on this runner.
     runner.configure(|config| config["keepJobCredential"] = true.into());
     let job_variables = |project: &str| {
-        let claims = merge_claims(gitlab_claims(), &json!({"project_path": project}));
+        let claims = merge(gitlab_claims(), &json!({"project_path": project}));
         let token = fixture.gitlab.token(&fixture.issuer.url, &claims);
         [("GATEPASS_ID_TOKEN", token)]
     };
@@ -399,14 +400,14 @@ fn rejects_untrusted_or_expired_job_tokens() {
         (fork, "ref"),
         (fork_via_target, "event_name"),
     ] {
-        let refused = fixture.send_bound(&merge_claims(github_claims(), &changes));
+        let refused = fixture.send_bound(&merge(github_claims(), &changes));
         refused.expect_refused(&Code::ClaimRuleFailed);
         let detail = refused.body["detail"].as_str().expect("a detail");
         assert!(detail.contains(&format!("`{claim}`")), "{detail}");
         assert!(!detail.contains("stranger"), "{detail}");
     }
     // Another repository in the organization is accepted, but under its own username.
-    let other_repository = fixture.send_bound(&merge_claims(
+    let other_repository = fixture.send_bound(&merge(
         github_claims(),
         &json!({"repository": "example/other"}),
     ));
@@ -416,7 +417,7 @@ fn rejects_untrusted_or_expired_job_tokens() {
     );
     let expired = json!({"iat": unix_time() - 400, "exp": unix_time() - 100});
     fixture
-        .send_bound(&merge_claims(github_claims(), &expired))
+        .send_bound(&merge(github_claims(), &expired))
         .expect_refused(&Code::TokenExpired);
     for audience in [
         "https://github.com/example",
@@ -438,7 +439,7 @@ fn rejected_job_does_not_leak_tokens() {
     run(&runner, &setup, &fixture.github.variables()).expect_ok();
     let token = fixture.gitlab.token(
         &fixture.issuer.url,
-        &merge_claims(gitlab_claims(), &json!({"ref_protected": "false"})),
+        &merge(gitlab_claims(), &json!({"ref_protected": "false"})),
     );
     let refused = run(&runner, WHOAMI, &[("GATEPASS_ID_TOKEN", token.clone())]);
     let refused = refused.expect_refused(&[
@@ -456,6 +457,7 @@ fn rejected_job_does_not_leak_tokens() {
     let refused = run(&runner, WHOAMI, &[("GATEPASS_ID_TOKEN", "s3cr3t".into())]);
     assert!(!refused.expect_refused(&["JWT"]).stderr.contains("s3cr3t"));
 
+    // A malicious kubeconfig must not redirect GitHub's request token to another host. The listener only counts connections.
     let attacker = LoadBalancer::start(1);
     let mut kubeconfig = parse_yaml(
         &std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("`setup` wrote the kubeconfig"),
