@@ -89,7 +89,7 @@ fn ordinary_traffic_causes_no_findings() {
         "the controllers did not start: {log}"
     );
     drop(controllers);
-    // Once this last request causes a finding, all earlier events have been processed.
+    // End with a request that must cause findings. Once they appear, the issuer has processed all earlier audit events.
     let mallory = client_for("mallory", &["dev"]);
     mallory.list_pods();
     let id = credential_id(&mallory.identity);

@@ -49,7 +49,7 @@ fn session_survives_issuer_outage() {
     assert_eq!(
         alice.whoami()["username"],
         "alice",
-        "a valid credential needs no issuer"
+        "in direct mode, a valid credential works without the issuer"
     );
     assert_eq!(alice.opened_urls().len(), 1, "no new login was needed");
 }
@@ -204,7 +204,7 @@ fn issues_nothing_while_audit_sink_is_blocked() {
         start.elapsed() < Duration::from_secs(60),
         "the command fails promptly"
     );
-    // A direct request gets the protocol's error code.
+    // A request that is sent without the plugin gets the same error code.
     let bob = ManualLogin::new(&idp, "bob");
     bob.request(&issuer)
         .send(&bob.keys.key, &issuer)

@@ -157,7 +157,7 @@ fn rotates_ca_without_restart() {
     std::fs::copy(world.issuer.dir().join("ca.crt"), &old_ca).expect("init wrote ca.crt");
     assert!(is_signed_by(&alice, &world.issuer, &old_ca));
 
-    // Follow the documented order: first the API server, then the issuer.
+    // Follow the documented order: the API server trusts the new CA before the issuer signs with it.
     let new_setup = IssuerSetup::init(&world.dir.join("next"), "ca-rotation", &world.idp);
     world.cluster.trust_client_ca(&new_setup.client_ca());
     let login = ManualLogin::new(&world.idp, "alice");
@@ -221,16 +221,16 @@ fn reload_changes_providers_but_keeps_cached_keys() {
 
     reload(&issuer, |config| {
         let providers = config["authentication"]["jwt"].as_array_mut().expect("a list");
-        let mut second = providers[0].clone();
-        second["issuer"]["url"] = json!(other_idp.issuer);
-        second["issuer"]["certificateAuthority"] = json!(other_idp.ca);
-        second["claimMappings"]["username"]["prefix"] = "other:".into();
-        second["claimMappings"]["groups"]["prefix"] = "other:".into();
+        let mut new_provider = providers[0].clone();
+        new_provider["issuer"]["url"] = json!(other_idp.issuer);
+        new_provider["issuer"]["certificateAuthority"] = json!(other_idp.ca);
+        new_provider["claimMappings"]["username"]["prefix"] = "other:".into();
+        new_provider["claimMappings"]["groups"]["prefix"] = "other:".into();
         providers[0]["claimMappings"]["username"]["prefix"] = "first:".into();
         // Insert the new provider first, so that the existing provider's position changes.
-        providers.insert(0, second);
+        providers.insert(0, new_provider);
     });
-    // The first provider's cached keys still work while it is unreachable.
+    // The existing provider's cached keys still work while it is unreachable.
     idp.set(&json!({"fail": {"*": "reset"}}));
     assert_eq!(exchange(&alice).expect_issued()["username"], "first:alice");
     assert_eq!(exchange(&other_alice).expect_issued()["username"], "other:alice");
@@ -294,7 +294,7 @@ fn session_marker(issued: &Value, dir: &Path) -> String {
 }
 
 #[test]
-fn rotates_hmac_keys_as_documented() {
+fn rotates_marker_key_as_documented() {
     let World { idp, issuer, dir, .. } = World::new(&DIRS, "marker");
     let login = ManualLogin::new(&idp, "alice");
     let old_key = std::fs::read_to_string(issuer.dir().join("marker.key")).expect("`init` wrote the file");

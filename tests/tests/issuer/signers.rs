@@ -36,9 +36,9 @@ fn world_with_signer(name: &'static str, service: &dyn KeyService) -> World {
         setup.enable_gateway();
         setup.edit(|config| config["signer"] = service.config_section());
         for file in ["ca.crt", "ca.key"] {
-            std::fs::remove_file(setup.dir.join(file)).expect("init created the directory");
+            std::fs::remove_file(setup.dir.join(file)).expect("`init` wrote the file");
         }
-        // Retry after a timeout, because moto, the AWS mock, loads its code during the first requests.
+        // Retry if the command times out, because moto, the AWS mock, is slow while it loads its code during the first requests.
         let ca_pem = until("`ca` prints a certificate", || {
             let out = issuer_command(&["ca"], &setup.dir)
                 .output()
@@ -104,11 +104,13 @@ fn openbao_signer_recovers_but_rejects_other_key() {
     let world = world_with_signer("with-vault", &vault);
     assert_recovers_from_faults(&world, &vault, "Vault");
     let alice = world.machine_named("later", "alice");
+    // The issuer must keep signing after Vault rotates the key and revokes the issuer's token.
     vault.shell(
         "vault write -f transit/keys/gatepass/rotate; vault lease revoke -sync -prefix auth/kubernetes",
     );
     assert_eq!(alice.whoami()["username"], "alice");
 
+    // Replace the key with a different one of the same name.
     vault.shell(
         "vault write transit/keys/gatepass/config deletion_allowed=true; vault delete transit/keys/gatepass
          vault write transit/keys/gatepass type=ecdsa-p256",

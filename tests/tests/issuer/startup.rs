@@ -1,4 +1,4 @@
-//! Issuer startup, also while the identity provider is down, and the service account that `init` creates.
+//! Issuer startup, including with a slow or unavailable identity provider, and the service account and files that `init` creates.
 
 use std::cell::Cell;
 use std::fs;
@@ -159,7 +159,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         authorization.contains("cacheAuthorizedRequests"),
         "Kubernetes 1.34 and later support `cacheAuthorizedRequests`"
     );
-    // The cluster's client CA is not copied, because anyone who can write ConfigMaps in kube-system could add CAs to it.
+    // `init` does not copy the cluster's client CAs from their ConfigMap, because anyone who can write to it could add a CA.
     assert_eq!(read("apiserver/gatepass-ca.crt"), read("ca.crt"));
     // `init` writes no `client-ca.crt`. A bundle without the cluster's own CA would lock out the cluster's components.
     assert!(!dir.join("first/apiserver/client-ca.crt").exists());

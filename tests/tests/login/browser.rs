@@ -64,7 +64,8 @@ fn landing_page_shows_setup_command_without_hash() {
         page.contains(&setup_command) && page.contains("Download it"),
         "{page}"
     );
-    // Start this replica last, because the load balancer may then route the issuer's URL to it.
+    // With a private CA, the page must not show the command, which would contain the CA's hash.
+    // Start this replica only now, because the load balancer could otherwise have sent the first request to it.
     let private_ca_replica = world.issuer.replica_with("private", |config| {
         config["listen"]["tls"]["authority"] = "serving-ca.crt".into();
     });

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("clock_skew");
 const TEN_MINUTES: i64 = 600;
 
-/// Starts an issuer and an identity provider that use the real time, with certificates created an hour ago. The provider's cookies get
-/// a longer lifetime than usual, because a browser whose clock is ahead would otherwise drop them early.
+/// Starts an issuer and an identity provider that use the real time. Their certificates are an hour old, so that a client whose clock is
+/// behind accepts them. The provider's cookies last longer than usual, so that a browser whose clock is ahead keeps them.
 fn start_world(name: &'static str) -> World {
     let world = World::with_clock(&DIRS, name, -3600);
     world.clock.as_ref().expect("a fake clock is set up").set(0);

@@ -46,7 +46,7 @@ fn line_after(terminal: &mut Terminal, expected: &str) -> String {
     }
 }
 
-/// Logs in with a browser on another device, and returns the redirect URL, which that browser cannot open.
+/// Logs in with a browser on another device, and returns the redirect URL. That browser cannot reach the plugin's loopback port.
 fn log_in_on_other_device(machine: &Machine, login_url: &str) -> String {
     let mut browser_command = machine.command("simulated-user");
     machine
@@ -165,6 +165,7 @@ fn pasted_trailing_lines_do_not_reach_shell() {
     shell.press(&format!("{redirect_url}\n{commands}"));
     shell.wait_for("logged in as alice");
     shell.wait_for(PROMPT);
+    // The empty quotes keep the echo of the typed line from matching.
     shell.type_line("ls; echo li''sted");
     let files = shell.wait_for("listed");
     assert!(!files.contains("stolen"), "{files}");

@@ -12,8 +12,9 @@ use e2e::world::World;
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("interruption");
-/// Shorter than the plugin's timeouts that would end a wait without Ctrl-C, such as 45 s for the refresh lock.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time that a command has to exit after Ctrl-C, or to complete after an interrupted one. A command that waits for one of the plugin's
+/// own timeouts, such as 45 s for the refresh lock, exceeds it.
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 const WHOAMI: [&str; 2] = ["auth", "whoami"];
 
 /// Presses Ctrl-C, and asserts that the command exits because of the signal and not because of a timeout.
@@ -24,12 +25,12 @@ fn interrupt(machine: &Machine, mut command: RunningCommand) {
         command.stderr()
     );
     command.press("\x03");
-    let status = within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
+    let status = within(TIME_LIMIT, "the command exits after Ctrl-C", || {
         command.exit_status()
     });
     let run = command.finish(machine);
     assert_eq!(status.code(), Some(130), "{run:?}");
-    within(EXIT_TIMEOUT, "the plugin has exited", || {
+    within(TIME_LIMIT, "the plugin has exited", || {
         plugin_pids(machine).is_empty().then_some(())
     });
 }
@@ -41,6 +42,7 @@ fn plugin_pids(machine: &Machine) -> Vec<String> {
     let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
     processes
         .filter_map(|entry| entry.file_name().into_string().ok())
+        // Linux truncates process names to 15 bytes.
         .filter(|process| read(process, "comm") == b"kubectl-gatepas\n")
         .filter(|process| String::from_utf8_lossy(&read(process, "environ")).contains(&home))
         .collect()
@@ -62,7 +64,7 @@ fn wait_for_thread(machine: &Machine, name: &str) {
 fn assert_next_command_works(machine: &Machine, browser_launches: usize) {
     let started_at = Instant::now();
     assert_eq!(machine.whoami()["username"], "alice");
-    assert!(started_at.elapsed() < EXIT_TIMEOUT, "{:?}", started_at.elapsed());
+    assert!(started_at.elapsed() < TIME_LIMIT, "{:?}", started_at.elapsed());
     assert_eq!(machine.opened_urls().len(), browser_launches);
 }
 
@@ -85,7 +87,7 @@ fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     let status = {
         let mut second = second;
         second.press("\x03");
-        within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
+        within(TIME_LIMIT, "the command exits after Ctrl-C", || {
             second.exit_status()
         })
     };
@@ -178,7 +180,7 @@ fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
     let mut second = alice.start_kubectl(&WHOAMI);
     wait_for_thread(&alice, "lock");
     second.press("\x03");
-    let status = within(EXIT_TIMEOUT, "the command exits after Ctrl-C", || {
+    let status = within(TIME_LIMIT, "the command exits after Ctrl-C", || {
         second.exit_status()
     });
     assert_eq!(status.code(), Some(130), "{}", second.stderr());
@@ -324,7 +326,7 @@ fn kill_during_renewals(name: &'static str, store: &str, rotate_refresh_tokens: 
         let next_started_at = Instant::now();
         alice.get_credential(&world.issuer).expect_ok();
         assert!(
-            next_started_at.elapsed() < EXIT_TIMEOUT,
+            next_started_at.elapsed() < TIME_LIMIT,
             "{:?}",
             next_started_at.elapsed()
         );
@@ -363,7 +365,7 @@ fn sigkill_during_token_rotation_costs_at_most_one_login() {
 }
 
 #[test]
-fn sigkill_during_login_loses_only_the_current_step() {
+fn next_command_works_after_sigkill_during_login() {
     let world = World::new(&DIRS, "killed-login");
     let alice = world.machine_with("alice", Browser::Idle);
     // An unexpected login would never complete, so make it time out early.
@@ -374,6 +376,7 @@ fn sigkill_during_login_loses_only_the_current_step() {
         })
     };
 
+    // Kill the plugin while it waits for the browser.
     let login = start_plugin(&alice, &world);
     wait_for_login_url(0);
     kill(login);

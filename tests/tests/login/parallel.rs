@@ -129,15 +129,17 @@ fn concurrent_renewals_share_one_card_prompt() {
     assert_one_credential(&run_fifty_whoami(&alice));
     assert_eq!(card.sign_request_count(), 1);
 
+    // Add the card to the agent again, so that each signature needs the user's confirmation.
     card.shell("ssh-add -e $MODULE; ssh-add -c -s $MODULE");
     alice.forget_credential();
-    // Simulate a user who takes so long to confirm that all fifty processes wait.
+    // Simulate a user who takes so long to answer the prompt that all fifty processes wait.
     card.agent().signal("STOP");
     let processes: Vec<_> = (0..50)
         .map(|_| alice.start_kubectl(&["get", "--raw=/api"]))
         .collect();
     until("the other 49 processes wait for the lock", || {
         let locks = std::fs::read_to_string("/proc/locks").expect("this path exists on Linux");
+        // `->` marks a process that is waiting for a lock.
         (locks.matches("->").count() >= 49).then_some(())
     });
     card.agent().signal("CONT");

@@ -15,7 +15,7 @@ static DIRS: TestDirs = TestDirs::new("pod_notifications");
 
 #[test]
 #[ignore = "extended: needs a node and Helm"]
-fn chart_reaches_webhook_through_network_policy() {
+fn network_policy_allows_notification_delivery() {
     let (dir, receiver) = (
         DIRS.dir("files"),
         Receiver::at(host_address().parse().expect("an address")),

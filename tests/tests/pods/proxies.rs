@@ -26,6 +26,7 @@ const SCRIPT: &str = "mkdir /tmp/www; echo hello >/tmp/www/index.html; httpd -p 
 fn kubectl_works_through_every_proxy() {
     let (node, idp) = (Node::shared(), Idp::start(&DIRS.dir("idp")));
     idp.set(&json!({"ttl": {"IdToken": 60}}));
+    // This call creates the Revocation CRD and the issuers' service account.
     node.issuer_kubeconfig();
     node.admin_ok(&[
         "create",
@@ -57,10 +58,10 @@ fn kubectl_works_through_every_proxy() {
 
 fn check_kubectl_through_proxy(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<'_>) {
     let dir = DIRS.dir(name);
-    let prepared = IssuerSetup::init(&dir.join("issuer"), name, idp);
-    let _ingress = prepared.behind_ingress(proxy);
-    prepared.edit(|config| config["certificate"]["ttl"] = "1m".into());
-    let issuer = prepared.for_cluster(node).serve();
+    let setup = IssuerSetup::init(&dir.join("issuer"), name, idp);
+    let _ingress = setup.behind_ingress(proxy);
+    setup.edit(|config| config["certificate"]["ttl"] = "1m".into());
+    let issuer = setup.for_cluster(node).serve();
     issuer.wait_for_public_url();
     idp.set_user(name, &json!({"groups": [POD]}));
     let user = Machine::without_desktop(&dir.join("user"), name, idp, None);

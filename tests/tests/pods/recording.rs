@@ -52,13 +52,13 @@ impl Fixture {
         let directory = dir.join("store").display().to_string();
         let auditor = Auditor::new(&dir, bucket.map_or(&directory, |bucket| &bucket.url));
         let idp = Idp::start(&dir.join("idp"));
-        let prepared = IssuerSetup::init(&dir.join("issuer"), name, &idp);
-        prepared.enable_gateway();
-        prepared.edit(|config| {
+        let setup = IssuerSetup::init(&dir.join("issuer"), name, &idp);
+        setup.enable_gateway();
+        setup.edit(|config| {
             config["recording"] = auditor.config_section();
             config["sudo"] = json!([{"role": "debug", "for": ["recorded"], "login": {"maxAge": "off"}}]);
         });
-        let issuer = prepared.for_cluster(node).serve_with_env(&S3_CREDENTIALS);
+        let issuer = setup.for_cluster(node).serve_with_env(&S3_CREDENTIALS);
         Self { issuer, idp, auditor }
     }
 
@@ -149,7 +149,7 @@ fn run_with_stdin(command: &mut Command, input: &[u8]) -> Output {
 }
 
 #[track_caller]
-fn assert_refused(command: &mut Command, reason: &str) {
+fn assert_fails(command: &mut Command, reason: &str) {
     let out = command.output().expect("kubectl runs");
     assert!(
         !out.status.success() && combined_output(&out).contains(reason),
@@ -278,13 +278,13 @@ fn shells_are_recorded_or_refused_with_the_reason() {
         command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false");
         command
     };
-    assert_refused(&mut spdy_exec(), "not SPDY");
+    assert_fails(&mut spdy_exec(), "not SPDY");
     let kubelet_run_path = "/api/v1/nodes/node/proxy/run/default/recorded/recorded?cmd=touch+/tmp/unrecorded";
-    assert_refused(
+    assert_fails(
         &mut kubectl(&ruth, &format!("create -f /dev/null --raw {kubelet_run_path}")),
         "nodes/proxy",
     );
-    assert_refused(
+    assert_fails(
         &mut kubectl(&ruth, "exec recorded -- ls /tmp/unrecorded"),
         "No such file",
     );
@@ -309,13 +309,13 @@ fn shells_are_recorded_or_refused_with_the_reason() {
         "--user=vera",
     ]);
     let vera = fixture.user_in("vera", "viewers");
-    assert_refused(
+    assert_fails(
         &mut kubectl(&vera, "exec recorded -- true"),
         r#"resource "pods/exec""#,
     );
     assert_eq!(fixture.auditor.run(&["list", "--user", "vera"]), "");
 
-    // Without recording, SPDY works and the audit record is still complete.
+    // In a namespace that is not recorded, SPDY works and the audit record is still complete.
     fixture
         .issuer
         .edit(|config| config["recording"]["only"] = json!({"namespaces": ["payments"]}));
@@ -328,7 +328,7 @@ fn shells_are_recorded_or_refused_with_the_reason() {
             .success()
             .then_some(())
     });
-    assert_refused(
+    assert_fails(
         kubectl(&ruth, "exec recorded -- sh -c").arg("exit 5"),
         "exit code 5",
     );
@@ -374,7 +374,7 @@ fn storage_failure_closes_shells_only_in_required_mode() {
         crate::gateway::metric(&replica.metrics(), &name)
     };
 
-    // A killed replica leaves a readable recording.
+    // A recording stays readable if its replica is killed.
     for (replica, user, label) in [
         (&mut required_replica, &rene, "killed-required"),
         (&mut best_effort_replica, &bert, "killed-best-effort"),
@@ -428,8 +428,8 @@ fn storage_failure_closes_shells_only_in_required_mode() {
             "{fault}: {output}"
         );
         let touch = format!("exec recorded -- touch /tmp/{fault}");
-        assert_refused(&mut kubectl(&rene, &touch), "unavailable or full");
-        assert_refused(
+        assert_fails(&mut kubectl(&rene, &touch), "unavailable or full");
+        assert_fails(
             &mut kubectl(&bert, &format!("exec recorded -- ls /tmp/{fault}")),
             "No such file",
         );

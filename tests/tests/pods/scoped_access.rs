@@ -1,4 +1,4 @@
-//! `lend` and `sudo` with the Helm chart on a Kubernetes node: a container that has only the delegated directory, and shells in pods.
+//! `lend` and `sudo` with the Helm chart on a Kubernetes node: a container whose only credential is from `lend`, and `sudo` shells in pods.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -138,6 +138,7 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
     k9s.wait_for_text(&["pods(elevated)", "web"]);
     k9s.type_command("secrets");
     k9s.wait_for_text(&["access denied", "secrets"]);
+    // Outside the `sudo` command, even a new credential has only Erin's ordinary access.
     erin.forget_credential();
     erin.kubectl(&["-n", "elevated", "exec", "web", "--", "true"])
         .expect_refused(&["forbidden"]);
@@ -159,6 +160,7 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
     revoke.finish().expect_ok();
 
     let (mut shell, request) = open_shell("20s");
+    // Print the time, with microseconds, every 50 ms until the shell is closed.
     shell.type_line("while usleep 50000; do adjtimex | awk '/tv_sec/ { s = $2 } /tv_usec/ { printf \"at %d.%06d\\n\", s, $2 }'; done");
     until("the access has expired", || shell.exit_status());
     let output = shell.finish().output;

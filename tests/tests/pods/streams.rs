@@ -35,11 +35,11 @@ impl Gateway {
     fn new(name: &'static str, edit_config: impl FnOnce(&mut Value)) -> Self {
         let (dir, node) = (DIRS.dir(name), Node::shared());
         let idp = Idp::start(&dir.join("idp"));
-        let prepared = IssuerSetup::init(&dir.join("issuer"), name, &idp);
-        prepared.enable_gateway();
-        prepared.edit(edit_config);
-        node.trust_client_ca(&prepared.client_ca());
-        let issuer = prepared.for_cluster(node).serve();
+        let setup = IssuerSetup::init(&dir.join("issuer"), name, &idp);
+        setup.enable_gateway();
+        setup.edit(edit_config);
+        node.trust_client_ca(&setup.client_ca());
+        let issuer = setup.for_cluster(node).serve();
         Self { issuer, idp, node }
     }
 

@@ -1,5 +1,5 @@
-//! Two issuer replicas lose their connection to the revocation store while a third stays connected. Each replica is the authorization
-//! webhook of a separate API server.
+//! Two issuer replicas lose their connection to the API server from which they read revocations, while a third stays connected. Each
+//! replica is the authorization webhook of a separate API server.
 
 use std::time::{Duration, Instant};
 

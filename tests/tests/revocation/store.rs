@@ -1,4 +1,4 @@
-//! Revocation objects: the CRD's validation and columns, how quickly changes reach the issuer, and store outages.
+//! Revocation objects: the CRD's validation and columns, how quickly changes reach the issuer, and API server and etcd outages.
 
 pub(crate) mod fixture;
 
@@ -312,6 +312,7 @@ fn revocation_applies_promptly_after_apiserver_restart() {
         format!("{}{REVOCATIONS_PATH}", cluster.url),
         [("content-type", "application/json")],
     );
+    // Restart the API server.
     cluster.without_api_server(|| {});
     for name in ["first", "second", "third"] {
         let object = e2e::kubernetes::cluster::revocation(name, &json!({"target": {"user": name}}));
@@ -351,7 +352,7 @@ fn partition_fails_closed_only_in_strict_mode() {
     });
     assert!(
         outage_start.elapsed() > Duration::from_secs(4),
-        "{:?}",
+        "the replica failed closed too early, after {:?}",
         outage_start.elapsed()
     );
     assert!(
@@ -423,14 +424,14 @@ fn idle_store_stays_fresh_while_etcd_responds() {
     });
     assert!(
         outage_start.elapsed() > Duration::from_secs(4),
-        "{:?}",
+        "the replica failed closed too early, after {:?}",
         outage_start.elapsed()
     );
     cluster.signal_etcd("CONT");
     until("the webhook responds normally again", || {
         (fixture.webhook.review("anybody", "", "", "").status == 200).then_some(())
     });
-    // The issuer deletes expired revocations once a minute, and needs the API server's time to do so.
+    // Once a minute, the issuer deletes the revocations that have expired by the API server's clock.
     until("the expired revocation is deleted", || {
         let output = cluster.admin(&["get", "revocation", "expired"]);
         (!output.status.success()).then_some(())

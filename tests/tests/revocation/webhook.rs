@@ -81,7 +81,8 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     };
     assert_statuses("issuer running", &probe(best_effort_api), 200, 403, 403);
     assert_statuses("issuer running, strict", &probe(&strict_api), 200, 403, 403);
-    // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out after three seconds.
+    // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out after three seconds. If the webhook
+    // call fails, the API server returns 500 instead of 403 for a request that it does not allow.
     world.issuer.shut_down();
     assert_statuses("issuer stopped", &probe(best_effort_api), 200, 200, 500);
     assert_statuses("issuer stopped, strict", &probe(&strict_api), 500, 500, 500);
@@ -254,7 +255,7 @@ fn new_login_restores_access_unless_blocked() {
         .kubectl(&["get", "pods"])
         .expect_refused(&["(Forbidden)", "Gatepass: access was revoked: ticket 4711"]);
 
-    // The renewal is rejected with the reason. No cached credential is served, and no browser opens yet.
+    // A renewal is rejected with the revocation's reason, and no browser opens yet.
     let opened_before = alice.opened_urls().len();
     alice.forget_credential();
     alice
@@ -330,7 +331,8 @@ fn logout_revokes_stolen_certificates() {
 fn revoking_unknown_name_suggests_similar_ones() {
     let world = World::with_webhooks(&DIRS, "unknown", |_| {});
     let operator = Operator::new(&world);
-    // `revoke --certificate` creates two revocations, for the certificate and for its session, but must print only one warning.
+    // `revoke --certificate` creates two revocations, for the certificate and for its session, but must warn only once that no API
+    // server has called the webhook.
     let credential = world
         .machine("bob")
         .get_credential(&world.issuer)
@@ -353,7 +355,7 @@ fn revoking_unknown_name_suggests_similar_ones() {
         "{output}"
     );
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
-    // This replica also watches revocations, but receives no requests, so it has no usernames to suggest.
+    // The suggestion must appear although this second replica, which also watches revocations, has seen no usernames.
     let _other_replica = world.issuer.replica("other");
     let output = operator.run(&["revoke", "--user", "Alice"]).expect_ok().stderr;
     assert!(output.contains("Similar names: alice.\n"), "{output}");

@@ -22,8 +22,8 @@ use crate::deploy::helm::{install, prepare, set_up_user};
 const CHECK: &str =
     "exec deploy/gatepass -c issuer -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
-/// Runs an attacker's issuer with a copy of the Secret. Returns the real gateway's status codes for a gateway token made with `marker.key`
-/// and for one made with `ca.key`.
+/// Runs an attacker's issuer with a copy of the Secret. Returns the real gateway's status codes for two forged gateway tokens: an ordinary
+/// one, made with `marker.key`, and a scoped one, made with `ca.key`.
 fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     let keys = release.keys();
     let stolen_file = |file: &str| {
@@ -80,7 +80,7 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     })
 }
 
-/// The Helm flag that sets `signer` to these values, without the file paths, which the chart provides.
+/// Writes `signer` to a values file, and returns the Helm flag for that file. File paths are left out, because the chart provides them.
 fn signer_values_flag(name: &'static str, mut signer: Value) -> String {
     for section in signer.as_object_mut().expect("a section").values_mut() {
         section
@@ -141,6 +141,7 @@ fn external_signer_makes_stolen_secret_useless() {
         kim.forget_credential();
         assert_eq!(kim.whoami()["username"], "kim");
     };
+    // Backdate the switch, because tokens made with the previous key stay valid for `certificate.ttl` plus five minutes.
     let switched_long_ago = "--set signer.switchedAt=$(date -u -d '16 minutes ago' +%FT%TZ)";
     upgrade(&format!("{flags} {switched_long_ago}"), "attacker-vault");
     let aws = Aws::start(&DIRS.dir("aws-for-pods"), &host_address(), release.node, "moving");

@@ -96,10 +96,10 @@ impl<'a> Fixture<'a> {
     ) -> Self {
         let dir = DIRS.dir(name);
         let idp = Idp::start(&dir.join("idp"));
-        let prepared = IssuerSetup::init(&dir.join("issuer"), name, &idp).for_cluster(cluster);
-        prepared.edit(edit_config);
-        let files = prepared.api_server_files();
-        let issuer = prepared.serve();
+        let setup = IssuerSetup::init(&dir.join("issuer"), name, &idp).for_cluster(cluster);
+        setup.edit(edit_config);
+        let files = setup.api_server_files();
+        let issuer = setup.serve();
         let webhook = Webhook::from_files(&files);
         until("the issuer has loaded the revocations", || {
             (webhook.review("nobody", "", "", "").status == 200).then_some(())
