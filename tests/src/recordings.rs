@@ -157,6 +157,7 @@ impl Bucket {
         self.process.signal(signal);
     }
 
+    /// Runs `commands` in `weed shell`, SeaweedFS's administration tool.
     fn shell(&self, commands: &str) -> String {
         let [http, grpc] = self.ports[0];
         let mut weed = Command::new(seaweedfs("weed"));

@@ -1,4 +1,4 @@
-//! External signers for the issuer's CA key: an SSH agent, a real OpenBao, and moto's AWS KMS.
+//! External signers for the issuer's CA key: an SSH agent, a real OpenBao, and AWS KMS as emulated by moto.
 
 pub mod pkcs11;
 
@@ -19,8 +19,11 @@ use crate::system::process::{ManagedProcess, StopSignal, combined_output, until,
 /// A fault that can be injected into a key service.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
+    /// The service is suspended, so requests hang.
     Slow,
+    /// The service is unavailable, so requests fail immediately.
     Down,
+    /// The service is up, but refuses to sign.
     Refusing,
 }
 
@@ -137,6 +140,7 @@ impl Vault {
             server,
             init_response,
         };
+        // A new server is sealed, and clearing this fault unseals it.
         vault.set_fault(Fault::Down, false);
         let kubectl = |args: String| cluster.admin_ok(&args.split(' ').collect::<Vec<_>>());
         kubectl(format!("create serviceaccount vault -n {namespace}"));

@@ -26,7 +26,7 @@ pub struct World {
     pub issuer: Issuer,
     pub idp: Idp,
     pub cluster: Arc<Cluster>,
-    /// The fake clock of every component except the API server.
+    /// The fake clock that the components share. It does not affect Go programs, such as the API server and kubectl.
     pub clock: Option<Clock>,
     /// The directory that contains this environment's files.
     pub dir: PathBuf,
@@ -83,7 +83,7 @@ impl World {
         })
     }
 
-    /// Like `with_webhooks`, with an unmodified issuer and a fake clock that is `clock_offset` seconds ahead.
+    /// Like `with_webhooks`, with the default issuer configuration and a fake clock that is `clock_offset` seconds ahead.
     pub fn with_webhooks_and_clock(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
         Self::start(dirs, name, Some(clock_offset), cluster_with_webhooks)
     }

@@ -1,5 +1,5 @@
-//! A manual client for the certificate exchange. It logs in to the real identity provider with a session key that the test holds, and sends
-//! the real issuer requests in which any field can be made invalid.
+//! A manual client for the certificate exchange. It logs in to the real identity provider with a session key that the test holds, then
+//! requests certificates from the real issuer. A test can make any field of a request invalid.
 //!
 //! This client was written only from the protocol specification (`docs/reference/protocol.md`), so it is also an independent second client.
 
@@ -28,7 +28,7 @@ pub struct ManualLogin {
 
 /// An exchange request, which is valid until the test modifies it.
 pub struct Request {
-    /// The proof's claims. If `body` is null, signing fills it in.
+    /// The proof's claims. If the `body` claim is null, `signed` sets it to the hash of the request body.
     pub claims: Value,
     pub body: Value,
 }
@@ -116,8 +116,8 @@ impl ManualLogin {
         }
     }
 
-    /// Generates a key and requests a certificate for it from `upstream`, one of the issuer's listeners.
-    pub fn credential_at(&self, upstream: &str, issuer: &Issuer) -> Result<Identity, IssuerResponse> {
+    /// Generates a key and requests a certificate for it from the replica of `issuer` that listens at `direct_url`.
+    pub fn credential_at(&self, direct_url: &str, issuer: &Issuer) -> Result<Identity, IssuerResponse> {
         let key = KeyPair::generate().expect("key generation succeeds");
         let csr = CertificateParams::default().serialize_request(&key);
         let csr = csr.and_then(|csr| csr.pem()).expect("the CSR can be encoded");
@@ -125,7 +125,7 @@ impl ManualLogin {
             .request(issuer)
             .with_member("csr", csr)
             .signed(&self.keys.key);
-        let response = post(&issuer.http, upstream, Some(&proof), body);
+        let response = post(&issuer.http, direct_url, Some(&proof), body);
         match response.body["certificate"].as_str() {
             Some(certificate) => Ok(Identity {
                 certificate: certificate.to_owned(),

@@ -17,7 +17,7 @@ pub fn credential_id(identity: &Identity) -> String {
     format!("X509SHA256={}", HEXLOWER.encode(&fakes::sha256(der)))
 }
 
-/// Returns the log records of findings, in order.
+/// Returns the log records of findings, in order, except those about the test cluster's administrator.
 pub fn findings(issuer: &Issuer) -> Vec<Value> {
     let log = issuer.log();
     let records = log

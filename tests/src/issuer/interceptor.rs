@@ -25,7 +25,7 @@ pub struct RecordedRequest {
 /// Rewrites a response, given the request's method and path, the status and the body. `None` makes the request hang.
 pub type ResponseRewriter = dyn Fn(&str, u16, Value) -> Option<(u16, Value)> + Send + Sync;
 
-/// A malicious issuer. It records every request and forwards it to the real issuer, optionally rewriting the response.
+/// Poses as the issuer. It records every request and forwards it to the real issuer, optionally rewriting the response.
 pub struct Interceptor {
     port: u16,
     recorded: Arc<Mutex<Vec<RecordedRequest>>>,

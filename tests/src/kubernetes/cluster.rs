@@ -106,7 +106,8 @@ impl Cluster {
         (response.status == 201).then(|| response.json()["status"]["userInfo"].clone())
     }
 
-    /// Like `another_api_server`, with the `failurePolicy` of `init --strict`. Its audit events are not delivered to any issuer.
+    /// Like `another_api_server`, with the configuration from `init --strict`, so the authorization webhook fails closed. Its audit events
+    /// are not delivered to any issuer.
     pub fn another_strict_api_server(&self, dir: &Path, webhook_dir: &Path) -> Self {
         let strict_dir = dir.with_extension("strict");
         let out = Command::new(binary("gatepass-issuer"))
@@ -190,7 +191,7 @@ impl Cluster {
         }
     }
 
-    /// Stops the API server, calls `meanwhile`, and starts it again.
+    /// Stops the API server, calls `meanwhile`, and starts it again without waiting until it is ready.
     pub fn without_api_server(&self, meanwhile: impl FnOnce()) {
         let mut apiserver = self.apiserver.lock().expect("the mutex is not poisoned");
         apiserver.stop();
@@ -233,6 +234,8 @@ impl Cluster {
     }
 
     /// Returns the kubeconfig that `gatepass-issuer init` generates for an out-of-cluster issuer. All issuers share it.
+    ///
+    /// The first call runs `init`, which also creates the issuer's objects in the cluster.
     pub fn issuer_kubeconfig(&self) -> &Path {
         self.issuer_kubeconfig.get_or_init(|| {
             let dir = self.dir.join("issuer");
@@ -256,7 +259,7 @@ impl Cluster {
         let rows = table
             .lines()
             .map(|row| row.split_whitespace().collect::<Vec<_>>());
-        // A row can appear twice if the table changes during the read.
+        // A row can appear twice if the table changes during the read, so count distinct client addresses.
         let clients: HashSet<_> = rows
             .filter(|row| row[2].ends_with(&port_suffix) && row[3] == ESTABLISHED)
             .map(|row| row[1])
@@ -366,7 +369,7 @@ impl Cluster {
     /// Lets `group` get, list and watch pods in the default namespace, and waits until that takes effect.
     pub fn allow_list_pods(&self, group: &str) {
         let name = format!("{group}-may-list-pods");
-        // The `view` role would be empty: kube-controller-manager aggregates its rules, and does not run here.
+        // Create a role, because the built-in `view` role has no rules unless kube-controller-manager runs.
         let role = [
             "create",
             "role",

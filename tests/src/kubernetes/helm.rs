@@ -32,7 +32,7 @@ impl<'a> Release<'a> {
         }
     }
 
-    /// Returns the chart values that differ from those in the documentation.
+    /// Returns the `--set` flag that adapts the chart to the test node and identity provider.
     pub fn values(&self) -> String {
         let Self { idp, port, .. } = self;
         format!(

@@ -99,7 +99,7 @@ impl Node {
         self.load_issuer_as(ISSUER_IMAGE, &binary("gatepass-issuer"), ca_bundle);
     }
 
-    /// Like `load_issuer`, with another name and program.
+    /// Like `load_issuer`, with another image name and issuer binary.
     pub fn load_issuer_as(&self, name: &str, issuer_binary: &Path, ca_bundle: &Path) {
         let temp_dir = tempfile::tempdir().expect("a temporary directory");
         let rootfs = temp_dir.path().join("image");
@@ -186,10 +186,10 @@ impl Node {
         };
         tar("layer.tar", rootfs, &["."]);
         let layer = fs::read(path_of("layer.tar")).expect("the file was just written");
-        let layer = format!("sha256:{}", HEXLOWER.encode(digest(&SHA256, &layer).as_ref()));
+        let diff_id = format!("sha256:{}", HEXLOWER.encode(digest(&SHA256, &layer).as_ref()));
         let manifest = json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
         let config =
-            json!({"os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": [layer]}});
+            json!({"os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": [diff_id]}});
         write_atomically(&path_of("manifest.json"), &manifest.to_string());
         write_atomically(&path_of("config.json"), &config.to_string());
         tar(

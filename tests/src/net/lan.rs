@@ -9,7 +9,7 @@ use std::process::Command;
 use crate::system::paths::program;
 use crate::system::process::{ManagedProcess, StopSignal, until};
 
-/// Mounts `$0/etc` as the host's `/etc`, then writes the PID of the process that holds its namespaces.
+/// Gives the host a private copy of `/etc`, then writes the PID of the process that holds its namespaces. `$0` is the host's directory.
 const BOOT_SCRIPT: &str = r#"
 cp -a /etc "$0/etc"
 cp "$0/hosts" "$0/etc/hosts"
@@ -20,7 +20,7 @@ mv "$0/pid.new" "$0/pid"
 exec sleep infinity
 "#;
 
-/// A virtual host. Dropping the value stops the host; its programs exit with the test process.
+/// A virtual host. Dropping the value stops only the process that holds its namespaces, not the programs started on it.
 pub struct Host {
     /// The directory that contains the host's files.
     pub dir: PathBuf,

@@ -24,7 +24,7 @@ pub struct Identity {
     pub certificate: String,
     /// The private key, in PKCS #8.
     pub key: String,
-    /// The base64 SHA-256 hash of the SubjectPublicKeyInfo, used to make Chromium trust the certificate.
+    /// The base64 SHA-256 hash of the SubjectPublicKeyInfo, used to make Chromium trust the certificate. It is empty if not computed.
     pub pin: String,
 }
 
@@ -55,7 +55,7 @@ impl TestCa {
         self.sign(params)
     }
 
-    /// Issues a server certificate for loopback, the hosts of [`crate::net::lan`], and the addresses that pods use.
+    /// Issues a server certificate for loopback, the hosts in [`crate::net::addresses`], and the `kubernetes` Service's address.
     pub fn server(&self) -> Identity {
         self.sign(server_params())
     }
@@ -70,8 +70,8 @@ impl TestCa {
 
     /// Issues a client certificate for `name`, with one organization attribute per group.
     pub fn client_in_groups(&self, name: &str, groups: &[&str]) -> Identity {
-        // Use rcgen for exactly two groups, because openssl limits an attribute to 64 characters and a session marker group is longer.
-        // rcgen can write two organization attributes if the second is specified by its OID.
+        // openssl limits an attribute to 64 characters, which is too short for a session marker. rcgen has no such limit, but can write
+        // only two organization attributes: one by name and one by OID. So use rcgen for two groups, and openssl for any other number.
         if let [first, second] = groups {
             let mut params = base_params(name);
             let organization_oid = DnType::CustomDnType(vec![2, 5, 4, 10]);
@@ -112,7 +112,7 @@ impl Identity {
     }
 }
 
-/// Issues a client certificate from any CA, for a subject in openssl's notation. It uses openssl because rcgen cannot repeat an attribute.
+/// Issues a client certificate from any CA, for a subject in openssl's notation. The subject can repeat an attribute any number of times.
 pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path_of = |name: &str| dir.path().join(name).display().to_string();

@@ -1,4 +1,4 @@
-//! An HTTPS webhook receiver that a test can make slow or unavailable, or make return rate-limit errors.
+//! An HTTPS webhook receiver with scripted replies, so that a test can simulate a hang, an outage or rate limiting.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -104,7 +104,8 @@ fn lock(script: &Mutex<Script>) -> MutexGuard<'_, Script> {
     script.lock().expect("the mutex is not poisoned")
 }
 
-/// Records a request and sends the next scripted reply. The response body echoes the URL, as the error pages of many web frameworks do.
+/// Records a request and sends the next scripted reply. The response body echoes the URL, as the error pages of many web frameworks do,
+/// so a client that logs the body leaks [`URL_SECRET`].
 async fn receive(
     State(script): State<Arc<Mutex<Script>>>,
     uri: Uri,

@@ -38,7 +38,7 @@ pub(crate) fn serve(listener: TcpListener, router: Router, certificate: &[u8], k
         while let Ok((stream, _)) = listener.accept().await {
             let (acceptor, service) = (acceptor.clone(), TowerToHyperService::new(router.clone()));
             tokio::spawn(async move {
-                // A client that fails the handshake has sent no request to record.
+                // Ignore failed handshakes: the client reports them.
                 let Ok(stream) = acceptor.accept(stream).await else {
                     return;
                 };

@@ -77,6 +77,7 @@ impl Pkcs11Token {
         self
     }
 
+    /// Starts a daemon, and waits until it has created the socket `$SOCKETS/<name>`.
     fn start_daemon(&mut self, name: &'static str, command_line: &str) {
         let log = self.dir.join(name).with_extension("log");
         self.processes.push(ManagedProcess::spawn(
@@ -152,7 +153,7 @@ impl Pkcs11Token {
         });
     }
 
-    /// Counts the signature requests that the agent has received.
+    /// Counts the signature requests (message type 13) in the agent's debug log.
     pub fn sign_request_count(&self) -> usize {
         fs::read_to_string(self.dir.join("agent.log"))
             .expect("the log file exists")

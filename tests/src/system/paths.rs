@@ -1,4 +1,6 @@
 //! Locates the tests' dependencies. If one is missing, the test fails and says how to install it.
+//!
+//! This module also reads environment variables, the real clock, and code blocks in the documentation.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ pub fn asset(path: &str) -> PathBuf {
 /// Reads one variable of the environment that the tests were started with.
 #[expect(
     clippy::disallowed_methods,
-    reason = "the only place where the harness reads its environment"
+    reason = "environment variables configure the harness"
 )]
 pub fn env_var(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
@@ -157,7 +159,7 @@ pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
 }
 
 /// Returns a path under `target/` that only `make test-extended` installs. Under `make test`, this panics even if the path exists, so that
-/// a test that is not marked as extended also fails on its author's machine.
+/// an author who forgets to mark a test as extended sees it fail locally.
 fn extended_dependency(path: &str) -> PathBuf {
     assert!(
         env_var("GATEPASS_TIER").is_none_or(|tier| tier != "standard"),
@@ -171,12 +173,12 @@ fn require_installed(path: PathBuf) -> PathBuf {
     path
 }
 
-/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from the running test's build directory. `make demo` and `make bench` set the
+/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from the running test's build directory. `make bench` and `make storm` set the
 /// variable to use the release binaries.
 pub fn binary(name: &str) -> PathBuf {
     #[expect(
         clippy::disallowed_methods,
-        reason = "`make demo` and `make bench` select the binaries with this variable"
+        reason = "`make bench` and `make storm` select the binaries with this variable"
     )]
     let override_dir = std::env::var_os("GATEPASS_BIN");
     let dir = match override_dir {

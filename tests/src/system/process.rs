@@ -121,7 +121,7 @@ impl ManagedProcess {
 
     /// Returns the CPU time that the program's running threads have used, in user and kernel mode.
     pub fn cpu_time(&self) -> Duration {
-        // The total in `stat` would also count threads that have exited, but only in steps of 10 ms.
+        // Sum each thread's `schedstat`, which counts nanoseconds. The process total in `stat` has a resolution of only 10 ms.
         let threads =
             std::fs::read_dir(format!("/proc/{}/task", self.program_pid())).expect("the program runs");
         let times = threads.flatten().filter_map(|thread| {
@@ -222,7 +222,7 @@ pub fn within<T>(limit: Duration, condition: &str, mut probe: impl FnMut() -> Op
             start.elapsed() < limit,
             "timed out after {limit:?} waiting until {condition}"
         );
-        // Back off, because many probes start a process. Pausing for an eighth of the elapsed time keeps a measured wait accurate.
+        // Back off, because many probes start a process. The pause is an eighth of the elapsed time, so it adds little to a measured wait.
         pause((start.elapsed() / 8).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }

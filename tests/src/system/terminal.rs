@@ -60,7 +60,7 @@ impl Terminal {
         };
         let mut command = Command::new("setsid");
         command
-            // Restore the default signal handling: tests that run in the background ignore Ctrl-C, and children inherit that.
+            // Restore the default signal handling: a background job ignores SIGINT and SIGQUIT, and its children inherit that.
             .args(["--ctty", "--wait", "env", "--default-signal=INT,QUIT"])
             .arg(program.get_program())
             .args(program.get_args())
@@ -102,7 +102,7 @@ impl Terminal {
         self.buffer.contents().replace("\r\n", "\n")
     }
 
-    /// Renders the current screen of a full-screen program.
+    /// Renders the current screen of a full-screen program, at the terminal's initial size.
     pub fn screen(&self) -> String {
         let mut parser = vt100::Parser::new(ROWS, COLUMNS, 0);
         parser.process(self.buffer.contents().as_bytes());

@@ -83,6 +83,7 @@ fn tolerates_failing_or_hostile_plugin() {
     let alice = quorum.participant("alice");
     install_fake(&alice.machine, "exit 1");
     let mut ceremony = start_open(&quorum, "bob");
+    // After each failure of the plugin, `open` asks for the key file again.
     for script in [
         "echo nonsense",
         &format!("refuse '{}'", stanza_body(HOSTILE_TEXT)),

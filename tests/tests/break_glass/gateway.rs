@@ -24,7 +24,7 @@ static DIRS: TestDirs = TestDirs::new("break_glass_gateway");
 const SECRETS_PATH: &str = "/api/v1/namespaces/default/secrets";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Creates a kit and configures the gateway to trust it.
+/// Creates a kit and configures the gateway to trust only that kit.
 fn trust_new_kit(issuer: &Issuer) -> Quorum {
     let quorum = Quorum::new(&issuer.url, None);
     let file_name = format!("{}.kit", quorum.kit.ca_id());
@@ -45,6 +45,7 @@ impl Client {
         Self::expiring_at(unix_time() + 3000, quorum, issuer)
     }
 
+    /// Creates a client whose certificate is valid for the hour before `not_after`.
     fn expiring_at(not_after: i64, quorum: &Quorum, issuer: &Issuer) -> Self {
         let key = KeyPair::generate().expect("a key");
         let certificate = quorum.sign(key.public_key_raw(), not_after);
@@ -118,6 +119,7 @@ fn audits_every_request_as_the_certificate_user() {
     for (path, status) in [
         (path, json!(201)),
         (SECRETS_PATH, json!(200)),
+        // The gateway refused this request itself, and its record has no status.
         ("/api", Value::Null),
     ] {
         let record = records
@@ -255,6 +257,7 @@ fn init_does_not_widen_an_existing_binding() {
         "--clusterrole=view",
         "--group=gatepass:break-glass",
     ]);
+    // This runs `gatepass-issuer init`.
     cluster.issuer_kubeconfig();
     let bindings = cluster.admin_ok(&["get", "clusterrolebindings", "-o", "name"]);
     assert!(

@@ -14,6 +14,8 @@ const BATCH_SIZE: usize = 100;
 
 impl Cluster {
     /// Creates a pod through the API server. It is never scheduled, and has an annotation of `annotation_size` bytes.
+    ///
+    /// Call this only once per cluster: it also creates the `default` service account, and fails if that exists.
     pub fn add_pod(&self, name: &str, annotation_size: usize) {
         self.admin_ok(&["create", "serviceaccount", "default"]);
         let file = self.dir.join("pod.json");
@@ -22,7 +24,7 @@ impl Cluster {
         self.admin_ok(&["create", "-f", &file.display().to_string()]);
     }
 
-    /// Like `add_pod`, but writes numbered pods directly to etcd.
+    /// Writes one pod per number directly to etcd. The pods are like the one that `add_pod` creates.
     pub fn add_pods(&self, numbers: Range<usize>, annotation_size: usize) {
         let pods = numbers.map(|number| pod(&format!("p{number}"), annotation_size));
         self.write_to_etcd("pods/default", "/api/v1/namespaces/default/pods", pods);

@@ -41,7 +41,7 @@ impl Cluster {
             write_atomically(&self.client_ca_file(), &bundle);
         }
         until("the API server has read the client CA bundle", || {
-            // Other tests may change the bundle concurrently.
+            // Read the bundle on every poll, because other tests may add CAs in the meantime.
             let bundle = self.client_cas.lock().expect("the mutex is not poisoned").clone();
             (self.advertised_cas() == subjects(&bundle)).then_some(())
         });

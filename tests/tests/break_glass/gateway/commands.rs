@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::DIRS;
 
-/// Alice creates a kit with these arguments. She and Bob hold its shares.
+/// Alice logs in and creates a kit with these arguments. She and Bob hold its shares.
 fn make_kit(world: &World, args: &[&str]) -> Quorum {
     let alice = Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
     alice.machine.whoami();
@@ -19,7 +19,7 @@ fn make_kit(world: &World, args: &[&str]) -> Quorum {
     )
 }
 
-/// Creates a kit whose server URL is the API server instead of the gateway, like the kits of earlier releases.
+/// Creates a kit whose server URL is the API server instead of the gateway.
 fn make_api_server_kit(world: &World, extra_args: &[&str]) -> Quorum {
     let ca = path_arg(&world.cluster.ca_file());
     let args = [
@@ -93,6 +93,7 @@ fn api_server_kit_works_at_gateway_once_listed() {
     ]);
     quorum.grant_access_to(&world.cluster);
     quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    // Only the API server trusts the kit so far, so kubectl uses Alice's normal login at the gateway.
     let whoami = alice
         .machine
         .kubectl(&["auth", "whoami", "-o", "json"])
@@ -111,7 +112,7 @@ fn api_server_kit_works_at_gateway_once_listed() {
 }
 
 #[test]
-fn kit_without_issuer_works_at_gateway_once_listed() {
+fn kit_without_issuer_url_works_at_gateway_once_listed() {
     let world = World::behind_gateway(&DIRS, "no-issuer");
     let quorum = make_api_server_kit(&world, &[]);
     let alice = quorum.participant("alice");
