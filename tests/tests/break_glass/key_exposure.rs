@@ -114,10 +114,11 @@ fn ca_key_never_appears_in_files_or_memory() {
     let key = reconstruct_ca_key(&shares);
     let [alice_share, bob_share, carol_share] = &shares;
 
-    // Remote ceremony: each machine has one share. Each process is scanned while it waits for input.
+    // Remote ceremony: each machine has one share. A requester and an approver are scanned while they wait for input.
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     assert_key_absent("open", requester.pid(), &key, &[alice_share]);
+    // Carol requests without her share, so that Bob's approval is not the last one and his process waits for round two.
     let mut requester_without_share = quorum.participant("carol").start_piped(&OPEN_ARGS);
     requester_without_share.wait_for("Share file of a holder");
     requester_without_share.send("");

@@ -158,8 +158,8 @@ fn emergency_session_is_audited_after_issuer_outage() {
     alice.run(&["close"]).expect_ok();
     assert_eq!(alice.machine.whoami()["username"], "alice");
 
-    // After a long outage the API server has stopped retrying its audit events, so `close` uses the certificate once more to cause
-    // a finding.
+    // During a long outage the API server drops its audit events, so `close` uses the certificate once more to cause a finding.
+    // To test that, run no kubectl command in this session.
     world.issuer.shut_down();
     let credential_id = open_session();
     world.issuer.start_again();

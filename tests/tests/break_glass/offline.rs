@@ -93,7 +93,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         .into_iter()
         .chain(share_args.iter().map(String::as_str))
         .collect();
-    let responses = [
+    let answers = [
         YES,
         (
             "Type passphrase for OpenSSH key ",
@@ -102,7 +102,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     ];
     let open_result = alice
         .start_in_terminal(&open_args)
-        .answer_prompts(&responses)
+        .answer_prompts(&answers)
         .expect_ok();
     for expected in [
         "why          \"IdP down, ticket 4711\"",
@@ -148,14 +148,17 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     alice.machine.write_kubeconfig(&kubelogin_kubeconfig);
     let open_result = alice
         .start_in_terminal(&open_args)
-        .answer_prompts(&responses)
+        .answer_prompts(&answers)
         .expect_ok();
     let (_, next_step) = open_result
         .output
         .split_once(NO_CONTEXT_WARNING)
         .expect("the warning is printed");
     let (_, next_step) = next_step.split_once("next: ").expect("a next step is printed");
-    let (write_command, kubectl_command) = next_step.trim().split_once(", then: ").expect("two commands");
+    let commands: Vec<_> = next_step.split('`').skip(1).step_by(2).collect();
+    let [write_command, kubectl_command] = commands[..] else {
+        panic!("expected two commands in backticks: {next_step}");
+    };
     let mut shell = alice.machine.command("sh");
     let run = alice
         .machine
@@ -167,7 +170,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     let first_id = emergency_sessions(&alice)[0]["credentialId"].clone();
     let open_result = alice
         .start_in_terminal(&open_args)
-        .answer_prompts(&responses)
+        .answer_prompts(&answers)
         .expect_ok();
     let replace_prompt = "to replace it? [yes/no]";
     assert!(
@@ -188,14 +191,15 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     clock.set(-2 * HOUR);
     let open_result = alice
         .start_in_terminal(&open_args)
-        .answer_prompts(&responses)
+        .answer_prompts(&answers)
         .expect_ok();
     assert!(
         open_result.output.contains("Using the API server's clock"),
         "{}",
         open_result.output
     );
-    // kubectl uses the real clock, so it considers the credential expired and runs the plugin more than once.
+    // kubectl uses the real clock, so it considers the credential expired and runs the plugin more than once. The session's notice may
+    // therefore repeat, which `assert_access` would reject.
     assert_eq!(alice.machine.whoami()["username"], "break-glass:alice");
 }
 
@@ -246,13 +250,13 @@ fn last_remote_holder_needs_one_round_trip() {
     quorum.grant_access_to(&cluster);
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
     alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
-    // Bob has no stored kit, so he passes the path of his share file in the first ceremony, as the runbook says.
+    // Delete Bob's stored kit. In the first ceremony he needs only the path of his share file, as the runbook says.
     fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass")).expect("Bob has a stored kit");
 
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     let (approver, response) = quorum.approve_request("bob", &request);
-    // Bob's process exits before Alice's process receives his response.
+    // Bob takes part in no second round: his process exits before Alice's process receives his response.
     let approve_result = approver.finish().expect_ok();
     requester.send(&response);
     let open_result = requester.finish().expect_ok();

@@ -38,7 +38,7 @@ fn ceremony_recovers_from_invalid_input() {
         process.wait_for("private key that decrypts ");
         process.send(&path_arg(&participant.identity()));
     };
-    for (file, participant, expected_error) in [
+    for (file, key_owner, expected_error) in [
         (alice.file("nosuch"), None, "No such file"),
         (alice.identity(), None, "no GATEPASS KIT message found"),
         (
@@ -49,8 +49,8 @@ fn ceremony_recovers_from_invalid_input() {
     ] {
         requester.wait_for(share_prompt);
         requester.send(&path_arg(&file));
-        if let Some(participant) = participant {
-            enter_key(&mut requester, participant);
+        if let Some(key_owner) = key_owner {
+            enter_key(&mut requester, key_owner);
         }
         requester.wait_for("  skipping ");
         requester.wait_for(expected_error);
@@ -184,7 +184,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
             result.output
         );
     }
-    // If he also pastes the verification words, the text after them is not tried as his passphrase.
+    // If he pastes the verification words at the prompt for them, the text after them is not tried as his passphrase.
     let mut bob = quorum.approve_in_terminal("bob");
     bob.wait_for("Paste the request, from its BEGIN line to its END line.");
     bob.press(&request);
@@ -355,7 +355,7 @@ fn aborted_init_leaves_no_files() {
     assert_eq!(count_files(), 8);
 }
 
-/// Reasons that would move the cursor, clear the screen or reverse the text direction.
+/// Reasons that would move the cursor, clear the screen, reverse the text direction or imitate another line of the request.
 const SPOOFING_REASONS: [&str; 5] = [
     "IdP down\u{1b}[2J\u{1b}[H",
     "IdP \u{202e}nwod",

@@ -205,7 +205,7 @@ fn runbook_works_with_remote_holders() {
         shell.press(&copy_message(terminal, "ANSWER"));
     }
     let round_two = copy_message(&mut shell, "ROUND TWO");
-    // Erin's response arrives after the quorum is complete. Answering "no" to the resulting prompt does not abort the ceremony.
+    // Erin's response arrives after the quorum is complete. Dave declines to start over with her, and the ceremony continues.
     let (_, late_response) = fixture.quorum.approve_request("erin", &request);
     shell.press(&late_response);
     shell.wait_for("Enough holders have already approved, so erin is not needed.");

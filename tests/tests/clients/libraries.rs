@@ -85,6 +85,7 @@ fn library_certificate_works_without_token() {
 
     let [certificate, key] =
         ["clientCertificateData", "clientKeyData"].map(|name| credential[name].as_str().expect("PEM"));
+    // The library's certificate outlasts the first credential.
     set_clock(&mut world, PAST_EXPIRY_SECONDS);
     let http = Http::with_client_cert(&world.issuer.serving_ca, certificate, key);
     assert!(http.is_ok(&format!("{}/api", world.issuer.url)));
@@ -178,7 +179,7 @@ fn libraries_watch_through_gateway() {
 
 #[test]
 #[ignore = "extended: needs client libraries"]
-fn only_node_client_renews_expired_certificate() {
+fn nodejs_renews_expired_certificate_but_python_does_not() {
     let mut world = start_gateway("expiry", "off");
     let user = logged_in_admin(&world, "library-expiry");
     let (mut python, mut node) = (Python.start(&user), Node.start(&user));
@@ -239,7 +240,7 @@ fn libraries_work_in_direct_mode() {
 
 #[test]
 #[ignore = "extended: needs client libraries"]
-fn node_works_under_lend() {
+fn nodejs_works_under_lend() {
     let world = World::behind_gateway(&DIRS, "lend");
     let user = logged_in_admin(&world, "library-lend");
     let lend = ["kubectl-gatepass", "lend", "--read", "--"];

@@ -30,7 +30,7 @@ fn one_setup_command_makes_kubectl_work() {
 
     let setup_args = ["gatepass", "setup", &world.issuer.url, "--yes"];
     alice.kubectl(&setup_args).expect_refused(&["--ca-hash"]);
-    // Simulate an image without public CAs.
+    // Simulate a container image without public CAs.
     let mut without_cas = alice.command("kubectl");
     without_cas.args(setup_args).env("SSL_CERT_FILE", "/dev/null");
     alice
@@ -60,12 +60,12 @@ fn shared_kubeconfig_works_after_one_prompt() {
         issuer.advertise_cluster(DIRS.shared_cluster());
         issuer.edit(|config| config["cluster"]["download"] = "https://wiki.example.com/gatepass".into());
     });
-    let mut issuer = Command::new(binary("gatepass-issuer"));
-    issuer
+    let mut print_kubeconfig = Command::new(binary("gatepass-issuer"));
+    print_kubeconfig
         .args(["kubeconfig", "--config"])
         .arg(world.issuer.dir().join("issuer.yaml"));
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
-    let kubeconfig = alice.run(&mut issuer).expect_ok().stdout;
+    let kubeconfig = alice.run(&mut print_kubeconfig).expect_ok().stdout;
     assert!(!kubeconfig.contains("null"), "{kubeconfig}");
     fs::write(alice.dir.join("kubeconfig"), kubeconfig).expect("the test directory is writable");
 
@@ -128,7 +128,7 @@ fn migration_from_kubelogin_keeps_old_context() {
         }
     }
 
-    // kubectl rewrites the file in its own format.
+    // Let kubectl rewrite the file in its own format before `setup` runs again.
     kubectl_config(&["use-context", new_context]);
     let read_kubeconfig = || fs::read_to_string(alice.dir.join("kubeconfig")).expect("the path exists");
     let previous_contents = read_kubeconfig();

@@ -51,7 +51,7 @@ struct Bastion<'a> {
 impl<'a> Bastion<'a> {
     /// Starts a host with these lines in its `sshd_config`. The SSH client forwards only the port of the kubeconfig's server.
     fn new(dir: &'static str, client: &'a Machine, sshd_config: &str) -> Self {
-        // The kernel has one user keyring per UID, which all hosts share.
+        // The kernel has one user keyring per UID, which all hosts share, so each host gets its own UIDs.
         static NEXT_UID: AtomicU32 = AtomicU32::new(47_110);
         let alice_uid = NEXT_UID.fetch_add(2, Ordering::Relaxed);
         let [host] = start_hosts(&DIRS.dir(dir), ["bastion"]);
@@ -238,7 +238,7 @@ fn remote_logout_deletes_certificate() {
     let world = World::new(&DIRS, "logout");
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("logout-bastion", &alice, "");
-    // The state that `setup` leaves on the host: a trusted issuer that this machine has never logged in to.
+    // The state that `setup` leaves on the host: a trusted issuer that the host has never logged in to.
     let trusted_issuers = fs::read(alice.dir.join("state/gatepass/accepted.json"))
         .expect("the client has a trusted issuers file");
     let mut trusted_issuers: Value = serde_json::from_slice(&trusted_issuers).expect("JSON");
@@ -284,7 +284,7 @@ fn ended_session_opens_local_browser_once() {
     let bastion = Bastion::new("browser-bastion", &alice, "");
     bastion.connect_once();
     alice.gatepass(&["logout"]).expect_ok();
-    // The browser opens at most once an hour per host, so delete the record of the last login.
+    // Requests from a host open a browser only if none was opened in the last hour, so delete the record of the last login.
     fs::remove_file(alice.dir.join("state/gatepass/attempts.json")).expect("the login was recorded");
     bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
     alice.run(&mut bastion.ssh(&[], &["kubectl __complete get pods ''"]));
@@ -341,6 +341,7 @@ fn remote_root_gains_no_lasting_access() {
     let bastion = Bastion::new("root-bastion", &alice, "");
     let shell = bastion.shell();
     let get_credential = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
+    // While Alice is connected, root can act as her and get a credential.
     bastion.run_as(bastion.alice_uid, &get_credential).expect_ok();
     disconnect(shell);
 
@@ -360,8 +361,8 @@ fn remote_root_gains_no_lasting_access() {
         bastion.alice_uid,
         "for key in $(keyctl rlist @u); do keyctl pipe $key; echo; done",
     );
-    let kubeconfig = fragments(["client.authentication.k8s.io".to_owned()]);
-    let control_matches = in_files(&bastion.host.path("/home"), &kubeconfig, &|_| false);
+    let kubeconfig_needles = fragments(["client.authentication.k8s.io".to_owned()]);
+    let control_matches = in_files(&bastion.host.path("/home"), &kubeconfig_needles, &|_| false);
     assert!(
         !control_matches.is_empty(),
         "positive control: the search finds the kubeconfig"
@@ -428,7 +429,7 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     ]);
     alice.run(&mut other_user_ls).expect_refused(&["gatepass-*"]);
 
-    // Root can open any socket. The plugin must still ignore Mallory's socket, because it could serve a credential for her account.
+    // Run as root, the plugin can open any socket. It must still ignore Mallory's, which could serve a credential for her own account.
     let listen = |name: &str, next_statement: &str| {
         let script = format!(
             "import os, socket; os.umask(0o77); s = socket.socket(socket.AF_UNIX); s.bind('/tmp/gatepass-{name}.sock'); s.listen(); \
@@ -445,7 +446,8 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     });
     disconnect(shell);
 
-    // Alice owns the socket but Mallory listens on it, as if Mallory had bound the same path after a disconnect.
+    // Alice owns the socket but Mallory listens on it, as if Mallory had bound the same path after a disconnect. The plugin must send
+    // nothing to it.
     std::thread::scope(|scope| {
         scope.spawn(|| listen("n", "assert not s.accept()[0].recv(1)").expect_ok());
         let chown = format!(
@@ -513,7 +515,7 @@ fn rejects_socket_accessible_to_others() {
 #[test]
 #[ignore = "extended: needs root and sshd"]
 fn gateway_keeps_first_certificate_after_renewal() {
-    // Other tests run `init` against the shared API server, which removes the gateway's permissions there.
+    // Use a dedicated API server, because other tests run `init` against the shared one, which removes the gateway's permissions there.
     let world = World::with_webhooks(&DIRS, "gateway", IssuerSetup::enable_gateway);
     let alice = world.machine_via_gateway("alice");
     assert_eq!(alice.whoami()["username"], "alice");

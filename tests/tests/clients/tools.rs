@@ -44,7 +44,7 @@ fn non_kubectl_tools_authenticate() {
         alice.command("env").arg(node_program("helm")).arg("list"),
         "NAMESPACE",
     );
-    // Terraform does not tell the plugin whether it connects to the gateway or to the API server.
+    // Terraform does not tell the plugin whether it connects to the gateway or to the API server, so the credential must work for both.
     let provider_file = alice.dir.join("provider.json");
     for (host, ca) in [
         (&world.issuer.url, &world.issuer.serving_ca),

@@ -96,6 +96,7 @@ impl Fixture {
         setup
     }
 
+    /// Prepares an issuer with `gatepass-issuer init --gateway`.
     fn init(&self) -> IssuerSetup {
         IssuerSetup::init_gateway(&self.cluster, &self.dir.join("init"), "init", &self.idp)
     }
@@ -218,9 +219,11 @@ fn network_policy_reaches_nodes_under_cilium() {
             .find(|rule| rule["ports"].as_array().expect("ports").contains(&port));
         rule.expect("a rule for the port")["to"].is_null()
     };
+    // API servers and ingress controllers often use a node's address, which under Cilium only a rule without `to` allows.
     assert_eq!([443, 6443, 8443].map(allows_any_peer), [true; 3]);
     assert!(!allows_any_peer(80), "cloud metadata services stay unreachable");
 
+    // The EKS Pod Identity agent listens on port 80 of the node, so it needs a CiliumNetworkPolicy.
     let (aws, cilium) = (
         "--set=signer.aws.key=arn",
         "--api-versions=cilium.io/v2/CiliumNetworkPolicy",
@@ -236,7 +239,7 @@ fn network_policy_reaches_nodes_under_cilium() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn pods_opt_out_of_injection() {
+fn pods_opt_out_of_istio_and_eks_injection() {
     let deployment = render("Deployment", "--set=web.enabled=true,tls.secret=tls");
     let (selector, pod) = (&deployment["spec"]["selector"], &deployment["spec"]["template"]);
     assert_eq!(pod["metadata"]["labels"]["sidecar.istio.io/inject"], "false");

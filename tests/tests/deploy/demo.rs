@@ -38,7 +38,7 @@ fn demo_logs_in_then_revokes_access() {
 }
 
 #[test]
-fn drill_grants_access_during_outages() {
+fn make_drill_shows_emergency_access_during_outages() {
     let fragments = [
         "The API server has no flags for Gatepass",
         "configure the gateway with the kit",

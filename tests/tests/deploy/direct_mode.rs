@@ -20,7 +20,7 @@ use e2e::system::test_dirs::TestDirs;
 
 static DIRS: TestDirs = TestDirs::new("direct_mode");
 
-/// The fenced code blocks in the section `heading` of a document.
+/// The fenced code blocks in the section `heading` of a document. The first line of each is its language, such as `sh`.
 pub(super) fn section_blocks(document: &str, heading: &str) -> Vec<String> {
     let text = fs::read_to_string(root().join(document)).expect("the path exists");
     let (_, section) = text.split_once(&format!("\n## {heading}\n")).expect(heading);
@@ -239,7 +239,7 @@ struct Walkthrough<'a> {
 }
 
 impl Walkthrough<'_> {
-    /// Runs each code block of a section on the host that its first line names. Returns the output of the last block.
+    /// Runs each code block of a section on the host that its opening comment names. Returns the output of the last block.
     fn run_section(&mut self, document: &str, heading: &str) -> String {
         let blocks = section_blocks(document, heading);
         blocks

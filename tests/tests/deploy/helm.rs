@@ -145,6 +145,7 @@ fn keys_survive_release_lifecycle() {
         (release.keys() == keys).then_some(())
     });
     release.shell("helm uninstall gatepass --namespace keys --wait");
+    // The keys and the CRD remain after the uninstall, and the notes say how to delete them.
     for command in [
         "kubectl -n keys delete secret gatepass-keys",
         "kubectl delete crd revocations.gatepass.dev",
@@ -177,7 +178,7 @@ fn second_release_installs_with_kubectl_apply() {
         let output = second.kubectl(&format!("apply --server-side -f {file}"));
         let is_applied = |line: &str| line.ends_with(" serverside-applied");
         assert!(output.lines().all(is_applied), "{output}");
-        // Compare generations, because controllers also change the resource version.
+        // Return the objects' generations, which status updates by controllers do not change.
         second.kubectl(&format!(
             "get -f {file} -o 'jsonpath={{.items[*].metadata.generation}}'"
         ))
@@ -290,7 +291,7 @@ fn direct_mode_notes_configure_revocation_webhook() {
     assert!(read("authorization.yaml").contains("\nkind: AuthorizationConfiguration\n"));
     assert!(read("audit-policy.yaml").contains("\nkind: Policy\n"));
 
-    // The Service's cluster IP is not reachable from the test.
+    // The Service's cluster IP is not reachable from the test, so forward a local port to it.
     let address = release.kubectl("get service gatepass-webhooks -o 'jsonpath={.spec.clusterIP}'");
     let (port, kubeconfig) = (free_port(), read("authorize.kubeconfig"));
     assert!(kubeconfig.contains(&format!("server: https://{address}/")));
@@ -389,7 +390,7 @@ fn pods_are_confined() {
     let host_ip = host_address();
     let proxy = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
     let address = proxy.local_addr().expect("the listener is bound");
-    // The identity provider is unreachable, so the installation does not become ready, and its log says why.
+    // The proxy never responds, so the issuer cannot reach the identity provider and does not become ready.
     let proxy_flags = format!("--set idp.proxy=http://{address} --wait --timeout=10s");
     let values = release.values();
     let output = release.try_shell(&format!(
@@ -408,7 +409,8 @@ fn pods_are_confined() {
         "the identity provider is reached through the proxy"
     );
     let pod = release.get("deployment gatepass")["spec"]["template"].take();
-    // After the preStop pause, the issuer drains requests for `limits.shutdownTimeout`, 30 s by default.
+    // After the preStop pause, the issuer waits up to `limits.shutdownTimeout` (30 s by default) for requests to finish, and as long again
+    // for their audit records to be written.
     let pause = pod["spec"]["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"].as_u64();
     let grace = pod["spec"]["terminationGracePeriodSeconds"].as_u64();
     assert!(grace > pause.map(|pause| pause + 30 + 30));
@@ -510,7 +512,7 @@ fn pods_are_confined() {
 
     let output = combined_output(&exec_in_attacker("touch /bin/new"));
     assert!(output.contains("Read-only file system"), "{output}");
-    let output = combined_output(&release.try_shell("kubectl --namespace pods run lesser --image=busybox:1"));
+    let output = combined_output(&release.try_shell("kubectl --namespace pods run unconfined --image=busybox:1"));
     assert!(output.contains("violates PodSecurity \"restricted:"), "{output}");
 }
 

@@ -26,7 +26,7 @@ const SCRIPT: &str = r#"
   (cd "$release" && sha256sum --check --strict checksums.txt)
   [ $(wc -l <"$release/checksums.txt") = $(ls --ignore=checksums.txt "$release" | wc -l) ]
 
-  # Install with krew for every platform. Set TMPDIR, because for Windows krew cannot move files between file systems.
+  # Install with krew for every platform. Set TMPDIR, because with KREW_OS=windows, krew cannot move files between file systems.
   ln -s "$KREW" bin/kubectl-krew
   for platform in $(ls built); do
     TMPDIR=$PWD KREW_ROOT=$PWD/krew/$platform KREW_OS=${platform%-*} KREW_ARCH=${platform#*-} \
@@ -41,7 +41,7 @@ const SCRIPT: &str = r#"
   dpkg --root=debian --force-not-root --install "$release/kubectl-gatepass-$host_platform.deb"
   [ "$(debian/usr/bin/kubectl-gatepass version)" = "kubectl-gatepass $VERSION" ]
 
-  # Check shell completion with the Debian package, the archive, and the symlink that the manual describes for krew.
+  # Check shell completion with the Debian package, the archive, and the symlink that the documentation describes for krew.
   completions() { PATH=$PWD/$bin_dir:$PATH kubectl __complete gatepass "$@" | cut -f 1 | xargs; }
   export KUBECONFIG=$PWD/kubeconfig
   for context in prod me@stage 'p$(id)'; do kubectl config set-context "$context"; done

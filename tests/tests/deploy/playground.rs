@@ -17,10 +17,12 @@ use e2e::system::test_dirs::TestDirs;
 // The playground itself uses the directory name `playground`.
 static DIRS: TestDirs = TestDirs::new("playground_test");
 
+/// The process names of the playground's servers. `node` is Node.js, which runs the identity provider.
 const SERVERS: [&str; 4] = ["etcd", "kube-apiserver", "node", "gatepass-issuer"];
 
 /// A playground running in its own terminal.
 struct Playground {
+    /// The script(1) process that provides the terminal.
     script: Child,
     lines: Receiver<String>,
     transcript: Vec<String>,

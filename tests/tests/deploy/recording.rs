@@ -71,7 +71,8 @@ fn recording_values_reach_the_issuer() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn network_policy_allows_only_the_storage_in_use() {
-    let rules = [
+    // MinIO's port, the HTTP port, the EKS Pod Identity agent, and Google Cloud's metadata server.
+    let rule_fragments = [
         r#""port":9000"#,
         r#""port":80,"#,
         "169.254.170.23/32",
@@ -96,6 +97,6 @@ fn network_policy_allows_only_the_storage_in_use() {
     ] {
         let egress =
             Rendered::new(&chart_values(recording)).get("NetworkPolicy")["spec"]["egress"].to_string();
-        assert_eq!(rules.map(|rule| egress.contains(rule)), expected, "{egress}");
+        assert_eq!(rule_fragments.map(|fragment| egress.contains(fragment)), expected, "{egress}");
     }
 }

@@ -40,7 +40,7 @@ fn earlier_values_render_the_same_release() {
         let selector = |rendered: &Rendered| rendered.get("Deployment")["spec"]["selector"].clone();
         assert_eq!(selector(&earlier), selector(&current), "{commit}");
 
-        // `--reuse-values` replaces the new chart's values.yaml with the old one.
+        // Simulate `--reuse-values`, which replaces the new chart's values.yaml with the old one.
         let values = fs::read(chart.join("values.yaml")).expect("the chart has values.yaml");
         fs::remove_dir_all(&chart).expect("the test directory is writable");
         let mut copy = Command::new("cp");
@@ -78,7 +78,7 @@ fn upgrade_from_previous_chart_has_no_downtime() {
     ));
     release.kubectl("create clusterrolebinding upgrade-users --clusterrole=view --user=uma");
     release.idp.set_user("uma", &json!({"groups": []}));
-    // The previous release introduces the setup command with different wording.
+    // The previous release's `check` prints a different line before the setup command, so substitute the one that `set_up_user` expects.
     let check_output = release.kubectl(CHECK_COMMAND);
     let setup_command = &check_output[check_output
         .find("kubectl gatepass setup")
