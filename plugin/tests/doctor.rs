@@ -47,11 +47,11 @@ fn valid_user() -> Value {
 }
 
 fn check_states(output: &Output) -> Vec<(String, String)> {
-    let lines: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
-    let field = |line: &Value, name: &str| line[name].as_str().unwrap().to_owned();
-    lines
+    let results: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    let field = |result: &Value, name: &str| result[name].as_str().unwrap().to_owned();
+    results
         .iter()
-        .map(|line| (field(line, "check"), field(line, "state")))
+        .map(|result| (field(result, "check"), field(result, "state")))
         .collect()
 }
 
@@ -93,7 +93,7 @@ fn failed_check_exits_nonzero_with_remedy() {
 #[test]
 fn reports_kubectl_connection_error() {
     let mut user = valid_user();
-    // No issuer is configured, so no login is required.
+    // Without cluster info the context has no issuer, so `doctor` runs `kubectl auth whoami` even though the user is not logged in.
     user["exec"]["provideClusterInfo"] = false.into();
     let output = run_doctor(&kubeconfig(user), &[]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");

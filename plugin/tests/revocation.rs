@@ -162,7 +162,7 @@ fn fails_if_no_issuer_confirms_revocation() {
 }
 
 #[test]
-fn dry_run_writes_nothing() {
+fn dry_run_is_server_side_and_does_not_wait() {
     let home = OperatorHome::new();
     assert_eq!(home.run(&["revoke", "--user=alice", "--dry-run"]).code, Some(0));
     let calls = home.kubectl_calls();
@@ -186,7 +186,7 @@ fn forwards_kubectl_errors() {
         assert_eq!((run.code, run.stdout.as_str()), (Some(1), ""));
         assert!(run.stderr.starts_with(stderr), "{}", run.stderr);
     }
-    assert_eq!(home.kubectl_calls().len(), 3, "the command does not wait");
+    assert_eq!(home.kubectl_calls().len(), 3, "each command stops after its first failed kubectl call");
 }
 
 #[test]

@@ -20,15 +20,15 @@ const OTHER_SESSION: Entry<'_> = Entry::Session {
     profile: "test",
 };
 
-fn keyring_store(home: &Path) -> Store {
-    Store::new(StoreKind::Keyring, Some(false), home, TIMEOUT).expect("creating a store performs no I/O")
+fn keyring_store(state_dir: &Path) -> Store {
+    Store::new(StoreKind::Keyring, Some(false), state_dir, TIMEOUT).expect("creating a store performs no I/O")
 }
 
 #[test]
 #[ignore = "needs an unlocked Secret Service: run by make test"]
 fn unlocked() {
-    let home = tempfile::tempdir().unwrap();
-    let store = keyring_store(home.path());
+    let state_dir = tempfile::tempdir().unwrap();
+    let store = keyring_store(state_dir.path());
     assert_eq!(store.load(&SESSION).unwrap(), None);
     assert!(!store.delete(&SESSION).unwrap());
     let long_secret = "0123456789".repeat(1024);
@@ -68,8 +68,9 @@ fn unlocked() {
         "{search_output}"
     );
 
-    let other_home = tempfile::tempdir().unwrap();
-    let other_store = Store::new(StoreKind::Keyring, Some(false), other_home.path(), TIMEOUT).unwrap();
+    // A store with another state directory does not see these sessions.
+    let other_state_dir = tempfile::tempdir().unwrap();
+    let other_store = Store::new(StoreKind::Keyring, Some(false), other_state_dir.path(), TIMEOUT).unwrap();
     assert_eq!(other_store.load(&SESSION).unwrap(), None);
     assert_eq!(other_store.sessions().unwrap(), []);
 
@@ -82,8 +83,8 @@ fn unlocked() {
 #[test]
 #[ignore = "needs an unlocked Secret Service: run by make test"]
 fn unlocked_in_parallel() {
-    let home = tempfile::tempdir().unwrap();
-    keyring_store(home.path())
+    let state_dir = tempfile::tempdir().unwrap();
+    keyring_store(state_dir.path())
         .save(&SESSION, b"s3cret", None)
         .unwrap();
     thread::scope(|scope| {
@@ -92,7 +93,7 @@ fn unlocked_in_parallel() {
                 let store = Store::new(
                     StoreKind::Keyring,
                     Some(false),
-                    home.path(),
+                    state_dir.path(),
                     Duration::from_secs(20),
                 )
                 .unwrap();
@@ -100,7 +101,7 @@ fn unlocked_in_parallel() {
             });
         }
     });
-    assert!(keyring_store(home.path()).delete(&SESSION).unwrap());
+    assert!(keyring_store(state_dir.path()).delete(&SESSION).unwrap());
 }
 
 #[test]
@@ -141,10 +142,10 @@ fn unlocked_then_locked() {
 }
 
 #[test]
-#[ignore = "needs an environment without a D-Bus session bus: run by make test"]
+#[ignore = "needs an environment without a D-Bus session bus: run by the falls_back_to_memory tests"]
 fn no_bus() {
-    let home = tempfile::tempdir().unwrap();
-    let store = keyring_store(home.path());
+    let state_dir = tempfile::tempdir().unwrap();
+    let store = keyring_store(state_dir.path());
     store.save(&SESSION, b"s3cret", None).unwrap();
     assert_eq!(store.find(&SESSION).unwrap().unwrap().backend, "memory");
     assert!(store.delete(&SESSION).unwrap());
@@ -153,7 +154,7 @@ fn no_bus() {
 }
 
 #[test]
-#[ignore = "needs a Secret Service that is stopped: run by make test"]
+#[ignore = "needs a bus that never responds: run by times_out_on_unresponsive_bus"]
 fn hung() {
     type Call = fn(&Store) -> Result<(), StoreError>;
     let calls: [(&str, Call); 4] = [
@@ -165,8 +166,8 @@ fn hung() {
     thread::scope(|scope| {
         for (name, call) in calls {
             scope.spawn(move || {
-                let (home, timeout) = (Path::new("/home/test"), Duration::from_millis(1500));
-                let store = Store::new(StoreKind::Keyring, Some(false), home, timeout).unwrap();
+                let (state_dir, timeout) = (Path::new("/home/test"), Duration::from_millis(1500));
+                let store = Store::new(StoreKind::Keyring, Some(false), state_dir, timeout).unwrap();
                 let error = call(&store).expect_err("the bus does not respond");
                 assert!(matches!(error, StoreError::Timeout { .. }), "{name}: {error:?}");
             });
@@ -175,11 +176,11 @@ fn hung() {
 }
 
 /// Runs one of the tests above in a child process with a different bus address.
-fn run_test_with_bus(address: Option<&str>, home: &Path, test: &str) {
+fn run_test_with_bus(address: Option<&str>, runtime_dir: &Path, test: &str) {
     let mut child = Command::new(env::current_exe().expect("the test binary has a path"));
     child
         .args(["--ignored", "--exact", test])
-        .env("XDG_RUNTIME_DIR", home);
+        .env("XDG_RUNTIME_DIR", runtime_dir);
     match address {
         Some(address) => child.env("DBUS_SESSION_BUS_ADDRESS", address),
         None => child.env_remove("DBUS_SESSION_BUS_ADDRESS"),
@@ -197,28 +198,28 @@ fn run_test_with_bus(address: Option<&str>, home: &Path, test: &str) {
 
 #[test]
 fn times_out_on_unresponsive_bus() {
-    let home = tempfile::tempdir().unwrap();
-    let socket = home.path().join("bus");
+    let runtime_dir = tempfile::tempdir().unwrap();
+    let socket = runtime_dir.path().join("bus");
     let _listener = UnixListener::bind(&socket).unwrap();
     run_test_with_bus(
         Some(&format!("unix:path={}", socket.display())),
-        home.path(),
+        runtime_dir.path(),
         "hung",
     );
 }
 
 #[test]
 fn falls_back_to_memory_without_bus() {
-    let home = tempfile::tempdir().unwrap();
+    let runtime_dir = tempfile::tempdir().unwrap();
     run_test_with_bus(
-        Some(&format!("unix:path={}", home.path().join("bus").display())),
-        home.path(),
+        Some(&format!("unix:path={}", runtime_dir.path().join("bus").display())),
+        runtime_dir.path(),
         "no_bus",
     );
 }
 
 #[test]
-fn does_not_autolaunch_bus() {
-    let home = tempfile::tempdir().unwrap();
-    run_test_with_bus(None, home.path(), "no_bus");
+fn falls_back_to_memory_without_bus_address() {
+    let runtime_dir = tempfile::tempdir().unwrap();
+    run_test_with_bus(None, runtime_dir.path(), "no_bus");
 }

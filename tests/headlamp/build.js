@@ -20,7 +20,7 @@ const stubModule = 'const none = () => null; module.exports = Object.setPrototyp
 function setup(bundler) {
   bundler.onResolve({ filter: unusedImports }, () => ({ path: 'nothing', namespace: 'unused' }));
   bundler.onLoad({ filter: /./, namespace: 'unused' }, () => ({ contents: stubModule }));
-  // Load translations as Vite does: it ignores the query, and a missing file rejects instead of throwing.
+  // Make the import of a translation behave as under Vite: drop `?import=default`, and turn a missing file into a rejected promise.
   bundler.onLoad({ filter: /headlamp\/i18n\/config\.js$/ }, ({ path }) => ({
     contents: fs.readFileSync(path, 'utf8').replace(/(import\(.*)\?import=default`\)/, '(async () => $1`))()'),
   }));

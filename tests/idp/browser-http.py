@@ -76,7 +76,7 @@ def is_deny_button(button):
 
 def fetch(url, data=None, referer=None):
     if urllib.parse.urlsplit(url)[:2] != idp_origin and not ALLOWED_HOSTS.match(urllib.parse.urlsplit(url).hostname or ""):
-        sys.exit(f"refusing to leave loopback: {url}")
+        sys.exit(f"refusing to open {url}: its host is not the IdP, loopback or under example.com")
     request = urllib.request.Request(url, data=data, headers={"accept": "text/html", **({"referer": referer} if referer else {})})
     try:
         response = opener.open(request, timeout=30)
@@ -93,9 +93,9 @@ def finish(code, **result):
 url, data, login_attempts, page_url = args.url, None, 0, None
 for _ in range(args.max):
     parts = urllib.parse.urlsplit(url)
-    if parts[:2] != idp_origin and not login_attempts and page_url is None and not steps[1:]:   # the plugin's own listener sent us to the IdP
+    if parts[:2] != idp_origin and not login_attempts and page_url is None and not steps[1:]:   # URL was the plugin's listener, which redirected to the IdP
         idp_origin = parts[:2]
-    if parts[:2] != idp_origin:  # left the IdP: the loopback redirect
+    if parts[:2] != idp_origin:  # the IdP redirected to the plugin's loopback listener
         if args.no_deliver:
             finish(0, final=url, status=None)
         status, _headers, text = fetch(url, data, page_url)

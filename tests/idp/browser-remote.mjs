@@ -38,7 +38,7 @@ const actions = {
   // Presses Tab until the element has the focus, then presses Enter.
   async press(page, name) {
     for (let presses = 0; !await findControl(page, name).evaluate((element) => element === document.activeElement); presses++) {
-      if (presses > 30) throw new Error(`the keyboard does not reach ${name}`);
+      if (presses > 30) throw new Error(`the Tab key does not reach the control "${name}"`);
       await page.keyboard.press('Tab');
     }
     await Promise.all([page.waitForEvent('load'), page.keyboard.press('Enter')]);

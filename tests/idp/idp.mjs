@@ -28,20 +28,20 @@ const settings = {
   fail: {},                // {"/token": 503 | "reset" | "hang" | {"status": 200, "headers": {…}, "body": "<html>"}}
   failTimes: {},           // {"/token": 2}: fail that many times, then recover
   rotate: true,            // refresh-token rotation
-  revocation: true,        // a revocation endpoint (RFC 7009), and its mention in the metadata
+  revocation: true,        // whether the revocation endpoint (RFC 7009) exists and is listed in the metadata
   jwtAccessTokens: false,  // access tokens are JWTs whose `aud` is the client id
-  patch: {},               // by route, members of its JSON response to set (null removes): {"discovery": {"issuer": "https://x"}};
-                           // for tokens by grant type: {"token refresh_token": {"id_token": null}}
+  patch: {},               // overrides members of a route's JSON response (null removes one): {"discovery": {"issuer": "https://x"}};
+                           // the token route's key includes the grant type: {"token refresh_token": {"id_token": null}}
   backchannelCa: null,     // PEM: the CA of the back-channel logout receiver, trusted instead of the system's CAs
   deviceNonce: true,       // the device flow's ID token has the nonce (Keycloak); false: it is dropped, as by most providers
-  oneGrant: false,         // a login with `offline_access` revokes all earlier refresh tokens of that account
+  oneGrant: false,         // a login that returns a refresh token revokes all earlier refresh tokens of that account
   scopes: null,            // the scopes that the client may request, such as "openid profile"; others fail with `invalid_scope`
                            // (Keycloak); null: all scopes
   secret: null,            // a client secret that is required even from a public client (Google)
   redirectPort: null,      // the only port allowed in the loopback redirect URI; null: any port
   webRedirect: null,       // the dashboard's redirect URI. It is registered for the client `gatepass-web`, whose secret is "web secret",
-                           // and also for the client `gatepass` unless its host is localhost
-  tamper: {},              // by grant type, claims of the ID token to set (null removes): {"refresh_token": {"nonce": null}}
+                           // and also for the client `gatepass` unless the URI contains "localhost"
+  tamper: {},              // overrides ID token claims for a grant type (null removes one): {"refresh_token": {"nonce": null}}
 
   // Quirks of real providers. `profiles.json` lists them by provider.
   issuer: null,            // overrides the path or host of the OIDC issuer URL, but not the port: "/", "/a/path", "https://example.com/"
@@ -50,16 +50,17 @@ const settings = {
   leanIdToken: false,      // only the userinfo endpoint returns names and groups
   groupLimit: Infinity,    // above this number of groups, `_claim_names` replaces `groups`
   frozenClaims: false,     // refreshed ID tokens repeat the login's names and groups
-  dropScopes: false,       // the metadata lists `scopes` only, and a login drops others instead of failing with `invalid_scope`
+  dropScopes: false,       // the metadata lists only the scopes in the `scopes` setting, and a login drops others instead of failing
   refreshScope: null,      // "openid": a refresh returns an ID token only if it requests this scope. "offline_access": a refresh that
                            // requests any scopes must include this one. With any setting, a refresh can request only the login's scopes,
                            // and gets only the claims of the requested scopes
   deadRefresh: 'invalid_grant', // the error for a refresh token that no longer works
   reuseGrace: 0,           // seconds for which a refresh token remains valid after its first use
   askedOffline: false,     // refresh tokens only for logins with `access_type=offline` and `prompt=consent` (Google)
-  appKey: false,           // the signing key is published at `?appid=…` only
+  appKey: false,           // the JWKS is empty unless it is requested with `?appid=…`
 };
 const defaults = structuredClone(settings);
+// A test can also set `backchannelUri`, the clients' back-channel logout URI. It has no default, so `imitate` does not reset it.
 const applySettings = (changes) => {
   for (const [k, v] of Object.entries(changes)) {
     if (!(k in settings) && k !== 'backchannelUri') throw new Error(`unknown setting ${k}`);
@@ -293,7 +294,7 @@ async function handleInteraction(req, res, url) {
 }
 
 // ---- the HTTPS server: counters, latency, failures, then the provider --------------------------
-let provider; let callback;
+let provider; let providerHandler;
 const counts = {}; let connections = 0;
 const count = (event) => { counts[event] = (counts[event] ?? 0) + 1; };
 const sleep = (ms) => new Promise((r) => { setTimeout(r, ms); });
@@ -320,7 +321,7 @@ const server = https.createServer({ key: fs.readFileSync(`${pki}/tls.key`), cert
       return;
     }
     if (url.pathname.startsWith('/interaction/')) return await handleInteraction(req, res, url);
-    return callback(req, res);
+    return providerHandler(req, res);
   } catch (e) {
     if (e instanceof errors.SessionNotFound) return sendHtml(res, 400, page('error', '<pre>session not found</pre>'));
     console.error(e);
@@ -332,7 +333,7 @@ server.on('connection', () => { connections += 1; });
 const rebuild = () => {
   issuer = settings.issuer ? Object.assign(new URL(settings.issuer, serverUrl), { port: new URL(serverUrl).port }).href : serverUrl;
   provider = buildProvider();
-  callback = provider.callback();
+  providerHandler = provider.callback();
 };
 
 // ---- control -----------------------------------------------------------------------------------

@@ -26,11 +26,15 @@ func init() {
 }
 
 // client uses client-go as k9s, IDEs and controllers do, until its standard input is closed. It simulates the given number of users. Each
-// user has separate connections and sends small requests continuously. If pods has an element, the first user also runs a pod informer
-// and, unless that element is empty, follows the log of the pod that it names. client prints a line when a watch starts, when a request
-// fails, and when the log ends or stalls. Before it returns, it waits for in-flight requests, because they may still fail.
-func client(kubeconfig, users string, pods []string) {
-	count, err := strconv.Atoi(users)
+// user has separate connections and sends small requests continuously.
+//
+// podArg holds an optional argument. With "", the first user also runs a pod informer. With a pod's name, that user runs the informer and
+// follows the pod's log.
+//
+// client prints a line when a watch starts, when a request fails, and when the log ends or stalls. Before it returns, it waits for
+// in-flight requests, because they may still fail.
+func client(kubeconfig, userCount string, podArg []string) {
+	count, err := strconv.Atoi(userCount)
 	exitOnError(err)
 	var workers sync.WaitGroup
 	workerCtx, stopWorkers := context.WithCancel(context.Background())
@@ -40,13 +44,13 @@ func client(kubeconfig, users string, pods []string) {
 		config.Proxy = func(*http.Request) (*url.URL, error) { return nil, nil } // stops client-go from sharing connections
 		config.Wrap(func(next http.RoundTripper) http.RoundTripper { return watchLogger{next} })
 		clients := kubernetes.NewForConfigOrDie(config)
-		if user == 0 && len(pods) > 0 {
+		if user == 0 && len(podArg) > 0 {
 			factory := informers.NewSharedInformerFactoryWithOptions(clients, 0, informers.WithNamespace("default"))
 			factory.Core().V1().Pods().Informer()
 			factory.Start(nil)
 			factory.WaitForCacheSync(nil)
-			if pods[0] != "" {
-				go followLog(clients, pods[0])
+			if podArg[0] != "" {
+				go followLog(clients, podArg[0])
 			}
 		}
 		workers.Go(func() { sendRequests(workerCtx, clients) })
@@ -80,7 +84,7 @@ func (r timerResetter) Write(data []byte) (int, error) {
 }
 
 func followLog(clients kubernetes.Interface, pod string) {
-	timer := time.AfterFunc(stallTimeout, func() { fmt.Println("the log is silent") })
+	timer := time.AfterFunc(stallTimeout, func() { fmt.Println("the log has stalled") })
 	defer timer.Stop()
 	log, err := clients.CoreV1().Pods("default").GetLogs(pod, &core.PodLogOptions{Follow: true}).Stream(context.Background())
 	exitOnError(err)
@@ -99,7 +103,7 @@ func sendRequests(workerCtx context.Context, clients kubernetes.Interface) {
 		}
 		cancel()
 		if err != nil {
-			fmt.Printf("failed in second %.0f: %v\n", time.Since(start).Seconds(), err)
+			fmt.Printf("a request failed %.0f s after the start: %v\n", time.Since(start).Seconds(), err)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}

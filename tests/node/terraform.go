@@ -20,7 +20,8 @@ func init() {
 }
 
 // terraform configures client-go as Terraform's Kubernetes provider does, and prints the authenticated username. The file contains the
-// provider's settings as JSON. Go cannot fetch the provider itself, because its module path lacks the /v2 suffix that version 2 requires.
+// provider's settings as JSON. It stands in for the real provider, which Go cannot fetch: the provider's module path lacks the /v2 suffix
+// that version 2 requires.
 func terraform(file string) {
 	var provider struct {
 		Host string `json:"host"`

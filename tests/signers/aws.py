@@ -1,6 +1,6 @@
 """aws.py HOST PORT: AWS KMS and STS, simulated by moto, which checks signatures and permissions.
 
-It serves with server.crt and server.key, and writes the names of a key and a role, and the role's credentials, to aws.json.
+It serves HTTPS with server.crt and server.key, and writes the ARNs of a key and a role, and the role's credentials, to aws.json.
 While the file `refusing` exists, the key is disabled. While `down` exists, KMS returns 503.
 """
 

@@ -1,5 +1,5 @@
-//! Files stored by the first release must keep working without a prompt. The fixtures are that release's own files, with URLs,
-//! tokens and keys replaced.
+//! Files stored by the first release must keep working, so that an upgrade requires no new login or setup. The fixtures are that
+//! release's own files, with URLs, tokens and keys replaced.
 
 use std::{
     fs::{self, Permissions},
@@ -119,7 +119,7 @@ fn reads_files_from_first_release() {
     assert_eq!(
         trusted.shown["default"],
         session.fingerprint(),
-        "logout needs the fingerprint"
+        "the stored fingerprint must still match, so that logout finds the issuers that used the session"
     );
     let opened_browser = context
         .attempts()

@@ -18,7 +18,7 @@ use crate::{
     store::StoreError,
 };
 
-/// Renders each error as the plugin prints it, after its exit code.
+/// Renders each error as the plugin prints it, prefixed with its exit code.
 fn render(errors: impl IntoIterator<Item = impl Into<Error>>) -> String {
     let render_one = |error: Error| format!("[{}] {}\n", error.exit_code(), with_hint(&error, error.hint()));
     errors.into_iter().map(Into::into).map(render_one).collect()

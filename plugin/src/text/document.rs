@@ -1,4 +1,4 @@
-//! Reads and writes user-edited text files, tolerating the encodings that editors and shells produce.
+//! Reads user-edited text files in the encodings that editors and shells produce, and parses and serializes YAML.
 
 use std::{
     env::home_dir,
@@ -24,7 +24,7 @@ pub fn read_if_exists(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// Decodes UTF-8 or UTF-16, with or without a byte order mark.
+/// Decodes UTF-8 or UTF-16. Without a byte order mark, UTF-16 is detected by the zero byte in its first character, assumed to be ASCII.
 pub fn decode(bytes: Vec<u8>) -> Option<String> {
     let decode_unit: fn([u8; 2]) -> u16 = match bytes[..] {
         [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
@@ -72,8 +72,8 @@ pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
         .map_err(|error| io::Error::other(yaml_error_message(&error)))
 }
 
-/// Raises the YAML parser's limits. The defaults reject the largest fleet files, their kubeconfigs, and files in which many clusters share
-/// labels through YAML aliases.
+/// Raises the YAML parser's limits. The defaults would reject the fleet file and the kubeconfig of a very large fleet, and files in which
+/// many clusters share labels through YAML aliases.
 fn parser_options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {

@@ -2,7 +2,8 @@
 
 use time::Duration;
 
-/// Parses a duration such as `90s`, `12h` or `1d12h`. The format is Go's, except that it supports days and does not support fractions.
+/// Parses a duration such as `90s`, `12h` or `1d12h`. The format is like Go's, but adds days, and has no signs, fractions or units
+/// below a second. A zero duration is an error.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let invalid = || {
         format!(

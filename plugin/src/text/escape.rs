@@ -6,8 +6,8 @@ use gatepass_escape::classify_chars;
 pub use gatepass_escape::{Escaped, argument};
 use serde::Serialize;
 
-/// Makes a whole message safe for a terminal, and keeps its line breaks. This runs just before printing, in case a part was not
-/// escaped.
+/// Makes a whole message safe for a terminal, and keeps its line breaks. Call it just before printing, as a safeguard in case an
+/// untrusted value in the message was not escaped.
 pub fn message(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (c, is_safe) in classify_chars(text) {
@@ -41,7 +41,7 @@ pub fn json(text: &str) -> String {
     escaped
 }
 
-/// Writes a value as YAML that is safe for a terminal. If characters need escapes, writes JSON, which is also YAML.
+/// Serializes a value as YAML that is safe for a terminal. If any character needs an escape, returns JSON, which is also valid YAML.
 pub fn yaml(value: &impl Serialize) -> io::Result<String> {
     let text = serde_saphyr::to_string(value).map_err(io::Error::other)?;
     match is_plain(&text.replace('\n', "")) {
@@ -50,7 +50,7 @@ pub fn yaml(value: &impl Serialize) -> io::Result<String> {
     }
 }
 
-/// Whether a terminal shows the whole text unchanged.
+/// Whether every character is safe to display unescaped. A line break is not.
 pub fn is_plain(text: &str) -> bool {
     classify_chars(text).all(|(_, is_safe)| is_safe)
 }

@@ -40,6 +40,7 @@ fn users() -> [(String, Value, Value); 5] {
     ]
 }
 
+/// A SubjectAccessReview for the authorization webhook. The revoked user Mallory must be denied, unless in the break-glass group.
 pub(crate) const REVIEWS: Target = Target {
     name: "reviews",
     seeds: || {

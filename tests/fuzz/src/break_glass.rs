@@ -19,7 +19,7 @@ const RESPONSE: &str = include_str!("../../../plugin/break-glass/src/tests/first
 static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
 
 /// An armored message, its JSON payload, the JSON of a break-glass request, a log, or a certificate.
-pub(crate) const TEXTS: Target = Target {
+pub(crate) const MESSAGES: Target = Target {
     name: "break-glass-messages",
     seeds: || {
         let decode_payload = |text: &str| {
@@ -46,7 +46,7 @@ pub(crate) const TEXTS: Target = Target {
         // The gateway parses certificates from unauthenticated clients.
         assert!(
             KIT.verify_leaf(input).is_err(),
-            "the fuzzer cannot forge a certificate"
+            "a forged certificate must be rejected"
         );
         let text = String::from_utf8_lossy(input).into_owned();
         let mut requests = Vec::from_iter(Request::try_from(text.clone()));
@@ -57,7 +57,7 @@ pub(crate) const TEXTS: Target = Target {
             );
             requests.extend(armor::read::<Request>(message));
             match Kit::parse(message) {
-                Ok(kit) => assert_eq!(kit.hash(), KIT.hash(), "the fuzzer cannot forge a kit"),
+                Ok(kit) => assert_eq!(kit.hash(), KIT.hash(), "a forged kit must be rejected"),
                 Err(error) => assert_terminal_safe(&error.to_string()),
             }
         }

@@ -1,4 +1,5 @@
-//! Fuzzes what the plugin reads from files, identity providers and SSH agents. The issuer also reads from providers and agents.
+//! Fuzzes what the plugin reads from files, identity providers and SSH agents. This also covers the issuer's parsers for
+//! key sets and agent responses.
 
 use std::sync::LazyLock;
 
@@ -99,7 +100,7 @@ pub(crate) const METADATA: Target = Target {
             let authorization_url = provider
                 .authorize(&redirect, "nonce", &requested.expect("a provider"))
                 .url;
-            // This URL is opened in the browser.
+            // The plugin opens this URL, and another scheme could start a local program.
             assert_eq!(authorization_url.scheme(), "https");
         }
     },

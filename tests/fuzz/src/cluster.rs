@@ -137,7 +137,8 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
             }))
         },
     };
-    // Each run needs a new HMAC key. Otherwise a genuine gateway token left in the corpus by an earlier run would be reported as a forgery.
+    // Derive the HMAC key from the CA key, which is new in each run. With a fixed key, a gateway token that an earlier run left in the
+    // corpus would still be accepted, and be reported as a forgery.
     let hmac_key = MarkerKey::new(&ca_key.serialize_der());
     Cluster {
         id: "one".into(),

@@ -1,7 +1,7 @@
 //! Fuzzes what clients and identity providers send to the issuer.
 //!
-//! A fuzzer cannot produce signatures, so the targets sign each input. Uppercase words in an input, such as `NONCE`, are
-//! placeholders for values that change with each run.
+//! A fuzzer cannot produce signatures, so the targets sign the tokens and proofs themselves. Uppercase words in an input, such as
+//! `NONCE`, are placeholders for values that change with each run.
 
 use fakes::{CsrKey, b64, sha256};
 use gatepass_api::path;

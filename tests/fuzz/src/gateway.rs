@@ -15,7 +15,8 @@ use x509_cert::der::asn1::Utf8StringRef;
 use crate::cluster::{FIXTURE, NOW};
 use crate::{Target, to_seeds};
 
-/// The only genuine credentials: a gateway token, and a delegated certificate in DER.
+/// The only two credentials that may be accepted: a gateway token with a MAC, and a delegation's (`lend`) certificate in DER, which is
+/// itself a gateway token.
 static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
     let mut claims = crate::cluster::claims(&FIXTURE.session.nonce());
     // Remove the groups: rcgen writes only one organization attribute, and the session marker needs that attribute.
@@ -32,7 +33,7 @@ static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
     params
         .distinguished_name
         .push(DnType::OrganizationName, delegated.marker());
-    let authn_context_der = Utf8StringRef::new(&delegated.authn_context().expect("a gateway token"))
+    let authn_context_der = Utf8StringRef::new(&delegated.authn_context().expect("the certificate is for a gateway"))
         .and_then(|text| text.to_der());
     let oid: Vec<_> = credential::AUTHN_CONTEXT_OID.arcs().map(u64::from).collect();
     params.custom_extensions = vec![CustomExtension::from_oid_content(

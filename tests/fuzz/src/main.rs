@@ -1,4 +1,5 @@
-//! Fuzz targets for every parser of untrusted input. `tests/fuzz/run` runs them, and the `FUZZ` variable selects one.
+//! Fuzz targets for every parser of untrusted input. `tests/fuzz/run` runs them, and the `FUZZ` environment variable selects one.
+//! Without that variable, the program prints the targets' names.
 //!
 //! No input may cause a panic or take a long time. Each target also asserts the invariants of accepted input.
 #![no_main]
@@ -35,7 +36,7 @@ const TARGETS: [Target; 13] = [
     client::KUBECONFIGS,
     client::METADATA,
     client::AGENT_RESPONSES,
-    break_glass::TEXTS,
+    break_glass::MESSAGES,
 ];
 
 #[expect(

@@ -27,6 +27,7 @@ pub(crate) const FRAMES: Target = Target {
     },
 };
 
+/// Each payload byte with its channel, the exit code, and the decoder's error or its final `min_bytes_to_frame_end`.
 type Decoded = (Vec<(Channel, u8)>, Option<i32>, Result<usize, Error>);
 
 fn decode(stream: &[u8], read_size: usize) -> Decoded {

@@ -21,16 +21,16 @@ that is marked as required is needed only if its parent is present.
 fn configuration_page_is_current() {
     let root: Value = serde_json::from_str(&read("issuer/config.schema.json")).unwrap();
     let root = Schema::new(&root);
-    let (mut scalars, mut sections) = (Vec::new(), String::new());
+    let (mut leaf_rows, mut sections) = (Vec::new(), String::new());
     for (key, declaration) in root.properties() {
         let mut rows = Vec::new();
         add_rows(root, "", key, declaration, &mut rows);
         match rows.len() {
-            1 => scalars.extend(rows),
+            1 => leaf_rows.extend(rows),
             _ => sections += &format!("\n## {key}\n{}", table(HEADER, rows)),
         }
     }
-    let page = format!("{INTRODUCTION}{}{sections}", table(HEADER, scalars));
+    let page = format!("{INTRODUCTION}{}{sections}", table(HEADER, leaf_rows));
     assert_current("configuration", "the doc comments in issuer/src/config", &page);
 }
 

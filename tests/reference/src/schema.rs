@@ -14,7 +14,7 @@ impl<'a> Schema<'a> {
         Self { root, node: root }
     }
 
-    /// Moves to another node of the same schema. An optional value resolves to its type.
+    /// Returns `node`, which must be in the same document, after following `$ref`s. An optional value, `anyOf: [T, null]`, resolves to `T`.
     pub(crate) fn resolve(self, node: &'a Value) -> Self {
         if let Some(reference) = node["$ref"].as_str() {
             return self.resolve(self.root.pointer(reference.trim_start_matches('#')).unwrap());

@@ -27,6 +27,7 @@ fn demo() -> Result<(), Box<dyn Error>> {
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     alice.configure(|config| config["log"] = "warn".into());
 
+    // `DemoEnv::start` printed steps 1 and 2.
     print_step(3, "Alice runs the setup command once")?;
     let setup_command = issuer.setup_command();
     print_line(format!("   $ {setup_command}"))?;
