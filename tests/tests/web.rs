@@ -36,7 +36,7 @@ fn dashboard_works_when_installed_by_chart() {
     release.helm("install", "--wait --set web.enabled=true,web.image=headlamp:test,tls.secret=tls,config.listen.tls.authority=/run/tls/ca.crt");
     let mounts =
         release.kubectl("get pods -o 'jsonpath={.items[0].spec.initContainers[*].volumeMounts[*].name}'");
-    assert_eq!(mounts, "headlamp no-token", "Headlamp's image gets no token");
+    assert_eq!(mounts, "headlamp no-token", "the Headlamp init container gets no service account token");
     let check = "exec deploy/gatepass -- /gatepass-issuer check --online --config /etc/gatepass/issuer.yaml";
     let output = release.kubectl(&format!("{check} || true"));
     assert!(
@@ -130,7 +130,7 @@ fn dashboard_works_behind_terminating_proxy() {
 #[test]
 #[ignore = "extended: needs Chromium and a node"]
 fn expired_cookie_reloads_page_unless_shell_is_open() {
-    let fixture = Fixture::at("hour", -3700);
+    let fixture = Fixture::with_clock("hour", -3700);
     // Like Dex, the provider keeps one grant per user. If the browser login obtained a refresh token, kubectl's would become invalid.
     fixture.idp.set(&json!({"iatLag": 3700, "oneGrant": true}));
     let list_tab = fixture.browser("hugo", "shop", "/v1/people");
@@ -202,6 +202,7 @@ fn browser_session_does_not_affect_kubectl() {
 
         let tab = fixture.browser("kurt", "shop", "/ui/c/main/pods?namespace=shop");
         tab.wait_for_text("till");
+        // Headlamp logs out by calling `set-token`.
         tab.run("fetch('/ui/clusters/main/set-token', {method: 'POST'}).catch(String), 0");
         tab.wait_for_text("Logged out");
 
@@ -390,7 +391,7 @@ fn approval_requires_genuine_form_and_fresh_login() {
     requester_tab.wait_for_text("This is your own request");
     assert_post_refused(&requester_tab, &form_token);
 
-    // Simulate an attacker who removed `prompt` and `max_age` from the login URL.
+    // Simulate an attacker who removed `prompt` and `max_age` from the login URL, so that the provider reuses an old login.
     fixture.idp.set(
         &json!({"tamper": {"authorization_code": {"auth_time": e2e::system::paths::unix_time() - 600}}}),
     );

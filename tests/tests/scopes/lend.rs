@@ -18,11 +18,11 @@ use crate::clients::k9s::K9s;
 
 static DIRS: TestDirs = TestDirs::new("lend");
 
-/// A gateway, and Alice, who has `cluster-admin`.
+/// Starts a gateway whose certificates are valid for `ttl`, and logs in Alice, who has `cluster-admin`.
 fn gateway_and_admin(name: &'static str, ttl: &str) -> (World, Machine) {
-    let world = World::with_setup(&DIRS, name, |prepared| {
-        prepared.enable_gateway();
-        prepared.edit(|config| config["certificate"] = json!({"ttl": ttl}));
+    let world = World::with_setup(&DIRS, name, |setup| {
+        setup.enable_gateway();
+        setup.edit(|config| config["certificate"] = json!({"ttl": ttl}));
     });
     let group = format!("lenders-{name}");
     world.idp.set_user("alice", &json!({"groups": [group]}));
@@ -81,7 +81,7 @@ impl CredentialDir {
     }
 }
 
-/// Runs a program under `lend`, passes its directory to `inspect`, and then lets the program exit.
+/// Runs a program under `lend`, passes its credential directory to `inspect`, and then lets the program exit.
 fn with_delegation<T>(
     world: &World,
     alice: &Machine,
@@ -183,7 +183,7 @@ fn delegated_kubectl_reads_only_within_scope() {
     );
 }
 
-/// All resources and subresources that the API server serves, each with its paths.
+/// All resources and subresources that the API server serves, each with sample URL paths in which the object is named `x`.
 fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
     let get = |path: &str| -> Value {
         serde_json::from_str(&world.cluster.admin_ok(&["get", "--raw", path])).expect("JSON")
@@ -403,7 +403,8 @@ fn copied_directory_works_only_at_gateway_until_exit() {
             credentials.request(&world.issuer.url, "GET", pods_path, &[]).0,
             200
         );
-        // The gateway token is a certificate from a CA that the API server trusts, but a critical extension marks it as scoped.
+        // The gateway token is itself an X.509 certificate from a CA that the API server trusts. A scoped one has a critical extension,
+        // so the API server rejects it. `tls.crt` is a placeholder that identifies no user, and is rejected too.
         let token_pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
             to_pem_base64(&credentials.token)

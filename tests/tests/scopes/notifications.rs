@@ -27,11 +27,11 @@ const SIGNING_KEY: &str = "the signing key of this one test";
 
 /// Configures the role `cluster-admin`, which Bob approves, the role `debug`, which needs no approval, and a webhook.
 fn with_notifications(receiver: &Receiver, format: &'static str) -> impl FnOnce(&IssuerSetup) {
-    move |prepared| {
-        prepared.enable_gateway();
-        write_secret(&prepared.dir.join("url"), &format!("{}\n", receiver.url()));
-        write_secret(&prepared.dir.join("key"), &BASE64.encode(SIGNING_KEY.as_bytes()));
-        prepared.edit(|config| {
+    move |setup| {
+        setup.enable_gateway();
+        write_secret(&setup.dir.join("url"), &format!("{}\n", receiver.url()));
+        write_secret(&setup.dir.join("key"), &BASE64.encode(SIGNING_KEY.as_bytes()));
+        setup.edit(|config| {
             config["sudo"] = json!([
                 {"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}},
                 {"role": "debug", "for": ["dev"]},
@@ -218,7 +218,7 @@ fn failing_webhook_does_not_affect_access() {
         (6, 3)
     );
 
-    // The URL file contains an invalid URL. The issuer still starts, and uses the corrected file without a reload.
+    // The URL file contains a plain HTTP URL, which is invalid. The issuer still starts, and uses the corrected file without a reload.
     let url_file = world.issuer.dir().join("url");
     write_secret(&url_file, &receiver.url().replace("https", "http"));
     world.issuer.restart();

@@ -26,16 +26,16 @@ pub(crate) fn sample_sudo_config(file: &Path) -> String {
         .join("\n")
 }
 
-/// Configures a gateway with the sample role that `init` writes, after applying `changes` to the role.
+/// Configures a gateway with the sample role that `init` writes, after merging `changes` into the role. A null removes a key.
 fn with_role(changes: Value) -> impl FnOnce(&IssuerSetup) {
-    move |prepared| {
+    move |setup| {
         let sample = sample_sudo_config(&DIRS.shared_cluster().issuer_kubeconfig().with_extension("yaml"));
         let mut sample: Value = serde_saphyr::from_str(&sample).expect("YAML");
         let role = sample["sudo"][0].as_object_mut().expect("a role");
         role.extend(changes.as_object().cloned().expect("an object"));
         role.retain(|_, value| !value.is_null());
-        prepared.enable_gateway();
-        prepared.edit(|config| config["sudo"] = sample["sudo"].take());
+        setup.enable_gateway();
+        setup.edit(|config| config["sudo"] = sample["sudo"].take());
     }
 }
 
@@ -146,7 +146,7 @@ fn approval_on_another_replica_resumes_command() {
         "{table}"
     );
     let records = world.issuer.audit();
-    // The API server may reject the first list request for a resource. The plugin retries, so ignore the records of those failures.
+    // The API server may reject list requests while its cache for a resource initializes. The plugin retries, so ignore those failures.
     let events = records
         .iter()
         .filter(|record| {

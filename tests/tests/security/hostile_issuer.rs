@@ -29,12 +29,12 @@ impl Fixture {
     fn new(name: &'static str) -> Self {
         let world = World::with_clock(&DIRS, name, -4 * HOUR);
         let dir = world.dir.join("hostile");
-        let prepared = IssuerSetup::init_with_clock(&dir, "hostile", &world.idp, world.clock.as_ref())
+        let setup = IssuerSetup::init_with_clock(&dir, "hostile", &world.idp, world.clock.as_ref())
             .for_cluster(&world.cluster);
-        let interceptor = Interceptor::start(&prepared);
+        let interceptor = Interceptor::start(&setup);
         let url = interceptor.url();
-        prepared.edit(|config| config["cluster"]["url"] = json!(url));
-        let hostile = prepared.serve_with_clock(world.clock.as_ref());
+        setup.edit(|config| config["cluster"]["url"] = json!(url));
+        let hostile = setup.serve_with_clock(world.clock.as_ref());
         let alice = world.machine("alice");
         alice.trust_issuer(&hostile);
         alice.get_credential(&world.issuer).expect_ok();
@@ -73,6 +73,8 @@ impl Fixture {
     }
 }
 
+/// Returns a response rewriter that refuses every certificate request. `login_after` is the refusal's `loginAfter`, or null to omit it,
+/// or `"just now"` for a time that follows the issuer's clock.
 fn refuse_certificates(
     code: &str,
     status: u16,
@@ -174,15 +176,15 @@ fn rejecting_issuer_triggers_at_most_one_login() {
         fixture
             .interceptor
             .rewrite_responses(refuse_certificates(code, status, login_after));
-        // kubectl runs the plugin five times for its first request.
+        // kubectl runs the plugin several times for its first request. Only the first run may start a login.
         fixture.get_hostile_credential().expect_refused(&[]);
         let opens_before = fixture.browser_opens();
         assert!(opens_before <= 2, "{code}: at most one more login");
         for _ in 0..3 {
             fixture.get_hostile_credential().expect_refused(&["next: "]);
         }
-        // The record of failed logins has expired by now. The plugin must still not log in again, because the issuer has rejected
-        // the current session ever since it was created.
+        // An hour later, the pause after a failed login is over. The plugin must still not log in again, because the issuer rejected
+        // the current session immediately after its login.
         fixture.set_clock_hours_ago(2);
         let later_run = fixture.get_hostile_credential();
         assert!(

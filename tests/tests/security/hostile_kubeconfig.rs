@@ -186,11 +186,11 @@ fn cluster_tls_settings_do_not_apply_to_issuer() {
 #[test]
 fn rejects_issuer_claiming_another_url() {
     let fixture = Fixture::new("claims-url");
-    let prepared = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
+    let setup = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
         .for_cluster(DIRS.shared_cluster());
-    let real_url = prepared.url();
-    prepared.edit(|config| config["cluster"]["url"] = json!(fixture.issuer.url));
-    let hostile = prepared.serve();
+    let real_url = setup.url();
+    setup.edit(|config| config["cluster"]["url"] = json!(fixture.issuer.url));
+    let hostile = setup.serve();
     let ca = hostile.serving_ca_file().display().to_string();
     fixture
         .alice
@@ -204,10 +204,10 @@ fn rejects_issuer_claiming_another_url() {
 fn rejects_issuer_claiming_another_cluster_id() {
     let fixture = Fixture::new("claims-id");
     fixture.alice.get_credential(&fixture.issuer).expect_ok();
-    let prepared = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
+    let setup = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
         .for_cluster(DIRS.shared_cluster());
-    prepared.edit(|config| config["cluster"]["id"] = json!(fixture.issuer.cluster_id));
-    let hostile = prepared.serve();
+    setup.edit(|config| config["cluster"]["id"] = json!(fixture.issuer.cluster_id));
+    let hostile = setup.serve();
     let ca = hostile.serving_ca_file().display().to_string();
     fixture
         .alice

@@ -23,7 +23,7 @@ fn rejects_stolen_id_token_with_another_key() {
     request
         .send(&SessionKey::generate(), &issuer)
         .expect_refused(&Code::BindingMismatch);
-    // The ID token's nonce is derived from the session key and a salt. The attack also fails if the attacker supplies both.
+    // The ID token's nonce is derived from the session key and a salt. The attack also fails with the attacker's own key and salt.
     let attacker = fakes::ClientSession::new(unix_time().unsigned_abs());
     let request = request.with_claim("salt", fakes::b64(attacker.salt));
     request
@@ -41,9 +41,9 @@ fn rejects_stolen_id_token_with_another_key() {
 /// Records the certificate request that the real plugin sends to a malicious issuer.
 fn record_certificate_request() -> (World, RecordedRequest) {
     let mut interceptor = None;
-    let world = World::with_setup(&DIRS, "hostile", |prepared| {
-        let interceptor = interceptor.insert(Interceptor::start(prepared));
-        prepared.edit(|config| config["cluster"]["url"] = json!(interceptor.url()));
+    let world = World::with_setup(&DIRS, "hostile", |setup| {
+        let interceptor = interceptor.insert(Interceptor::start(setup));
+        setup.edit(|config| config["cluster"]["url"] = json!(interceptor.url()));
     });
     world.machine("alice").get_credential(&world.issuer).expect_ok();
     let request = interceptor
@@ -63,9 +63,9 @@ fn replayed_request_gives_attacker_no_access() {
     // Replay the request at three issuers that use the same identity provider and client: an unrelated issuer, one with the hostile
     // issuer's cluster ID, and one with the hostile issuer's URL.
     let serve = |name: &'static str, edit_cluster: &dyn Fn(&mut Value)| {
-        let prepared = IssuerSetup::init(&world.dir.join(name), name, &world.idp).for_cluster(&world.cluster);
-        prepared.edit(|config| edit_cluster(&mut config["cluster"]));
-        prepared.serve()
+        let setup = IssuerSetup::init(&world.dir.join(name), name, &world.idp).for_cluster(&world.cluster);
+        setup.edit(|config| edit_cluster(&mut config["cluster"]));
+        setup.serve()
     };
     let (id, url) = (hostile.cluster_id.clone(), hostile.url.clone());
     let unrelated = serve("other", &|_| {});

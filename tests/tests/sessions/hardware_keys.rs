@@ -113,7 +113,7 @@ fn reports_missing_card_or_wrong_pin_without_login() {
 
     card.shell("mv tokens away");
     alice.forget_credential();
-    // For this command kubectl runs the plugin several times.
+    // For this command kubectl runs the plugin several times, but the card must be asked to sign only once.
     alice
         .kubectl(&["get", "pods"])
         .expect_refused(&[&fingerprint, "unplugged", "ssh-add -e"]);
@@ -170,9 +170,9 @@ fn hanging_agent_times_out_after_a_minute() {
 #[ignore = "extended: needs a PKCS#11 token"]
 fn retried_request_reuses_its_signature() {
     let mut interceptor = None;
-    let world = World::with_setup(&DIRS, "retry", |prepared| {
-        let interceptor = interceptor.insert(Interceptor::start(prepared));
-        prepared.edit(|config| config["cluster"]["url"] = json!(interceptor.url()));
+    let world = World::with_setup(&DIRS, "retry", |setup| {
+        let interceptor = interceptor.insert(Interceptor::start(setup));
+        setup.edit(|config| config["cluster"]["url"] = json!(interceptor.url()));
     });
     let (interceptor, attempts) = (
         interceptor.expect("the setup callback has run"),

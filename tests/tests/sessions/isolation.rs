@@ -21,7 +21,7 @@ fn claims(token: &Value) -> Value {
     serde_json::from_slice(&fakes::unb64(payload.expect("a JWT"))).expect("JSON")
 }
 
-/// The `userInfo` that `kubectl auth whoami` reports in this context.
+/// The `userInfo` that `kubectl auth whoami` reports in this context. Its `extra` contains the credential ID.
 fn whoami(machine: &Machine, context: &str) -> Value {
     let context = format!("--context={context}");
     let run = machine
@@ -169,19 +169,19 @@ fn profiles_have_independent_sessions() {
 fn same_subject_at_two_providers_is_two_users() {
     let world = World::with_clock(&DIRS, "providers", -3600);
     let nano = NanoIdp::start_with_clock(&world.dir.join("nano"), world.clock.as_ref());
-    let prepared = IssuerSetup::init_with_clock(
+    let setup = IssuerSetup::init_with_clock(
         &world.dir.join("nano-issuer"),
         "nano",
         &nano,
         world.clock.as_ref(),
     )
     .for_cluster(&world.cluster);
-    prepared.edit(|config| {
+    setup.edit(|config| {
         config["authentication"]["jwt"][0]["claimMappings"] =
             json!({"username": {"claim": "sub", "prefix": "nano:"}});
     });
-    world.cluster.trust_client_ca(&prepared.client_ca());
-    let nano_issuer = prepared.serve_with_clock(world.clock.as_ref());
+    world.cluster.trust_client_ca(&setup.client_ca());
+    let nano_issuer = setup.serve_with_clock(world.clock.as_ref());
     let machine = world.machine("alice");
     machine.trust_idp(&nano);
     machine.trust_issuer(&nano_issuer);
@@ -237,15 +237,15 @@ fn same_subject_at_two_providers_is_two_users() {
 fn clusters_share_session_but_not_credentials() {
     let world = World::new(&DIRS, "clusters");
     let other_cluster = Cluster::start(&DIRS.dir("there"));
-    let prepared =
+    let setup =
         IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);
-    prepared.edit(|config| {
+    setup.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         mappings["username"]["prefix"] = json!("there:");
         mappings["groups"]["prefix"] = json!("there:");
     });
-    other_cluster.trust_client_ca(&prepared.client_ca());
-    let other_issuer = prepared.serve();
+    other_cluster.trust_client_ca(&setup.client_ca());
+    let other_issuer = setup.serve();
     let alice = world.machine("alice");
     alice.trust_issuer(&other_issuer);
     alice.write_contexts(&[
@@ -319,7 +319,7 @@ fn clusters_share_session_but_not_credentials() {
         "{stderr}"
     );
 
-    // The clusters share one session, so one logout covers both.
+    // The clusters share one session, so one logout covers both. Their names are `clusters` and `there`.
     let session = alice.stored_sessions().remove(0);
     let logout = alice.gatepass(&["logout", &other_issuer.url]).expect_ok();
     assert!(

@@ -80,7 +80,7 @@ fn with_at_most_one_retry(machine: &Machine, command: impl FnOnce() -> CommandOu
 fn exec_info(machine: &Machine, interactive: bool) -> String {
     let kubeconfig = machine.read_kubeconfig();
     let cluster = &kubeconfig["clusters"][0]["cluster"];
-    // Make each call look like a new kubectl, because the plugin shows a message only once per process.
+    // Make each call look like a new kubectl, because the plugin does not repeat a failure message to the same caller.
     let call_number = machine.transcript().len().to_string();
     json!({
         "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": call_number},
@@ -354,7 +354,7 @@ fn unlock_keyring(machine: &Machine) {
 
 #[test]
 fn hanging_keyring_times_out_once() {
-    // The login is old enough for the credential to be due for renewal, but not expired.
+    // Log in 530 seconds in the past, so that in the present the credential is due for renewal but has not expired.
     let world = World::with_clock(&DIRS, "hung", -530);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
@@ -433,7 +433,7 @@ fn recovers_from_corrupt_entries() {
         "\u{fffd}\x1b[2J",
         oversized.as_str(),
     ] {
-        // Corrupt the credential in the kernel keyring, with both readable and unreadable permissions.
+        // Corrupt the credential in the kernel keyring, with key permissions that allow or deny reading it.
         for permissions in ["0x3f3f0000", "0x3f000000", "0x00010000"] {
             overwrite_credential(&alice, junk.as_bytes(), permissions);
             whoami(&alice);
@@ -538,7 +538,7 @@ fn in_mount_namespace(machine: &Machine, script: &str) -> CommandOutput {
 #[test]
 #[ignore = "extended: needs root"]
 fn unwritable_home_allows_renewal_but_no_auto_login() {
-    // The login is old enough for its certificate to have expired.
+    // Log in 660 seconds in the past, so that in the present the certificate has expired.
     let world = World::with_clock(&DIRS, "unwritable", -660);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
@@ -590,7 +590,7 @@ fn read_only_home_needs_only_one_login() {
 }
 
 #[test]
-fn new_login_applies_to_all_clusters_in_session() {
+fn login_and_logout_work_with_shared_session() {
     let world = World::new(&DIRS, "shared");
     let other_issuer = IssuerSetup::init(&world.dir.join("other"), "other", &world.idp)
         .for_cluster(&world.cluster)

@@ -329,13 +329,13 @@ fn logout_does_not_affect_other_machines() {
 fn logout_all_continues_if_one_provider_is_down() {
     let (world, alice, first_token) = logged_in("all");
     let nano = NanoIdp::start(&world.dir.join("nano"));
-    let prepared =
+    let setup =
         IssuerSetup::init(&world.dir.join("nano-issuer"), "nano", &nano).for_cluster(&world.cluster);
-    prepared.edit(|config| {
+    setup.edit(|config| {
         config["authentication"]["jwt"][0]["claimMappings"] =
             json!({"username": {"claim": "sub", "prefix": ""}});
     });
-    let issuer = prepared.serve();
+    let issuer = setup.serve();
     alice.trust_idp(&nano);
     alice.trust_issuer(&issuer);
     alice.get_credential(&issuer).expect_ok();

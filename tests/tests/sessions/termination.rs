@@ -21,13 +21,14 @@ static DIRS: TestDirs = TestDirs::new("termination");
 const LEND: &[&str] = &["lend", "--read", "--for=8h"];
 const SUDO: &[&str] = &["sudo", "--reason=test"];
 
-fn with_role(prepared: &IssuerSetup) {
-    prepared.enable_gateway();
+/// Configures a gateway with the `sudo` role `admin`, which needs neither approval nor a recent login.
+fn with_role(setup: &IssuerSetup) {
+    setup.enable_gateway();
     let role = json!({"role": "admin", "for": ["dev"], "login": {"maxAge": "off"}});
-    prepared.edit(|config| config["sudo"] = json!([role]));
+    setup.edit(|config| config["sudo"] = json!([role]));
 }
 
-/// Starts a gateway and logs Alice in. The returned fake clock affects only her machine.
+/// Starts a gateway and logs Alice in. The returned fake clock affects only her machine, so advancing it simulates a suspend.
 fn logged_in(name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> (World, Machine, Clock) {
     let world = World::with_setup(&DIRS, name, configure);
     world.cluster.allow_list_pods("dev");
@@ -299,7 +300,7 @@ fn no_background_login_after_logout_or_revocation() {
     assert_no_login();
 }
 
-/// Deletes the cached credential from the file store but keeps the session, like `Machine::forget_credential`.
+/// Deletes the cached credential from the file store but keeps the session. `Machine::forget_credential` skips that store.
 fn forget_credential(machine: &Machine) {
     for file in
         fs::read_dir(machine.dir.join("state/gatepass/secrets")).expect("a login created the directory")
@@ -312,7 +313,7 @@ fn forget_credential(machine: &Machine) {
 }
 
 #[test]
-fn explicit_login_joins_abandoned_login() {
+fn explicit_login_joins_pending_background_login() {
     let world = World::new(&DIRS, "editor");
     let alice = world.machine_with("alice", Browser::Idle);
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
@@ -360,9 +361,10 @@ fn login_after_suspend_reports_timeout() {
 }
 
 #[test]
-fn ctrl_c_reaches_the_program_once() {
+fn does_not_forward_ctrl_c_from_terminal() {
     let (_world, alice, _) = logged_in("ctrl-c", IssuerSetup::enable_gateway);
-    // The program leaves the foreground process group, so only a forwarded SIGINT could reach it.
+    // A terminal sends SIGINT to the whole foreground process group, so forwarding it would normally deliver it twice. This program
+    // leaves that group, so only a forwarded SIGINT could reach it.
     let script =
         "trap 'echo forwarded' INT; trap 'exit 7' TERM; echo started $PPID.; while :; do sleep 0.05; done";
     let mut command = alice.command("kubectl-gatepass");
@@ -398,9 +400,9 @@ fn kubectl_started_before_logout_does_not_log_in() {
 #[test]
 fn scoped_bearer_tokens_require_always_mode() {
     for (mode, expected_status) in [("whenNeeded", 401), ("always", 200)] {
-        let (world, alice, clock) = logged_in(mode, |prepared| {
-            with_role(prepared);
-            prepared.edit(|config| config["gateway"]["bearerTokens"] = mode.into());
+        let (world, alice, clock) = logged_in(mode, |setup| {
+            with_role(setup);
+            setup.edit(|config| config["gateway"]["bearerTokens"] = mode.into());
         });
         let send_without_certificate = |scoped: &ScopedCommand<'_>, method: &str, path: &str| {
             let authorization = format!("Bearer {}", scoped.token());

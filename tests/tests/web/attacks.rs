@@ -129,12 +129,14 @@ fn stolen_cookie_has_limited_use() {
     }
     assert_eq!(status_as_cookie(&authorization["Bearer ".len()..]), 401);
     let mut lend = crate::scopes::sudo::start_gatepass(&machine, "lend --read");
+    // Read the credential directory from the `docker run -v DIR:/k8s` example that `lend` prints.
     lend.wait_for(" -v ");
     let delegated_token = std::fs::read_to_string(lend.wait_for(":/k8s") + "/token").expect("the token file");
     assert_eq!(status_as_cookie(&format!("{delegated_token}.")), 401);
     lend.press("\x03");
     lend.finish();
 
+    // Headlamp logs out by calling `set-token`.
     tab.run("fetch('/ui/clusters/main/set-token', {method: 'POST'}).catch(String), 0");
     tab.wait_for_text("Logged out");
     assert_eq!(status_as_cookie(&stolen_cookie), 403);
@@ -175,7 +177,7 @@ fn prevents_session_fixation() {
         .wait_for_text("started in another browser");
     assert_eq!(fixture.idp.stats().requests("/token"), 1);
 
-    // Even a successfully planted cookie does not carry over into the victim's next login.
+    // Even if Mallory manages to plant her cookie, the victim's login starts a new session.
     victim.set_cookies(&mallory.cookies());
     victim.log_in("alice");
     let issued = fixture

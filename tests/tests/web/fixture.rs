@@ -71,7 +71,7 @@ pub(super) fn node_with_shop() -> &'static Node {
 pub(super) struct Fixture {
     pub(super) issuer: Issuer,
     pub(super) idp: Idp,
-    /// The issuer's clock.
+    /// A fake clock. The issuer uses it only if the initial offset is not zero.
     pub(super) clock: Clock,
     pub(super) dir: PathBuf,
     _ingress: Option<Ingress>,
@@ -79,11 +79,11 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new(name: &'static str) -> Self {
-        Self::at(name, 0)
+        Self::with_clock(name, 0)
     }
 
     /// A fixture whose issuer's clock is offset by `clock_offset` seconds.
-    pub(super) fn at(name: &'static str, clock_offset: i64) -> Self {
+    pub(super) fn with_clock(name: &'static str, clock_offset: i64) -> Self {
         Self::start(name, clock_offset, None, None)
     }
 
@@ -109,18 +109,18 @@ impl Fixture {
             idp.imitate(profile);
         }
         let fake_clock = Some(&clock).filter(|_| clock_offset != 0);
-        let prepared = IssuerSetup::init_with_clock(&dir.join("issuer"), name, &idp, fake_clock);
-        idp.set(&json!({"webRedirect": format!("{}/v1/callback", prepared.url())}));
-        write_secret(&prepared.dir.join("secret"), "web secret\n");
-        prepared.enable_gateway();
-        let ingress = proxy.map(|proxy| prepared.behind_ingress(proxy));
-        prepared.edit(|config| {
+        let setup = IssuerSetup::init_with_clock(&dir.join("issuer"), name, &idp, fake_clock);
+        idp.set(&json!({"webRedirect": format!("{}/v1/callback", setup.url())}));
+        write_secret(&setup.dir.join("secret"), "web secret\n");
+        setup.enable_gateway();
+        let ingress = proxy.map(|proxy| setup.behind_ingress(proxy));
+        setup.edit(|config| {
             config["web"] =
                 json!({"headlamp": headlamp(), "clientId": "gatepass-web", "clientSecretFile": "secret"});
             config["sudo"] =
                 json!([{"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}}]);
         });
-        let issuer = prepared
+        let issuer = setup
             .for_cluster(node_with_shop())
             .serve_with_clock(fake_clock);
         Self {
@@ -136,7 +136,7 @@ impl Fixture {
         format!("{}{path}", self.issuer.url)
     }
 
-    /// Opens a page in a new browser and logs in as `user`.
+    /// Opens a page in a new browser and logs in as `user`, whose only group is set to `group`.
     #[track_caller]
     pub(super) fn browser(&self, user: &str, group: &str, path: &str) -> Tab {
         self.idp.set_user(user, &json!({"groups": [group]}));
