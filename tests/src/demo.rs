@@ -1,4 +1,4 @@
-//! Shared by `make demo` and `make playground`: starts the components and describes each step.
+//! Starts the components of `make demo`, `make playground` and `make drill`, and prints their steps. The benchmarks use the helpers too.
 
 pub mod interactive;
 

@@ -210,8 +210,8 @@ impl Idp {
     }
 }
 
-/// Returns a signing key that differs from those of the test's other providers. Tests share these keys, because generating an RSA key
-/// takes a third of a provider's startup time.
+/// Returns a signing key for a new provider. The nth provider of every test thread gets the same key, so the providers of one test have
+/// different keys. Keys are reused because generating an RSA key takes a third of a provider's startup time.
 fn signing_key() -> String {
     static KEYS: Mutex<Vec<String>> = Mutex::new(Vec::new());
     thread_local!(static STARTED_COUNT: Cell<usize> = const { Cell::new(0) });

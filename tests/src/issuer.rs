@@ -24,7 +24,7 @@ use crate::system::clock::Clock;
 use crate::system::paths::binary;
 use crate::system::process::{ManagedProcess, StopSignal, open_for_append, until, write_atomically};
 
-/// A corporate proxy setting that points to a closed port. Requests to localhost must bypass it.
+/// A proxy variable that points to a closed port. The issuer runs with it, to check that requests to localhost bypass a corporate proxy.
 pub const PROXY: (&str, &str) = ("HTTPS_PROXY", "http://127.0.0.1:1");
 
 /// The output of `gatepass-issuer init`, before the issuer is started.
@@ -166,7 +166,7 @@ impl IssuerSetup {
         write_atomically(&self.config_file(), &format!("{config:#}"));
     }
 
-    /// Stores revocations in `cluster`. Without a cluster, `serve` exits immediately.
+    /// Configures `cluster` as the place where revocations are stored. Without a cluster, `serve` exits immediately.
     #[must_use]
     pub fn for_cluster(self, cluster: &Cluster) -> Self {
         self.edit(|config| config["revocation"]["kubeconfig"] = json!(cluster.issuer_kubeconfig()));
@@ -447,6 +447,7 @@ fn read_audit_records(audit_file: &Path) -> Vec<Value> {
         .collect()
 }
 
+/// Counts the records with a credential ID. That includes the gateway's records of requests, such as `gateway.passed`.
 fn count_issued(audit_file: &Path) -> usize {
     let records = read_audit_records(audit_file);
     let issued = records.iter().filter(|record| !record["credentialId"].is_null());
@@ -555,13 +556,13 @@ impl Issuer {
         std::fs::read_to_string(self.setup.dir.join("issuer.log")).expect("the log file exists")
     }
 
-    /// Restarts gracefully at the same address. Other threads may have requests in flight.
+    /// Restarts gracefully at the same address, and waits until the issuer is ready.
     pub fn restart(&mut self) {
         let audit = open_for_append(&self.setup.audit_file());
         self.server.restart(audit.into());
     }
 
-    /// Stops the issuer, leaving nothing listening on its address.
+    /// Stops the issuer's process until [`Issuer::start_again`]. The load balancer keeps listening at `url`.
     pub fn shut_down(&mut self) {
         self.server.process.stop();
     }
@@ -660,7 +661,7 @@ impl Issuer {
         self.server.process.signal(signal);
     }
 
-    /// Restarts at the same URL with a modified configuration.
+    /// Restarts at the same URL with a modified configuration, and without any fake clock or custom environment variables.
     pub fn restart_with(mut self, change: impl FnOnce(&mut Value)) -> Self {
         self.server.process.stop();
         self.setup.edit(change);

@@ -1,4 +1,4 @@
-//! A break-glass participant, with a home directory, a keyring, a share of the CA key, and the key that decrypts the share.
+//! A break-glass participant, with a machine and a key that decrypts the participant's share of the CA key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,14 +40,14 @@ pub struct Participant {
     /// The holder name in the kit.
     pub name: String,
     pub machine: Machine,
-    /// The age recipient that the share is encrypted to.
+    /// The age recipient that the share is encrypted to, or the word `passphrase`.
     pub recipient: String,
     /// Whether commands run without any network, including loopback.
     pub offline: bool,
 }
 
 impl Participant {
-    /// Creates a participant in a subdirectory of `dir`. The participant's plugin stores secrets in files.
+    /// Creates a participant in a subdirectory of `dir`. The machine has no keyring, so kubectl-gatepass stores secrets in files.
     pub fn new(dir: &Path, name: &str, key_kind: KeyKind) -> Self {
         Self::on_machine(Machine::without_idp(&dir.join(name), None, None), name, key_kind)
     }
@@ -105,7 +105,7 @@ impl Participant {
         self.file(IDENTITY_FILE)
     }
 
-    /// Returns the contents of the key file, which must never leak.
+    /// Returns the private key that decrypts the share.
     pub fn key_file_contents(&self) -> String {
         fs::read_to_string(self.identity()).expect("the participant has a key file")
     }

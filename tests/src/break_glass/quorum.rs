@@ -144,7 +144,7 @@ impl Quorum {
         args
     }
 
-    /// Starts `open` or `drill` on the machine of a holder, who signs with their own share.
+    /// Starts `open`, `drill` or `approve` on the machine of a holder, who signs with their own share.
     pub fn start_with_share(&self, name: &str, args: &[&str]) -> PipedProcess {
         let share_args = self.share_args(&[name]);
         let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();

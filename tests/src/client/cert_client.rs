@@ -1,4 +1,4 @@
-//! An in-process API server client with a client certificate, fast enough to poll many times per second.
+//! Calls the API server with a client certificate, from the test process. This is fast enough to poll many times per second.
 
 use std::time::{Duration, Instant};
 
@@ -93,7 +93,7 @@ impl CertClient {
         self.get("/api/v1/namespaces/default/pods")
     }
 
-    /// Polls until the response has this status. Returns the time since `start` and the response.
+    /// Lists pods until the response has this status. Returns the time since `start`, and the response.
     pub fn wait_for_status(&self, status: u16, start: Instant) -> (Duration, ApiResponse) {
         let response = until(&format!("the API server responds with {status}"), || {
             let response = self.list_pods();

@@ -208,7 +208,7 @@ impl Machine {
         write_atomically(&self.dir.join(BROWSER_USER_FILE), user);
     }
 
-    /// The exec stanza that every test and the demo use: one user entry for every cluster.
+    /// Returns the `exec` stanza of the kubeconfig user entry that all clusters share.
     pub fn exec_stanza() -> Value {
         json!({
             "apiVersion": "client.authentication.k8s.io/v1",
@@ -234,9 +234,9 @@ impl Machine {
     }
 
     /// Points kubectl at one gateway replica, as a tunnel would.
-    pub fn tunnel_to(&self, replica: &str) {
+    pub fn tunnel_to(&self, replica_url: &str) {
         let mut config = self.read_kubeconfig();
-        config["clusters"][0]["cluster"]["server"] = replica.into();
+        config["clusters"][0]["cluster"]["server"] = replica_url.into();
         config["clusters"][0]["cluster"]["tls-server-name"] = "localhost".into();
         self.write_kubeconfig(&config);
     }
@@ -248,7 +248,7 @@ impl Machine {
 
     /// Builds a command with the machine's environment. Nothing is inherited from the test process.
     pub fn command(&self, name: &str) -> Command {
-        // Resolve the path here: after `env_clear`, Rust looks up a bare name in the parent's `PATH`.
+        // Resolve the path here, because a program may be on the test process's `PATH` but not on the machine's.
         let mut command = Command::new(self.which(name));
         command
             .env_clear()
@@ -445,7 +445,7 @@ impl Machine {
             .collect()
     }
 
-    /// Counts this machine's credentials in the kernel's user keyring.
+    /// Counts this machine's entries of any kind in the kernel's user keyring.
     pub fn kernel_credential_count(&self) -> usize {
         let output = command_output(self.command("keyctl").args(["rlist", "@u"]));
         let listing = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -453,7 +453,7 @@ impl Machine {
             .split_ascii_whitespace()
             .filter_map(|id| id.parse().ok())
             .collect();
-        // An unlinked key stays listed until the kernel garbage-collects it.
+        // Count only linked keys, because an unlinked key stays in `/proc/keys` until the kernel garbage-collects it.
         let machine_keys = self.kernel_keys().into_iter();
         machine_keys
             .filter_map(|(id, _)| u32::from_str_radix(id.strip_prefix("0x")?, 16).ok())
@@ -554,7 +554,7 @@ pub fn kubeconfig(clusters: Vec<Value>) -> Value {
     })
 }
 
-/// Returns the groups of a `userInfo`, without the session marker.
+/// Returns the groups of a `userInfo`, without the session marker or any other group that starts with `gatepass:`.
 pub fn groups(user: &Value) -> Vec<&str> {
     let groups = user["groups"]
         .as_array()

@@ -12,7 +12,7 @@ use crate::idp::Provider;
 use crate::net::http::runtime;
 use crate::system::paths::{asset, binary, control_plane, env_var};
 
-/// Lets the user log in to `idp` until Ctrl-C. The instructions suggest `setup_command`, and `extra_commands` as further things to try.
+/// Sets up a user who logs in at `idp`, prints the commands to try, including `setup_command` and `extra_commands`, and waits for Ctrl-C.
 pub fn run_interactive(
     dir: &Path,
     idp: &Provider,
@@ -79,7 +79,7 @@ impl UserEnv {
         )
     }
 
-    /// Returns the browser script. Chromium gets a separate profile that trusts only the provider's key; other browsers show a warning.
+    /// Returns the browser script. Chromium gets a separate profile and is told to trust the provider's key; other browsers show a warning.
     /// Without a display, the login runs unattended. The script restores the user's own XDG directories first.
     fn browser_script(&self, idp: &Provider) -> io::Result<String> {
         let mut restore_xdg = String::new();

@@ -80,7 +80,7 @@ pub(crate) fn idle_watches(world: &World) -> io::Result<()> {
         let kb_per_watch = f64::from(replica.memory() - memory_before) / WATCHES as f64;
         let connections = world.cluster.connections() - connections_before;
         print_line(format!(
-            "clients with {name:<11}{kb_per_watch:>9.1} KB each, {connections} connections"
+            "{name:<11}{kb_per_watch:>9.1} KB per watch, {connections} connections to the API server"
         ))?;
     }
     Ok(())

@@ -60,7 +60,7 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
     let mut replicas = vec![("gateway".to_owned(), world.issuer.replica("measured"))];
     for (number, program) in programs_from_env("ISSUERS").enumerate() {
         let name = program.display().to_string();
-        // Older releases reject `gateway.bearerTokens`.
+        // Remove `gateway.bearerTokens`, which older releases reject.
         let replica = world
             .issuer
             .replica_from_binary(program, &format!("other-{number}"), |config| {

@@ -125,7 +125,7 @@ impl Endpoint {
         Connections((0..clients).map(|_| self.connect(protocol)).collect())
     }
 
-    /// Opens idle watches on as few connections as the protocol allows.
+    /// Opens at least `count` idle watches: 100 on each HTTP/2 connection, or one on each HTTP/1.1 connection.
     pub(crate) fn open_idle_watches(&self, protocol: Protocol, count: usize) -> Vec<Response<Incoming>> {
         let per_connection = if protocol == Protocol::Http2 { 100 } else { 1 };
         let mut watches = Vec::new();

@@ -47,7 +47,7 @@ fn main() -> ExitCode {
         for (name, measure) in PARTS {
             if selected.is_empty() || selected.iter().any(|part| part == name) {
                 let mut world = World::behind_gateway_with(&DIRS, name, &[]);
-                // Each part uses one gateway token, and may run longer than a token's default lifetime of ten minutes.
+                // Extend the credentials' lifetime, because a part never renews them and may run for more than the default ten minutes.
                 world.idp.set(&json!({"ttl": {"IdToken": 3600}}));
                 world.issuer.edit(|config| {
                     config["certificate"]["ttl"] = "1h".into();

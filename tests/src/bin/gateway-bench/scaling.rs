@@ -82,7 +82,8 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
     ];
     compare("watches, each with a connection", 1000, labels, |count| {
         let mut seconds = 0.0;
-        // Leave one connection free for the latency measurement.
+        // Each user opens 1,000 watches, the per-user limit. The first opens 999, so that one of the gateway's 10,000 connections stays
+        // free for the latency measurement.
         for user in &active_users[open_watches.len()..count / 1000] {
             seconds = elapsed_seconds(|| {
                 open_watches

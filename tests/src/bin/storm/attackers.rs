@@ -14,8 +14,10 @@ use serde_json::json;
 
 use crate::{Scenario, pause};
 
-/// The longest time that an attacker may keep access. A gateway that receives no revocation updates keeps serving for 30 s.
+/// The run fails if an attacker keeps access for this long. It allows for a gateway that is cut off from revocation updates, which keeps
+/// serving for 30 s.
 const MAX_ACCESS_DURATION: Duration = Duration::from_secs(32);
+/// The time in which a revocation normally takes effect. Later access is reported, and tolerated up to [`MAX_ACCESS_DURATION`].
 const MAX_REVOCATION_DELAY: Duration = Duration::from_secs(2);
 
 struct StolenCredential {
@@ -36,15 +38,15 @@ pub(crate) struct AttackStats {
     accepted_without_key: usize,
 }
 
-pub(crate) fn attack(scenario: &Scenario, replicas: &[String]) -> AttackStats {
+pub(crate) fn attack(scenario: &Scenario, replica_urls: &[String]) -> AttackStats {
     let (sender, receiver) = channel();
     std::thread::scope(|scope| {
-        let retry_thread = scope.spawn(|| keep_trying(scenario, replicas, receiver));
+        let retry_thread = scope.spawn(|| keep_trying(scenario, replica_urls, receiver));
         for number in (0..).take_while(|_| scenario.is_running()) {
             // Faults start once a minute. This interval does not divide a minute, so revocations occur in every phase of a fault.
             pause(17.0);
             if let Some(stolen) =
-                steal_credential(scenario, replicas, &format!("victim-{number}"), number % 2 == 0)
+                steal_credential(scenario, replica_urls, &format!("victim-{number}"), number % 2 == 0)
             {
                 let _receiver_may_have_exited = sender.send(stolen);
             }
@@ -57,7 +59,7 @@ pub(crate) fn attack(scenario: &Scenario, replicas: &[String]) -> AttackStats {
 /// prevents the user from opening the shell.
 fn steal_credential(
     scenario: &Scenario,
-    replicas: &[String],
+    replica_urls: &[String],
     name: &str,
     by_logout: bool,
 ) -> Option<StolenCredential> {
@@ -73,8 +75,8 @@ fn steal_credential(
     );
     let (identity, token) = is_open.then(|| machine.identity_at_gateway(&scenario.issuer))?;
     let warm_client = mtls_client(scenario, &identity);
-    for replica in replicas {
-        let _may_be_down = is_accepted(&warm_client, replica, &token);
+    for replica_url in replica_urls {
+        let _may_be_down = is_accepted(&warm_client, replica_url, &token);
     }
     if !by_logout || !machine.gatepass(&["logout"]).ok {
         revoke(scenario, name, &machine);
@@ -106,7 +108,7 @@ fn revoke(scenario: &Scenario, name: &str, machine: &Machine) {
 
 fn keep_trying(
     scenario: &Scenario,
-    replicas: &[String],
+    replica_urls: &[String],
     new_credentials: Receiver<StolenCredential>,
 ) -> AttackStats {
     let (mut stats, keyless_client) = (
@@ -128,9 +130,9 @@ fn keep_trying(
                 .warm_client
                 .clone()
                 .unwrap_or_else(|| mtls_client(scenario, &stolen.identity));
-            for replica in replicas {
+            for replica_url in replica_urls {
                 let since_revocation = stolen.revoked_at.elapsed();
-                if is_accepted(&client, replica, &stolen.token) {
+                if is_accepted(&client, replica_url, &stolen.token) {
                     stolen.access_duration = stolen.access_duration.max(since_revocation);
                     if since_revocation > MAX_REVOCATION_DELAY {
                         scenario.log(&format!(
@@ -139,7 +141,7 @@ fn keep_trying(
                     }
                 }
                 stats.accepted_without_key +=
-                    usize::from(is_accepted(&keyless_client, replica, &stolen.token));
+                    usize::from(is_accepted(&keyless_client, replica_url, &stolen.token));
                 stats.requests += 2;
             }
         }
@@ -151,9 +153,9 @@ fn mtls_client(scenario: &Scenario, identity: &Identity) -> Http {
     Http::with_client_cert(&scenario.issuer.serving_ca, &identity.certificate, &identity.key)
 }
 
-fn is_accepted(http: &Http, replica: &str, token: &str) -> bool {
+fn is_accepted(http: &Http, replica_url: &str, token: &str) -> bool {
     let (url, headers) = (
-        format!("{replica}/api/v1/namespaces/default/pods/shell"),
+        format!("{replica_url}/api/v1/namespaces/default/pods/shell"),
         [("authorization", token)],
     );
     let request = http.send_async("GET", &url, &headers, Vec::new());
@@ -162,6 +164,7 @@ fn is_accepted(http: &Http, replica: &str, token: &str) -> bool {
 }
 
 impl AttackStats {
+    /// Also returns `false` if no credential was stolen, because the run then proves nothing.
     pub(crate) fn all_blocked(&self) -> bool {
         !self.credentials.is_empty()
             && self.accepted_without_key == 0

@@ -29,9 +29,9 @@ impl FaultInjector<'_> {
         let (mut memory_samples, scenario) = (Vec::new(), self.scenario);
         while scenario.is_running() {
             pause(20.0);
-            let fault_end = scenario.started_at.elapsed().as_secs_f64() + FAULT_SECONDS + 10.0;
+            let recovery_end = scenario.started_at.elapsed().as_secs_f64() + FAULT_SECONDS + 10.0;
             self.inject_fault(memory_samples.len())?;
-            pause((fault_end - scenario.started_at.elapsed().as_secs_f64()).max(0.0));
+            pause((recovery_end - scenario.started_at.elapsed().as_secs_f64()).max(0.0));
             let memory_kb = scenario.issuer.memory();
             scenario.log(&format!("  the issuer uses {memory_kb} KB"));
             memory_samples.push(memory_kb);

@@ -1,6 +1,7 @@
 //! `make storm`: a chaos test. Users and attackers send requests while the components around the gateway fail in turn. Requires root.
 //!
-//! It fails if an attacker gains access, a user is locked out for more than a minute, or the issuer's memory grows.
+//! It fails if a stolen token works without its key or long after its revocation, if a user is locked out for more than a minute, or if
+//! the issuer's memory grows by more than 10%.
 
 mod attackers;
 mod faults;
@@ -99,7 +100,7 @@ fn storm() -> Result<(), Box<dyn Error>> {
         "Peak issuer memory: {first_peak} KB in the first half, {second_peak} KB in the second"
     ))?;
     if !attack_stats.all_blocked() {
-        return Err("an attacker gained access, or no credential was stolen to test that".into());
+        return Err("an attacker gained access, or the test is inconclusive because the attackers obtained no credential".into());
     }
     if user_stats.iter().any(|user| user.longest_gap > MAX_LOCKOUT) {
         return Err("a user was locked out for more than a minute".into());

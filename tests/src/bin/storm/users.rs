@@ -37,7 +37,7 @@ pub(crate) struct UserStats {
     pub(crate) longest_gap: Duration,
 }
 
-/// Runs kubectl and presses Ctrl-C after 30 seconds. The plugin would otherwise wait for minutes after a failed browser login.
+/// Runs kubectl, and presses Ctrl-C if it still runs after 30 seconds, because the plugin waits for minutes after a failed browser login.
 fn kubectl(machine: &Machine, line: &str) -> CommandOutput {
     let (start, mut kubectl) = (
         Instant::now(),
@@ -88,7 +88,7 @@ fn repeat_job(scenario: &Scenario, name: &'static str, job: Job, client_clock: &
         if run.ok {
             if last_success.elapsed() > Duration::from_secs(15) {
                 scenario.log(&format!(
-                    "  user {name}: recovered after {:.0?}. {last_error}",
+                    "  user {name}: recovered after {:.0?}. Last error: {last_error:?}",
                     last_success.elapsed()
                 ));
             }

@@ -60,6 +60,7 @@ impl Desktop {
             Keyring::NoService => "--no-service",
             Keyring::NoBus => "--no-bus",
         };
+        // `program` panics with a clear message if a dependency is not installed.
         for dependency in ["dbus-daemon", "gnome-keyring-daemon", "secret-tool", "keyctl"] {
             program(dependency);
         }
@@ -110,7 +111,7 @@ impl Desktop {
         }
     }
 
-    /// Sends a signal to gnome-keyring. If the daemon exits, the script restarts it unlocked.
+    /// Sends a signal to gnome-keyring. If the daemon exits, `headless-keyring.sh` restarts it unlocked.
     pub(super) fn signal(&self, signal: &str) {
         let pid = fs::read_to_string(&self.pid_file).expect("this keyring runs a daemon");
         let mut kill = Command::new("kill");
@@ -119,7 +120,8 @@ impl Desktop {
     }
 }
 
-/// Writes `bin/browser`, which logs each URL, and `bin/simulated-user`, which opens the URL in the chosen browser and logs in.
+/// Writes `bin/simulated-user`, which opens a URL in the chosen browser and logs in. Also writes `bin/browser`, which records each URL
+/// and then, except with [`Browser::Idle`], passes it to `bin/simulated-user`.
 pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser) {
     let path = env_var("PATH").unwrap_or_default();
     // The script needs only the standard library, and -S saves the time to scan the installed packages.

@@ -22,7 +22,7 @@ impl Machine {
         let file = |kind: &str| self.dir.join("runs").join(format!("{number}.{kind}"));
         let (stdout_file, stderr_file) = (file("out"), file("err"));
         let argv: Vec<_> = [program].iter().chain(args).map(|word| quote(word)).collect();
-        // Restore the default signal handling: tests that run in the background ignore Ctrl-C, and child processes inherit that.
+        // Make Ctrl-C work: a test process that a shell starts in the background ignores SIGINT and SIGQUIT, and children inherit that.
         let line = format!(
             "exec env --default-signal=INT,QUIT {} >{} 2>{}",
             argv.join(" "),
