@@ -118,7 +118,7 @@ impl Gateway {
     pub(crate) async fn handle(self: Arc<Self>, request: Request) -> Response {
         let metrics = Arc::clone(&self.app.metrics);
         let is_discovery = ["/api", "/apis"].contains(&request.uri().path());
-        self.forward(request, CredentialSource::Token)
+        self.forward(request, CredentialSource::TokenOrCertificate)
             .await
             .unwrap_or_else(|rejection| {
                 metrics.gateway_rejection(rejection.is_failure());
@@ -218,7 +218,7 @@ impl Gateway {
         let acts_as_self = acting_as.is_none();
         open_request.mark_forwarded(acting_as);
         let permit = Arc::clone(&self.dedicated_slots).try_acquire_owned().ok();
-        let permit = permit.filter(|_| !open_request.is_stream());
+        let permit = permit.filter(|_| !open_request.is_long_running());
         if permit.is_none() {
             request.extensions_mut().insert(AllowMultiplexing);
         }
@@ -288,11 +288,11 @@ impl Gateway {
         }
         self.app.activity.record_request(&credential, remote.ip(), now);
         if !connection.cancel_handle().is_authenticated() {
-            let user_slot = self.streams.connect(&credential)?;
+            let user_slot = self.streams.count_connection(&credential)?;
             let slot = Arc::clone(&self.connection_slots).try_acquire_owned();
             connection.mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
         } else if connection.is_shared() {
-            connection.reassign_user_slot(|| self.streams.connect(&credential))?;
+            connection.reassign_user_slot(|| self.streams.count_connection(&credential))?;
         }
         connection.cancel_handle().mark_used();
         Ok(credential)
@@ -477,10 +477,13 @@ mod tests {
         }
         assert_eq!(add_request().err(), Some(Rejection::user_limit()));
 
-        let connections: Vec<_> = (0..1000).map(|_| streams.connect(&credential)).collect();
+        let connections: Vec<_> = (0..1000).map(|_| streams.count_connection(&credential)).collect();
         assert!(connections.iter().all(Result::is_ok));
-        assert_eq!(streams.connect(&credential).err(), Some(Rejection::user_limit()));
+        assert_eq!(
+            streams.count_connection(&credential).err(),
+            Some(Rejection::user_limit())
+        );
         drop(connections);
-        assert!(streams.connect(&credential).is_ok());
+        assert!(streams.count_connection(&credential).is_ok());
     }
 }

@@ -27,7 +27,7 @@ fn malformed_requests() {
     let bodies = render([duplicate, Null, Members, LogoutMembers, SudoMembers, LogoutForm]);
     let csrs = render([
         csr::Error::BadSignature,
-        csr::Error::WeakKey,
+        csr::Error::NotP256,
         csr::Error::SessionKey,
     ]);
     assert_snapshot!(bodies + &csrs);
@@ -131,7 +131,7 @@ fn sudo_requests() {
         NoRoles,
         Workload,
         NotEligible,
-        AmbiguousRole(vec!["admin".into(), "debug".into()]),
+        UnknownOrAmbiguousRole(vec!["admin".into(), "debug".into()]),
         TooLong(1800),
         InvalidReason,
         ReasonMismatch(r"INC-\d+".into()),

@@ -76,14 +76,14 @@ pub enum Error {
         "the kubeconfig runs `{0}`, but a kubeconfig may run only get-credential; the command was not run"
     )]
     ForbiddenInKubeconfig(&'static str),
-    #[error("the clock of {whose} is {difference} {others}; the login was not saved")]
+    #[error("the clock of {server} is {offset_text} {reference_clocks}; the login was not saved")]
     ClockSkew {
         /// The server whose clock is wrong: the issuer or the identity provider.
-        whose: String,
+        server: String,
         /// For example, `90 s behind`.
-        difference: String,
+        offset_text: String,
         /// The clocks that it was compared with.
-        others: &'static str,
+        reference_clocks: &'static str,
     },
     /// The first field is the port suffix, such as `:8000`, or empty if the issuer specifies no redirect port.
     #[error("cannot listen for the browser's redirect on 127.0.0.1{0}: {1}")]

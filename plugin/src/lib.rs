@@ -189,22 +189,22 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         #[cfg(not(unix))]
         Command::Ssh(_) => Err(Error::NeedsUnix),
         Command::Lend(command) => {
-            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
+            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 lend::lend(&command, gateway, env).await
             })
         }
         Command::Sudo(command) => {
-            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
+            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 sudo::sudo(&command, gateway, env).await
             })
         }
         Command::Approve(command) => {
-            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
+            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 sudo::approve(&command.id, gateway).await
             })
         }
         Command::Requests(command) => {
-            Gateway::connect(&command.cluster, env, &load_paths()?, clock, async |gateway| {
+            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 sudo::list(command.output, gateway, out).await
             })
         }

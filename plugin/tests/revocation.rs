@@ -127,7 +127,7 @@ fn warns_when_revoking_unknown_user() {
     assert_eq!(
         run.stderr,
         format!(
-            "WARNING: {warning}\n  next: if the name is wrong, revoke the right one; then: kubectl gatepass unrevoke {}\n",
+            "WARNING: {warning}\n  next: if the name is wrong, revoke the right one; then undo this revocation: kubectl gatepass unrevoke {}\n",
             name.as_str().unwrap()
         )
     );
@@ -186,7 +186,11 @@ fn forwards_kubectl_errors() {
         assert_eq!((run.code, run.stdout.as_str()), (Some(1), ""));
         assert!(run.stderr.starts_with(stderr), "{}", run.stderr);
     }
-    assert_eq!(home.kubectl_calls().len(), 3, "each command stops after its first failed kubectl call");
+    assert_eq!(
+        home.kubectl_calls().len(),
+        3,
+        "each command stops after its first failed kubectl call"
+    );
 }
 
 #[test]

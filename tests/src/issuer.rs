@@ -39,8 +39,8 @@ pub struct IssuerSetup {
 /// An additional issuer process with the same configuration and keys, and its own listeners.
 pub struct Replica {
     /// The replica's direct URL, which bypasses the load balancer.
-    pub upstream: String,
-    /// The port of `upstream`.
+    pub direct_url: String,
+    /// The port of `direct_url`.
     pub port: u16,
     readiness_url: String,
     /// The directory with the configuration files for an API server that calls this replica's webhooks.
@@ -276,7 +276,7 @@ impl IssuerSetup {
     }
 
     /// Returns the issuer's direct URL, which bypasses the load balancer.
-    pub fn upstream(&self) -> String {
+    pub fn direct_url(&self) -> String {
         format!("https://localhost:{}", self.listen_port)
     }
 
@@ -338,7 +338,7 @@ impl ServeProcess {
                 "gatepass-issuer exited: see {}.log",
                 self.path_stem.display()
             );
-            http.is_ok(&self.readiness_url).then_some(())
+            http.responds_ok(&self.readiness_url).then_some(())
         });
     }
 
@@ -464,7 +464,7 @@ impl Issuer {
     pub fn wait_for_public_url(&self) {
         let url = format!("{}/v1/cluster", self.url);
         until("the proxy forwards requests", || {
-            Http::trusting(&self.serving_ca).is_ok(&url).then_some(())
+            Http::trusting(&self.serving_ca).responds_ok(&url).then_some(())
         });
     }
 
@@ -492,12 +492,12 @@ impl Issuer {
     }
 
     /// Returns the issuer's direct URL, which bypasses the load balancer.
-    pub fn upstream(&self) -> String {
-        self.setup.upstream()
+    pub fn direct_url(&self) -> String {
+        self.setup.direct_url()
     }
 
-    /// Returns the port of `upstream`.
-    pub fn upstream_port(&self) -> u16 {
+    /// Returns the port of `direct_url`.
+    pub fn direct_port(&self) -> u16 {
         self.setup.listen_port
     }
 
@@ -645,9 +645,9 @@ impl Issuer {
             open_for_append(&audit_file).into(),
         );
         self.setup.load_balancer.add_upstream(listen_port);
-        let upstream = format!("https://localhost:{listen_port}");
+        let direct_url = format!("https://localhost:{listen_port}");
         Replica {
-            upstream,
+            direct_url,
             port: listen_port,
             readiness_url: format!("http://127.0.0.1:{health_port}/readyz"),
             api_server_files,

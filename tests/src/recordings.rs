@@ -9,7 +9,7 @@ use age::secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use crate::net::http::{Http, free_port};
-use crate::system::paths::{binary, seaweedfs};
+use crate::system::paths::{binary, recording_program};
 use crate::system::process::{ManagedProcess, StopSignal, combined_output, until, write_secret};
 
 /// The credentials of every [`Bucket`]. Setting them stops the S3 client from looking for credentials elsewhere.
@@ -108,7 +108,7 @@ impl Bucket {
             json!({"name": "gatepass", "credentials": [credentials], "actions": ["Read", "Write", "List"]});
         write_secret(&dir.join("s3.json"), &json!({"identities": [user]}).to_string());
         let ports = SERVERS.map(|_| [free_port(), free_port()]);
-        let mut weed = Command::new(seaweedfs("weed"));
+        let mut weed = Command::new(recording_program("weed"));
         let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
                      -master.volumeSizeLimitMB=1024 -volume.max=16 -volume.minFreeSpace=0 -filer.localSocket=filer.sock \
                      -s3 -s3.config=s3.json -s3.iam=false -s3.port.iceberg=0 -s3.localSocket=s3.sock";
@@ -123,7 +123,9 @@ impl Bucket {
             ManagedProcess::spawn("SeaweedFS", &weed, &dir.join("weed.log"), None, StopSignal::Kill);
         let endpoint = format!("http://127.0.0.1:{}", ports[3][0]);
         until("SeaweedFS listens", || {
-            Http::plain().is_ok(&format!("{endpoint}/healthz")).then_some(())
+            Http::plain()
+                .responds_ok(&format!("{endpoint}/healthz"))
+                .then_some(())
         });
         let bucket = Self {
             url: format!("s3://shells/prod?region=us-east-1&endpoint={endpoint}"),
@@ -160,7 +162,7 @@ impl Bucket {
     /// Runs `commands` in `weed shell`, SeaweedFS's administration tool.
     fn shell(&self, commands: &str) -> String {
         let [http, grpc] = self.ports[0];
-        let mut weed = Command::new(seaweedfs("weed"));
+        let mut weed = Command::new(recording_program("weed"));
         weed.args(["shell", &format!("-master=127.0.0.1:{http}.{grpc}")])
             .env_clear()
             .env("HOME", &self.dir);

@@ -168,7 +168,7 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     // From here on, the operator reaches one gateway through a tunnel.
     let tunnel = format!(
         "--server=https://127.0.0.1:{} --tls-server-name=localhost",
-        sites[0].0.upstream_port()
+        sites[0].0.direct_port()
     );
     run(&bob, &format!("kubectl config set-cluster dev {tunnel}")).expect_ok();
 

@@ -36,7 +36,10 @@ fn dashboard_works_when_installed_by_chart() {
     release.helm("install", "--wait --set web.enabled=true,web.image=headlamp:test,tls.secret=tls,config.listen.tls.authority=/run/tls/ca.crt");
     let mounts =
         release.kubectl("get pods -o 'jsonpath={.items[0].spec.initContainers[*].volumeMounts[*].name}'");
-    assert_eq!(mounts, "headlamp no-token", "the Headlamp init container gets no service account token");
+    assert_eq!(
+        mounts, "headlamp no-token",
+        "the Headlamp init container gets no service account token"
+    );
     let check = "exec deploy/gatepass -- /gatepass-issuer check --online --config /etc/gatepass/issuer.yaml";
     let output = release.kubectl(&format!("{check} || true"));
     assert!(
@@ -235,7 +238,7 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
     second_tab.log_in("gina").wait_for_text("busybox");
     first_tab.log_in("gina").wait_for_text("till");
     assert!(first_tab.cookies().len() > 2 && second_tab.url().ends_with("/till"));
-    for replica in [fixture.issuer.upstream(), other_replica.upstream.clone()] {
+    for replica in [fixture.issuer.direct_url(), other_replica.direct_url.clone()] {
         first_tab
             .open(&format!("{replica}/ui/c/main/pods?namespace=shop"))
             .wait_for_text("till");
@@ -248,13 +251,13 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
 fn active_users_page_lists_and_revokes_across_replicas() {
     let fixture = Fixture::new("people");
     let address = |url: &str| url.replace("https://localhost", "127.0.0.1");
-    let first_address = address(&fixture.issuer.upstream());
+    let first_address = address(&fixture.issuer.direct_url());
     let other_replica = fixture.issuer.replica_with("other", |config| {
         config["listen"]["replicas"] = json!([first_address])
     });
     let [(paul, mut paul_logs), (_pia, mut pia_logs)] = [
-        ("paul", fixture.issuer.upstream()),
-        ("pia<i>", other_replica.upstream.clone()),
+        ("paul", fixture.issuer.direct_url()),
+        ("pia<i>", other_replica.direct_url.clone()),
     ]
     .map(|(name, replica)| {
         fixture
@@ -269,7 +272,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
         (machine, logs)
     });
     let carol = fixture.browser("carol", "security", "/v1/people");
-    let page_url = format!("{}/v1/people", other_replica.upstream);
+    let page_url = format!("{}/v1/people", other_replica.direct_url);
     until("both logs are open", || {
         (carol
             .open(&page_url)
@@ -301,7 +304,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     );
 
     let carol_machine = fixture.machine("carol");
-    carol_machine.tunnel_to(&other_replica.upstream);
+    carol_machine.tunnel_to(&other_replica.direct_url);
     let who = || {
         carol_machine
             .kubectl(&["gatepass", "who", "-o", "json"])

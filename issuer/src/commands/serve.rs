@@ -98,7 +98,11 @@ pub(super) async fn serve(
     let kubeconfig = configuration.revocation.kubeconfig.as_ref();
     let kubeconfig = kubeconfig.map(|file| file.path.as_path());
     let client_config = store::client_config(kubeconfig).await?;
-    let store = Store::new(client_config.clone(), Arc::clone(&revocations), Arc::clone(&clock))?;
+    let store = Store::new(
+        client_config.clone(),
+        Arc::clone(&revocations),
+        Arc::clone(&clock),
+    )?;
     let store = Arc::new(store);
     let (mut validities, tls) = (vec![config.validity], Arc::new(ArcSwap::new(config.tls)));
     let (mut webhook_clients, mut webhook_tls) = (Arc::default(), None);

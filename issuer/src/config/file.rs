@@ -656,7 +656,8 @@ impl Configuration {
     pub(super) fn parse(text: &str, file: &Path) -> Result<Self, InvalidSetting> {
         let mut configuration = Self::parse_without_files(text)?;
         file.clone_into(&mut configuration.file);
-        let is_in_pod = configuration.revocation.kubeconfig.is_none() && Path::new(IN_CLUSTER_CA_FILE).exists();
+        let is_in_pod =
+            configuration.revocation.kubeconfig.is_none() && Path::new(IN_CLUSTER_CA_FILE).exists();
         if let Some(server) = configuration.cluster.api_server.as_mut().filter(|_| is_in_pod) {
             let cluster_ca = || PathBuf::from(IN_CLUSTER_CA_FILE).into();
             server.certificate_authority.get_or_insert_with(cluster_ca);

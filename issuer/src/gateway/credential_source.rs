@@ -15,13 +15,13 @@ use crate::server::Connection;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CredentialSource {
     /// The token in the `Authorization` header or, if there is none, the client certificate.
-    Token,
+    TokenOrCertificate,
     /// A browser cookie. The caller must already have checked that the request comes from one of the issuer's pages.
     Cookie,
 }
 
 impl CredentialSource {
-    /// Whether a request carries a credential for [`CredentialSource::Token`]. Browser requests do not.
+    /// Whether a request carries a credential for [`CredentialSource::TokenOrCertificate`]. Browser requests do not.
     pub(crate) fn has_credential(headers: &HeaderMap, extensions: &Extensions) -> bool {
         headers.contains_key(AUTHORIZATION) || extensions.get().and_then(Connection::key_id).is_some()
     }

@@ -29,7 +29,7 @@ pub(super) fn authorize(delegation: &Loan, request: &Request) -> Result<(), Reje
     is_allowed.then_some(()).ok_or_else(|| {
         Rejection::forbidden(format!(
             "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make changes",
-            delegation::describe(delegation)
+            delegation::describe_for_denial(delegation)
         ))
     })
 }
@@ -50,7 +50,10 @@ pub(super) async fn review_access(
 ) -> Result<Response, Rejection> {
     let is_rules_review = request.uri().path() == SELF_RULES_REVIEWS;
     let (status, mut review) = forward_review(api_server, credential, request).await?;
-    let reason = format!("this access was lent to {}", delegation::describe(delegation));
+    let reason = format!(
+        "this access was lent to {}",
+        delegation::describe_for_denial(delegation)
+    );
     if status.is_success() && is_rules_review {
         review["status"]["incomplete"] = true.into();
         review["status"]["evaluationError"] =

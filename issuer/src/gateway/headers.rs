@@ -56,7 +56,7 @@ const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Removes the headers that must not be forwarded, and adds the impersonation headers and the client's address.
 pub(super) fn rewrite(headers: &mut HeaderMap, path: &str, identity: HeaderMap, remote: SocketAddr) {
-    let cookies = join_cookies(headers).filter(|_| is_web_page(path));
+    let cookies = join_cookies(headers).filter(|_| is_pod_or_service_proxy(path));
     filter_request(headers);
     headers.extend(cookies.map(|cookies| (COOKIE, cookies)));
     // For the API server's audit log.
@@ -88,7 +88,7 @@ pub(crate) fn websocket_accept(request: &HeaderMap) -> Option<HeaderValue> {
 
 /// Whether the path is proxied to a pod or Service, as for a web page that a user opens through `kubectl proxy`. Cookies are forwarded only
 /// for these paths.
-fn is_web_page(path: &str) -> bool {
+fn is_pod_or_service_proxy(path: &str) -> bool {
     let parts = path
         .strip_prefix("/api/v1/namespaces/")
         .unwrap_or_default()

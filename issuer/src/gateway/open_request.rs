@@ -11,7 +11,7 @@ use data_encoding::HEXLOWER;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::encoding::timestamp::rfc3339;
-use gatepass_core::shell::exit::ExitStatus;
+use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
 use percent_encoding::percent_decode_str;
 use url::form_urlencoded;
@@ -38,7 +38,7 @@ pub(super) struct RequestAttributes {
     path: String,
     remote: RemoteAddr,
     /// Whether the request is a watch, a followed log, a shell or a forwarded port.
-    is_stream: bool,
+    is_long_running: bool,
     target: Option<Box<Target>>,
 }
 
@@ -53,7 +53,7 @@ impl RequestAttributes {
             method: request.method().clone(),
             path: sanitize(request.uri().path(), MAX_PATH_LEN).into_owned(),
             remote,
-            is_stream: request.headers().contains_key(UPGRADE)
+            is_long_running: request.headers().contains_key(UPGRADE)
                 || request.uri().path().starts_with("/api/v1/watch/")
                 || form_urlencoded::parse(query.as_bytes()).any(enables_streaming),
             target: Target::parse(request.uri().path(), query).map(Box::new),
@@ -62,7 +62,7 @@ impl RequestAttributes {
 
     /// Returns the percent-decoded path, as the API server sees it, if the request is long-running.
     pub(super) fn stream_path(&self) -> Option<String> {
-        self.is_stream
+        self.is_long_running
             .then(|| sanitize(&percent_decode_str(&self.path).decode_utf8_lossy(), MAX_PATH_LEN).into_owned())
     }
 
@@ -71,7 +71,7 @@ impl RequestAttributes {
             && !REVIEW_API_PREFIXES
                 .iter()
                 .any(|prefix| self.path.starts_with(prefix));
-        self.is_stream || is_mutating
+        self.is_long_running || is_mutating
     }
 }
 
@@ -89,7 +89,7 @@ pub(super) struct OpenRequest {
     /// The API server's response status, once it has responded.
     status: Option<StatusCode>,
     /// Extracts the exit code of an `exec` over WebSocket. `None` for `attach`, whose status message has no exit code.
-    exit_status: Option<Box<ExitStatus>>,
+    exit_status: Option<Box<ExitStatusReader>>,
     recording: Option<RecordingId>,
 }
 
@@ -109,8 +109,8 @@ impl OpenRequest {
         }
     }
 
-    pub(super) fn is_stream(&self) -> bool {
-        self.attributes.is_stream
+    pub(super) fn is_long_running(&self) -> bool {
+        self.attributes.is_long_running
     }
 
     /// Call this just before the request is sent to the API server.
@@ -142,9 +142,12 @@ impl OpenRequest {
             id.unwrap_or_default().clone_into(&mut self.audit_id);
         }
         let status = *self.status.insert(response.status());
-        let seconds = (!self.attributes.is_stream).then(|| self.attributes.started.elapsed().as_secs_f64());
+        let seconds =
+            (!self.attributes.is_long_running).then(|| self.attributes.started.elapsed().as_secs_f64());
         self.gateway.app.metrics.gateway_response(seconds);
-        if self.attributes.is_stream && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS) {
+        if self.attributes.is_long_running
+            && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS)
+        {
             let stream = self.describe();
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }

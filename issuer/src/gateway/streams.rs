@@ -52,7 +52,7 @@ impl Streams {
     }
 
     /// Counts a connection against the user's limit until the returned value is dropped. Idle connections count too.
-    pub(super) fn connect(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
+    pub(super) fn count_connection(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
         let mut connections_by_user = lock(&self.connections_by_user);
         let user_slot = connections_by_user
             .get(&user_id(credential))
@@ -93,8 +93,7 @@ impl Streams {
                 "your groups or username have changed; retry the request",
             ));
         }
-        let index =
-            streams.partition_point(|other| sort_key(&other.credential) <= sort_key(&credential));
+        let index = streams.partition_point(|other| sort_key(&other.credential) <= sort_key(&credential));
         streams.insert(index, Arc::clone(&stream));
         Ok((stream, PendingRejection(receiver)))
     }
@@ -177,8 +176,7 @@ impl PendingRejection {
 /// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
 /// slow, and an IDE opens many watches with the same credential.
 fn by_credential(streams: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
-    streams
-        .chunk_by(|previous, next| sort_key(&previous.credential) == sort_key(&next.credential))
+    streams.chunk_by(|previous, next| sort_key(&previous.credential) == sort_key(&next.credential))
 }
 
 /// Identifies a credential by its ID and auth method. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow
@@ -356,9 +354,11 @@ mod tests {
         let (streams, alice) = (Streams::new(None), credential("b", 600, &[], false, ""));
         let mut bob = alice.clone();
         bob.marker = bob.marker.replacen("aaaa", "bbbb", 1);
-        let connections: Vec<_> = (0..MAX_OPEN_PER_USER).map(|_| streams.connect(&alice)).collect();
+        let connections: Vec<_> = (0..MAX_OPEN_PER_USER)
+            .map(|_| streams.count_connection(&alice))
+            .collect();
         streams.reauthorize(NOW, |_| Ok(()));
-        assert!(streams.connect(&alice).is_err() && streams.connect(&bob).is_ok());
+        assert!(streams.count_connection(&alice).is_err() && streams.count_connection(&bob).is_ok());
         drop(connections);
         streams.reauthorize(NOW, |_| Ok(()));
         assert!(lock(&streams.connections_by_user).is_empty());

@@ -133,7 +133,7 @@ impl JwksSources {
     }
 
     /// The OIDC issuer URLs of the providers whose keys are unavailable.
-    pub fn without_keys(&self) -> Vec<&str> {
+    pub fn providers_without_keys(&self) -> Vec<&str> {
         self.sources
             .iter()
             .filter(|source| source.current_keys().is_none())

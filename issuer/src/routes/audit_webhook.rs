@@ -5,7 +5,7 @@ use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use gatepass_api::Code;
-use gatepass_core::policy::detection::{DetectionContext, Event, EventList, analyze};
+use gatepass_core::policy::detection::{DetectionContext, Event, EventListParser, analyze};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -45,11 +45,11 @@ pub(super) async fn receive(
     let (parts, body) = request.into_parts();
     let limits = body::BodyLimits {
         media_type: "application/json",
-        // The body has no size limit, because `EventList` limits the size of each event.
+        // The body has no size limit, because `EventListParser` limits the size of each event.
         max_len: usize::MAX,
         timeout: BODY_TIMEOUT,
     };
-    let (mut event_list, mut count, mut unreadable) = (EventList::default(), 0, 0);
+    let (mut event_list, mut count, mut unreadable) = (EventListParser::default(), 0, 0);
     let mut on_event = |event: Option<Event<'_>>| {
         count += 1;
         match event {

@@ -116,7 +116,7 @@ async fn record_issuance(
 ) -> Result<Receipt, Refusal> {
     let record = Record {
         certificate: Some(Certificate::new(approved, &leaf.serial, &leaf.credential_id)),
-        ..context.record(app, Event::CertificateIssued, audit_context)
+        ..context.new_record(app, Event::CertificateIssued, audit_context)
     };
     let receipt = app
         .audit

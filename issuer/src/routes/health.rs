@@ -91,7 +91,7 @@ pub fn health_router(health: Health) -> Router {
 async fn serve_readiness(State(health): State<Health>) -> Response {
     let is_cache_usable = health.revocations.query((health.clock)(), |_| ()).is_ok();
     let active = health.config.load();
-    let providers_without_keys = active.jwks.without_keys();
+    let providers_without_keys = active.jwks.providers_without_keys();
     if providers_without_keys.is_empty() {
         health.is_new_installation.store(false, Ordering::Relaxed);
     }

@@ -22,7 +22,7 @@ pub(super) async fn log_out(State(app): State<App>, request: Request) -> Result<
     match revoke_session(&app, &context, &mut audit_context).await {
         Ok(()) => {
             app.audit
-                .record_best_effort(&context.record(&app, Event::SessionEnded, &audit_context));
+                .record_best_effort(&context.new_record(&app, Event::SessionEnded, &audit_context));
             Ok(StatusCode::NO_CONTENT)
         }
         Err(refusal) => Err(context.refuse(&app, Event::LogoutRefused, &audit_context, refusal)),
@@ -61,7 +61,7 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
     match revoke_subject_sessions(&app, &context, &mut audit_context).await {
         Ok(()) => {
             app.audit
-                .record_best_effort(&context.record(&app, Event::SubjectLoggedOut, &audit_context));
+                .record_best_effort(&context.new_record(&app, Event::SubjectLoggedOut, &audit_context));
             StatusCode::OK.into_response()
         }
         Err(refusal) => {

@@ -118,7 +118,7 @@ impl RequestContext {
     }
 
     /// Builds an audit record for this request. The caller writes it.
-    pub(super) fn record<'a>(
+    pub(super) fn new_record<'a>(
         &'a self,
         app: &App,
         event: Event,
@@ -171,7 +171,7 @@ impl RequestContext {
         };
         app.audit.record_best_effort(&Record {
             refusal: Some(RefusalDetails::new(code, detail, suppressed_count)),
-            ..self.record(app, event, audit_context)
+            ..self.new_record(app, event, audit_context)
         });
         if code.status() >= 500 {
             tracing::error!(request_id = self.id, %code, detail, "a request failed");

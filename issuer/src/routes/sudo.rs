@@ -250,7 +250,7 @@ impl<'a> SudoHandler<'a> {
 
     /// Writes the audit record. The change must not be stored if this fails.
     async fn audit(&self, event: Event, audit_context: &AuditContext) -> Result<(), Refusal> {
-        let record = self.context.record(self.app, event, audit_context);
+        let record = self.context.new_record(self.app, event, audit_context);
         self.app
             .audit
             .record(&record)

@@ -145,7 +145,7 @@ impl Connection {
 
     /// Returns the ID (`gatepass_core::token::ids::key_id`) of the key that the client proved possession of in the handshake.
     pub fn key_id(&self) -> Option<&str> {
-        Some(&self.state.certificate.as_ref()?.key)
+        Some(&self.state.certificate.as_ref()?.key_id)
     }
 
     /// Verifies a token, or the client certificate if there is no token. The last result is cached until the configuration in `cluster` is

@@ -266,7 +266,12 @@ async fn authenticated_connections_free_their_slot() {
         max_connections: 1,
         ..limits()
     };
-    let server = start_server(hello_router().route("/authenticate", get(authenticate)), limits, None).await;
+    let server = start_server(
+        hello_router().route("/authenticate", get(authenticate)),
+        limits,
+        None,
+    )
+    .await;
     let fourth_request = async {
         let mut idle = Vec::new();
         for _ in 0..3 {

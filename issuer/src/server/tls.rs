@@ -76,7 +76,7 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<Arc<str>> {
 pub struct ClientCertificate {
     pub(crate) der: Box<[u8]>,
     /// The [`key_id`] of its public key.
-    pub(crate) key: String,
+    pub(crate) key_id: String,
 }
 
 impl ClientCertificate {
@@ -84,7 +84,7 @@ impl ClientCertificate {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         Some(Self {
             der: der.into(),
-            key: key_id(&certificate.public_key().subject_public_key.data),
+            key_id: key_id(&certificate.public_key().subject_public_key.data),
         })
     }
 }

@@ -95,7 +95,7 @@ impl Entry {
         format!("{json}\n")
     }
 
-    fn proof(&self, kits: &[Kit]) -> Verdict {
+    fn verify(&self, kits: &[Kit]) -> Verdict {
         let (Event::Signed { request, .. } | Event::Granted { request, .. }) = &self.event else {
             return Verdict::None;
         };
@@ -156,7 +156,7 @@ pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
             continue;
         };
         if request.is_drill()
-            && let Verdict::SignedBy(holders) = entry.proof(std::slice::from_ref(kit))
+            && let Verdict::SignedBy(holders) = entry.verify(std::slice::from_ref(kit))
         {
             for holder in holders {
                 let newest = drill_times.entry(holder).or_insert(time);
@@ -190,7 +190,7 @@ impl Report {
                 }
             };
             let description = describe_event(&entry.event);
-            let verdict = match entry.proof(kits) {
+            let verdict = match entry.verify(kits) {
                 Verdict::None => String::new(),
                 Verdict::SignedBy(holders) => format!("; verified: signed by {}", Name::join(&holders)),
                 Verdict::NoKit => {

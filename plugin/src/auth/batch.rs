@@ -86,7 +86,9 @@ impl Batch {
         };
         let key = CredentialKey::generate()?;
         let issued = match request_certificate(context, trusted, session, key.csr()?, Scope::Standard).await {
-            Err(Error::Issuer(error)) if error.needs_new_tokens() || error.code() == Some(&Code::Revoked) => {
+            Err(Error::Issuer(error))
+                if error.refresh_or_login_may_help() || error.code() == Some(&Code::Revoked) =>
+            {
                 return Ok(None);
             }
             issued => issued?,

@@ -214,19 +214,19 @@ fn check_clocks(trusted: &TrustedIssuer, login_time: i64, iat: i64, timeout: Dur
         return Ok(());
     }
     let issuer = format!("the issuer {}", trusted.url);
-    let (whose, skew, others) = if offset.abs() <= LEEWAY {
+    let (server, skew, reference_clocks) = if offset.abs() <= LEEWAY {
         let idp = format!("the identity provider {}", trusted.identity_provider.issuer);
         (idp, iat_delay, "the issuer's and this machine's")
     } else if is_plausible(iat_delay + offset) {
         (issuer, -iat_delay, "the identity provider's and this machine's")
     } else {
-        let others = "the identity provider's, and this machine's clock differs from both";
-        (issuer, -iat_delay, others)
+        let reference_clocks = "the identity provider's, and this machine's clock differs from both";
+        (issuer, -iat_delay, reference_clocks)
     };
     Err(Error::ClockSkew {
-        whose,
-        difference: describe_offset(skew),
-        others,
+        server,
+        offset_text: describe_offset(skew),
+        reference_clocks,
     })
 }
 
@@ -291,7 +291,7 @@ async fn complete_login(
             context
                 .attempts()
                 .record_rejected_login(&entry, &session, error.login_after());
-            match error.needs_new_tokens() {
+            match error.refresh_or_login_may_help() {
                 true => Err(Error::RejectedAfterLogin(error.to_string())),
                 false => Err(error.into()),
             }

@@ -178,7 +178,7 @@ pub async fn exchange<T>(
             if !login_after.is_some_and(allows_new_login) {
                 return Err(error.into());
             }
-        } else if error.needs_fresh_token() {
+        } else if error.refresh_may_help() {
             match refresh_result.take() {
                 None => {
                     refresh_result = Some(refresh(context, trusted, &mut session, started).await);
@@ -189,7 +189,7 @@ pub async fn exchange<T>(
                 Some(Ok(Some(reason))) => return login_needed(context, &session, reason, None),
                 Some(Err(error)) => return Err(error),
             }
-        } else if !error.needs_new_tokens() {
+        } else if !error.refresh_or_login_may_help() {
             return Err(error.into());
         }
         let outcome = login_needed::<T>(context, &session, error.to_string(), login_after);
@@ -229,7 +229,9 @@ pub fn reuse_or_generate_key(
     context: &AuthContext<'_>,
     fingerprint: &str,
 ) -> Result<(CredentialKey, Option<Credential>), KeyError> {
-    let previous = context.credential().filter(|previous| previous.reuses_key(fingerprint));
+    let previous = context
+        .credential()
+        .filter(|previous| previous.reuses_key(fingerprint));
     let key = match &previous {
         Some(previous) => CredentialKey::from_pem(&previous.key)?,
         None => CredentialKey::generate()?,

@@ -75,7 +75,7 @@ pub enum BreakGlassError {
     CaNotTrusted { reason: String, remedy: String },
     /// kubectl requested a credential, but no emergency session is open.
     #[error("no emergency session is open for {0}: it has expired, was closed, or was never opened")]
-    SessionExpired(String),
+    NoSessionForCluster(String),
     /// A holder declined the request, or the user answered no to a confirmation prompt.
     #[error("canceled because you or a holder declined to continue; nothing was signed")]
     Declined,
@@ -100,7 +100,7 @@ impl CommandError for BreakGlassError {
                     .into()
             }
             Self::CaNotTrusted { remedy, .. } => remedy.clone(),
-            Self::SessionExpired(_) => {
+            Self::NoSessionForCluster(_) => {
                 "if you still cannot log in, run: kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'".into()
             }
             Self::NoShare => "specify it with --share FILE; the path is saved for next time".into(),

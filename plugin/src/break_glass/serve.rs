@@ -32,7 +32,7 @@ impl CredentialRequest<'_> {
     /// Prints a suggestion to use break-glass if the error may indicate an outage and the cluster's kit is stored on this machine. Returns
     /// the error unchanged, except that a missing issuer becomes "no emergency session is open", because a kubeconfig that is only for
     /// break-glass has no issuer.
-    pub fn add_break_glass_hint(&self, error: Error) -> Error {
+    pub fn suggest_break_glass(&self, error: Error) -> Error {
         let has_no_issuer = matches!(error, Error::Settings(SettingsError::NoIssuer));
         let is_outage = match &error {
             Error::Issuer(IssuerError::Refused(refusal)) => refusal.problem.code.status() >= 500,
@@ -52,7 +52,7 @@ impl CredentialRequest<'_> {
                 || is_same_url(issuer, Some(payload.issuer.as_ref().unwrap_or(&payload.server)))
         });
         let Some(kit) = kit else { return error };
-        let no_session = BreakGlassError::SessionExpired(Escaped(&kit.payload().cluster).to_string());
+        let no_session = BreakGlassError::NoSessionForCluster(Escaped(&kit.payload().cluster).to_string());
         if has_no_issuer {
             return no_session.into();
         }
@@ -164,7 +164,7 @@ impl CredentialRequest<'_> {
                         token: None,
                         certificate: session.certificate.clone(),
                         key,
-                        expires: session.expires(now),
+                        expires: session.cache_until(now),
                     });
                 }
                 Err(error) => self.say(&format!(

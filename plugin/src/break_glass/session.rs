@@ -89,8 +89,8 @@ impl EmergencySession {
         now: OffsetDateTime,
         offset: Duration,
     ) -> Result<Self, EmergencySessionError> {
-        let (_, leaf) =
-            parse_x509_pem(certificate.as_bytes()).map_err(|_| EmergencySessionError::MalformedCertificate)?;
+        let (_, leaf) = parse_x509_pem(certificate.as_bytes())
+            .map_err(|_| EmergencySessionError::MalformedCertificate)?;
         let parsed = leaf
             .parse_x509()
             .map_err(|_| EmergencySessionError::MalformedCertificate)?;
@@ -139,7 +139,7 @@ impl EmergencySession {
 
     /// The local time at which kubectl must request the credential again. For an open session, it is after `now` and before the certificate
     /// expires. For any other session, it is `now`.
-    pub fn expires(&self, now: OffsetDateTime) -> OffsetDateTime {
+    pub fn cache_until(&self, now: OffsetDateTime) -> OffsetDateTime {
         let cache_seconds = match self.state(now) {
             State::Open(remaining) => remaining
                 .whole_seconds()

@@ -167,7 +167,7 @@ impl IssuerError {
     }
 
     /// Whether a refreshed ID token may be accepted.
-    pub fn needs_fresh_token(&self) -> bool {
+    pub fn refresh_may_help(&self) -> bool {
         matches!(
             self.code(),
             Some(Code::TokenNotFresh | Code::TokenExpired | Code::UnknownKey | Code::BadSignature)
@@ -175,9 +175,9 @@ impl IssuerError {
     }
 
     /// Whether refreshed tokens or a new login may succeed.
-    pub fn needs_new_tokens(&self) -> bool {
+    pub fn refresh_or_login_may_help(&self) -> bool {
         let session_codes = [Code::BindingMismatch, Code::LoginTokenInvalid, Code::SessionEnded];
-        self.needs_fresh_token() || self.code().is_some_and(|code| session_codes.contains(code))
+        self.refresh_may_help() || self.code().is_some_and(|code| session_codes.contains(code))
     }
 
     /// The issuer's clock minus the local clock, according to its error response.

@@ -125,7 +125,7 @@ impl OidcError {
 const TOKEN_RESPONSE: &str = "token response";
 
 /// The tokens of a login or a refresh, after the ID token was checked.
-pub struct RefreshResponse {
+pub struct CheckedTokens {
     /// The ID token or its validation error; `None` if the provider returned no ID token.
     pub id_token: Option<Result<IdToken, OidcError>>,
     /// The new refresh token, if there is one. Store it even if the ID token is invalid: the old refresh token has been used, and the
@@ -359,13 +359,13 @@ fn oauth_client(idp: &PinnedIdp) -> Client {
 }
 
 /// Extracts the tokens of a response, and checks the ID token.
-fn check_token_response(idp: &PinnedIdp, response: &TokenResponse, nonce: &str) -> RefreshResponse {
+fn check_token_response(idp: &PinnedIdp, response: &TokenResponse, nonce: &str) -> CheckedTokens {
     let check = |token| {
         id_token::check(idp, token, nonce)
             .map_err(|error| OidcError::new(idp, ErrorKind::Token, Escaped(&error.to_string())))
     };
     let refresh_token = response.refresh_token();
-    RefreshResponse {
+    CheckedTokens {
         id_token: response.id_token().map(check),
         refresh_token: refresh_token.map(|token| Token::new(token.secret().clone())),
     }

@@ -146,7 +146,7 @@ fn exec_credential(
         ui,
     };
     emergency_credential_or(&request, recipient, normal_credential)
-        .map_err(|error| request.add_break_glass_hint(error))
+        .map_err(|error| request.suggest_break_glass(error))
 }
 
 /// Returns the credential of the cluster's emergency session if one is open, and calls `normal_credential` otherwise.

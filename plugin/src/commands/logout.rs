@@ -89,7 +89,10 @@ pub async fn logout(
     for session in selected_sessions {
         if let Err(error) = ctx.end_session(&session).await {
             let hint = error.hint().unwrap_or_else(|| "log out again".into());
-            let message = format!("failed to log out of the session at {}: {error}", describe_session(&session));
+            let message = format!(
+                "failed to log out of the session at {}: {error}",
+                describe_session(&session)
+            );
             ctx.failures.add(message, hint);
         }
     }

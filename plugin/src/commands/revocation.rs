@@ -137,7 +137,9 @@ pub fn revoke(
     {
         let hint = match reason {
             UNKNOWN_NAME => {
-                format!("\n  next: if the name is wrong, revoke the right one; then undo this revocation: {undo_command}")
+                format!(
+                    "\n  next: if the name is wrong, revoke the right one; then undo this revocation: {undo_command}"
+                )
             }
             _ => String::new(),
         };

@@ -81,11 +81,12 @@ pub async fn setup(
     let mut entries = entries(&names, &server, &trusted, &discovery, &program);
     // Also switch the cluster's other contexts from the legacy shared user entry to the new one.
     let other_contexts = kubeconfig
-        .contexts_with_shared_user(&name)
+        .contexts_with_legacy_user(&name)
         .filter(|other| *other != name);
     let contexts = once(name.as_str()).chain(other_contexts);
     entries["contexts"] = contexts.map(|name| context_entry(name, &names)).collect();
-    let will_be_current = command.switch || kubeconfig.current_context().is_none_or(|current| current == name);
+    let will_be_current =
+        command.switch || kubeconfig.current_context().is_none_or(|current| current == name);
     if will_be_current {
         entries["current-context"] = name.as_str().into();
     }

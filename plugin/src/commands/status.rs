@@ -207,9 +207,7 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
             None => {
                 let has_session = row.session.renewable.is_some();
                 let explanation = match &row.failure {
-                    Some(failure) if has_session => {
-                        &format!("the last attempt failed: {failure}")
-                    }
+                    Some(failure) if has_session => &format!("the last attempt failed: {failure}"),
                     _ if row.session.can_get_credential => "the next kubectl command gets one",
                     _ => "the next kubectl command opens the browser",
                 };

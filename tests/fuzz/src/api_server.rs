@@ -3,7 +3,7 @@
 use gatepass_core::policy::authorize::{
     self, BREAK_GLASS_GROUP, Decision, EXTRA_CREDENTIAL_ID, EXTRA_SESSION, SubjectAccessReview,
 };
-use gatepass_core::policy::detection::{DetectionContext, DetectionRules, EventList, analyze};
+use gatepass_core::policy::detection::{DetectionContext, DetectionRules, EventListParser, analyze};
 use serde_json::{Value, json};
 
 use crate::cluster::{FIXTURE, NOW};
@@ -92,7 +92,7 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
                 hmac_keys: &FIXTURE.cluster.hmac_keys,
                 revocations: &FIXTURE.revocations,
             };
-            let (mut list, mut findings) = (EventList::default(), Vec::new());
+            let (mut list, mut findings) = (EventListParser::default(), Vec::new());
             for chunk in input.chunks(chunk_size) {
                 list.feed(chunk, &mut |event| {
                     findings.push(event.and_then(|event| Some(analyze(&event, &context, NOW)?.findings)));

@@ -33,12 +33,16 @@ static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
     params
         .distinguished_name
         .push(DnType::OrganizationName, delegated.marker());
-    let authn_context_der = Utf8StringRef::new(&delegated.authn_context().expect("the certificate is for a gateway"))
-        .and_then(|text| text.to_der());
-    let oid: Vec<_> = credential::AUTHN_CONTEXT_OID.arcs().map(u64::from).collect();
+    let context_der = Utf8StringRef::new(
+        &delegated
+            .issuance_context()
+            .expect("the certificate is for a gateway"),
+    )
+    .and_then(|text| text.to_der());
+    let oid: Vec<_> = credential::ISSUANCE_CONTEXT_OID.arcs().map(u64::from).collect();
     params.custom_extensions = vec![CustomExtension::from_oid_content(
         &oid,
-        authn_context_der.expect("a string"),
+        context_der.expect("a string"),
     )];
     let ca = Issuer::new(CertificateParams::default(), &FIXTURE.ca_key);
     let certificate = params.signed_by(&CsrKey::P256.generate(), &ca);

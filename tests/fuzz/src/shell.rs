@@ -1,6 +1,6 @@
 //! Fuzzes the WebSocket frames that a client and a container exchange in `exec` and `attach`.
 
-use gatepass_core::shell::exit::ExitStatus;
+use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::frames::{CLOSE_FRAME, Channel, Decoder, Error};
 
 use crate::Target;
@@ -31,7 +31,7 @@ pub(crate) const FRAMES: Target = Target {
 type Decoded = (Vec<(Channel, u8)>, Option<i32>, Result<usize, Error>);
 
 fn decode(stream: &[u8], read_size: usize) -> Decoded {
-    let (mut decoder, mut status, mut bytes) = (Decoder::default(), ExitStatus::default(), Vec::new());
+    let (mut decoder, mut status, mut bytes) = (Decoder::default(), ExitStatusReader::default(), Vec::new());
     let result = stream.chunks(read_size).try_for_each(|chunk| {
         status.inspect(chunk);
         decoder.decode(chunk, |channel, data| {

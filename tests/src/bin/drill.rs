@@ -248,7 +248,10 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     )?;
     print_line("   $ kubectl gatepass break-glass open --reason 'IdP down again'")?;
     let carol = quorum.participant("carol");
-    let (share, key) = (path_arg(&carol.file(SHARE_FILE)), path_arg(&carol.identity()));
+    let (share, key) = (
+        path_arg(&carol.file(SHARE_FILE)),
+        path_arg(&carol.identity_file()),
+    );
     let prompts = [
         (
             "Share file of a holder who is at this machine",

@@ -131,7 +131,7 @@ fn start_issuer(dir: &Path, idp: &Idp, number: usize) -> Issuer {
     let name = format!("cluster-{number}");
     let setup = IssuerSetup::init(&dir.join(&name), &name, idp).for_cluster(DIRS.shared_cluster());
     setup.enable_gateway();
-    let port = start_latency_proxy(setup.upstream().replace("https://localhost", "127.0.0.1"));
+    let port = start_latency_proxy(setup.direct_url().replace("https://localhost", "127.0.0.1"));
     setup.edit(|config| config["cluster"]["url"] = format!("https://localhost:{port}").into());
     setup.serve()
 }

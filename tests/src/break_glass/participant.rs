@@ -30,7 +30,7 @@ pub enum KeyKind {
     /// A post-quantum key for age-plugin-pq.
     PostQuantum,
     /// A key for the fake plugin in [`crate::break_glass::age_plugin`].
-    Plugin,
+    FakePlugin,
     /// No key, only a passphrase that the holder types.
     Passphrase,
 }
@@ -62,7 +62,7 @@ impl Participant {
                 identity.to_public().to_string()
             }
             KeyKind::PostQuantum => generate_post_quantum_key(&key_file),
-            KeyKind::Plugin => {
+            KeyKind::FakePlugin => {
                 write_atomically(&key_file, &format!("{}\n", age_plugin::IDENTITY));
                 age_plugin::RECIPIENT.to_owned()
             }
@@ -101,13 +101,13 @@ impl Participant {
     }
 
     /// Returns the path of the key that decrypts the share.
-    pub fn identity(&self) -> PathBuf {
+    pub fn identity_file(&self) -> PathBuf {
         self.file(IDENTITY_FILE)
     }
 
     /// Returns the private key that decrypts the share.
     pub fn key_file_contents(&self) -> String {
-        fs::read_to_string(self.identity()).expect("the participant has a key file")
+        fs::read_to_string(self.identity_file()).expect("the participant has a key file")
     }
 
     /// Copies a file into the home directory, as if received by USB drive or email.

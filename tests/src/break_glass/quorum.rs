@@ -137,8 +137,8 @@ impl Quorum {
         for name in names {
             let participant = self.participant(name);
             args.extend(["--share".into(), path_arg(&participant.file(SHARE_FILE))]);
-            if participant.identity().exists() {
-                args.extend(["--identity".into(), path_arg(&participant.identity())]);
+            if participant.identity_file().exists() {
+                args.extend(["--identity".into(), path_arg(&participant.identity_file())]);
             }
         }
         args

@@ -204,7 +204,7 @@ impl Machine {
     }
 
     /// Sets the account for later logins.
-    pub fn log_in_as(&self, user: &str) {
+    pub fn set_browser_user(&self, user: &str) {
         write_atomically(&self.dir.join(BROWSER_USER_FILE), user);
     }
 

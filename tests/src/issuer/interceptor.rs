@@ -37,7 +37,7 @@ impl Interceptor {
     pub fn start(issuer: &IssuerSetup) -> Self {
         let read = |name: &str| std::fs::read(issuer.dir.join(name)).expect("`init` wrote the file");
         let http = Http::trusting(&String::from_utf8_lossy(&read("serving-ca.crt")));
-        let upstream = issuer.upstream();
+        let upstream = issuer.direct_url();
         let recorded = Arc::new(Mutex::new(Vec::new()));
         let rewriter = Arc::new(Mutex::new(None::<Arc<ResponseRewriter>>));
         let (requests, shared_rewriter) = (Arc::clone(&recorded), Arc::clone(&rewriter));

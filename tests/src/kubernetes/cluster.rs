@@ -174,7 +174,7 @@ impl Cluster {
                 "the API server exited: see the logs in {}",
                 dir.display()
             );
-            http.is_ok(&format!("{url}/readyz")).then_some(())
+            http.responds_ok(&format!("{url}/readyz")).then_some(())
         });
         Self {
             dir: dir.to_owned(),
@@ -492,7 +492,7 @@ fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
             "etcd exited: see {}",
             dir.join("etcd.log").display()
         );
-        http.is_ok(&format!("{url}/health")).then_some(())
+        http.responds_ok(&format!("{url}/health")).then_some(())
     });
     (etcd, url)
 }

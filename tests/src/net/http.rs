@@ -141,7 +141,7 @@ impl Http {
     }
 
     /// Returns whether `GET url` responds with 200.
-    pub fn is_ok(&self, url: &str) -> bool {
+    pub fn responds_ok(&self, url: &str) -> bool {
         self.send("GET", url, &[], Vec::new())
             .is_ok_and(|response| response.status == StatusCode::OK.as_u16())
     }

@@ -126,7 +126,7 @@ pub fn signer_program(program: &str) -> PathBuf {
 }
 
 /// A program for the session recording tests: `weed` (SeaweedFS) or `asciinema`.
-pub fn seaweedfs(program: &str) -> PathBuf {
+pub fn recording_program(program: &str) -> PathBuf {
     extended_dependency(&format!("seaweedfs/bin/{program}"))
 }
 

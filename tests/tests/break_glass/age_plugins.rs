@@ -76,7 +76,7 @@ fn tolerates_failing_or_hostile_plugin() {
     creator.configure_cluster(DIRS.shared_cluster(), "https://localhost:1");
     install_fake(&creator.machine, "");
     let holders = vec![
-        Participant::new(&dir, "alice", KeyKind::Plugin),
+        Participant::new(&dir, "alice", KeyKind::FakePlugin),
         Participant::new(&dir, "bob", KeyKind::X25519),
     ];
     let quorum = Quorum::create(&creator, holders, &[]);

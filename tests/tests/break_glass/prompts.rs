@@ -36,11 +36,11 @@ fn ceremony_recovers_from_invalid_input() {
     let share_prompt = "Share file of a holder who is at this machine (press Enter if there are no more):";
     let enter_key = |process: &mut PipedProcess, participant: &Participant| {
         process.wait_for("private key that decrypts ");
-        process.send(&path_arg(&participant.identity()));
+        process.send(&path_arg(&participant.identity_file()));
     };
     for (file, key_owner, expected_error) in [
         (alice.file("nosuch"), None, "No such file"),
-        (alice.identity(), None, "no GATEPASS KIT message found"),
+        (alice.identity_file(), None, "no GATEPASS KIT message found"),
         (
             other_quorum.participant("bob").file(SHARE_FILE),
             Some(other_quorum.participant("bob")),

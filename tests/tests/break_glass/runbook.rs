@@ -145,7 +145,7 @@ fn runbook_works_with_local_holders() {
             shell.type_secret(PASSPHRASE);
         } else {
             shell.wait_for("private key that decrypts");
-            shell.type_line(&path_arg(&fixture.quorum.participant(holder).identity()));
+            shell.type_line(&path_arg(&fixture.quorum.participant(holder).identity_file()));
             shell.wait_for("Type passphrase for OpenSSH key");
             shell.type_secret(KEY_PASSPHRASE);
         }

@@ -88,7 +88,7 @@ fn library_certificate_works_without_token() {
     // The library's certificate outlasts the first credential.
     set_clock(&mut world, PAST_EXPIRY_SECONDS);
     let http = Http::with_client_cert(&world.issuer.serving_ca, certificate, key);
-    assert!(http.is_ok(&format!("{}/api", world.issuer.url)));
+    assert!(http.responds_ok(&format!("{}/api", world.issuer.url)));
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
     });
     let alice = world.machine("alice");
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
-    let (proxy, forwarder) = (Proxy::start(), LoadBalancer::start(world.issuer.upstream_port()));
+    let (proxy, forwarder) = (Proxy::start(), LoadBalancer::start(world.issuer.direct_port()));
     let [http_proxy, socks_proxy] = ["http", "socks5"].map(|scheme| format!("{scheme}://{}", proxy.address));
     let expected = [world.issuer.url.replace("https://", "")];
     let no_changes = json!({});

@@ -512,7 +512,8 @@ fn pods_are_confined() {
 
     let output = combined_output(&exec_in_attacker("touch /bin/new"));
     assert!(output.contains("Read-only file system"), "{output}");
-    let output = combined_output(&release.try_shell("kubectl --namespace pods run unconfined --image=busybox:1"));
+    let output =
+        combined_output(&release.try_shell("kubectl --namespace pods run unconfined --image=busybox:1"));
     assert!(output.contains("violates PodSecurity \"restricted:"), "{output}");
 }
 

@@ -97,6 +97,10 @@ fn network_policy_allows_only_the_storage_in_use() {
     ] {
         let egress =
             Rendered::new(&chart_values(recording)).get("NetworkPolicy")["spec"]["egress"].to_string();
-        assert_eq!(rule_fragments.map(|fragment| egress.contains(fragment)), expected, "{egress}");
+        assert_eq!(
+            rule_fragments.map(|fragment| egress.contains(fragment)),
+            expected,
+            "{egress}"
+        );
     }
 }

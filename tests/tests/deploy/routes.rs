@@ -135,7 +135,7 @@ fn rejects_routes_that_cannot_work() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn passthrough_behind_terminating_proxy_needs_proxy_header() {
+fn passthrough_with_terminating_proxy_needs_proxy_protocol() {
     let with_proxy_protocol = |mut values: Value| {
         values["proxyProtocol"] = json!({"trustedProxies": [POD_NETWORK]});
         with_terminating_proxy(values)

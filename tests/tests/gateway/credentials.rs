@@ -54,7 +54,7 @@ fn running_client_recovers_after_new_login() {
     let _proxy = alice.start_kubectl(&["proxy", &format!("--port={port}")]);
     let lists_pods = || {
         Http::plain()
-            .is_ok(&format!("http://127.0.0.1:{port}{PODS}"))
+            .responds_ok(&format!("http://127.0.0.1:{port}{PODS}"))
             .then_some(())
     };
     until("the proxy lists pods", lists_pods);

@@ -240,7 +240,7 @@ fn diagnoses_misconfigured_nginx() {
     world.issuer.restart();
     assert_line(&check_online(&world), "WARNING  proxy", &["trustedProxies"]);
     let (server, ca) = (
-        world.issuer.upstream(),
+        world.issuer.direct_url(),
         path_arg(&world.issuer.dir().join("backend-ca.crt")),
     );
     let holder = |name| Participant::new(&world.dir.join("second-path"), name, KeyKind::X25519);

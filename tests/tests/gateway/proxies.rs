@@ -74,12 +74,12 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
         });
         world.issuer.restart();
         let path = format!("{CONFIG_MAPS}/{address}");
-        let url = format!("{}{path}", world.issuer.upstream());
+        let url = format!("{}{path}", world.issuer.direct_url());
         let status = mtls_client
             .send("DELETE", &url, &[FORGED_XFF], Vec::new())
             .expect("a response")
             .status;
-        let url = format!("{}/v1/certificates", world.issuer.upstream());
+        let url = format!("{}/v1/certificates", world.issuer.direct_url());
         let refused = Http::trusting(&ca).send("POST", &url, &[FORGED_XFF, JSON], "{}".into());
         let id = refused.expect("a response").json()["requestId"].take();
         let record = until("the refusal is audited", || {
@@ -105,7 +105,7 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
     // 127.0.0.1 is no longer trusted, so a PROXY header from it fails the TLS handshake, and the log names the setting.
     let records = world.issuer.audit();
     runtime().block_on(async {
-        let mut stream = TcpStream::connect(("127.0.0.1", world.issuer.upstream_port()))
+        let mut stream = TcpStream::connect(("127.0.0.1", world.issuer.direct_port()))
             .await
             .expect("the server listens");
         stream
@@ -180,7 +180,7 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
     let [mut unread_watch, mut other_watch] = tokens
         .each_ref()
         .map(|token| http.open(&watch_url, &[("authorization", token)]));
-    let connections = connections_to(world.issuer.upstream_port());
+    let connections = connections_to(world.issuer.direct_port());
     assert_eq!(connections == 1, is_multiplexed, "{connections} connections");
     // The large events fill all buffers between the gateway and the unread watch. On a multiplexed connection, HAProxy would then stop
     // reading for both users, so send small events there. The issuer's unit tests cover full buffers on such a connection.

@@ -319,7 +319,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
     let get = |path: &str| {
         http.send(
             "GET",
-            &format!("{}{path}", replica.upstream),
+            &format!("{}{path}", replica.direct_url),
             &[("authorization", &token)],
             Vec::new(),
         )
@@ -327,7 +327,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
     assert_eq!(get(PODS).expect("a response").status, 200);
     let _runtime_guard = runtime().enter();
     let _watch = http.open(
-        &format!("{}{PODS}?watch=true", replica.upstream),
+        &format!("{}{PODS}?watch=true", replica.direct_url),
         &[("authorization", &token)],
     );
     connection.disconnect();
@@ -344,7 +344,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
         (get(PODS).ok()?.status == 200).then_some(())
     });
     let watch = http.open(
-        &format!("{}{PODS}?watch=true", replica.upstream),
+        &format!("{}{PODS}?watch=true", replica.direct_url),
         &[("authorization", &token)],
     );
     let revoked_at = Instant::now();

@@ -45,7 +45,7 @@ impl Watcher {
 
     /// Sends `count` requests concurrently, as an IDE does.
     fn send_reads(&self, count: usize, url_suffix: &str) -> Vec<Response> {
-        let url = format!("{}{CONFIG_MAPS}{url_suffix}", self.world.issuer.upstream());
+        let url = format!("{}{CONFIG_MAPS}{url_suffix}", self.world.issuer.direct_url());
         let open = || self.http.open(&url, &[("authorization", &self.token)]);
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..count).map(|_| scope.spawn(open)).collect();
@@ -215,7 +215,7 @@ fn malformed_request_does_not_close_other_watches() {
     let mut tls = client_config(&issuer.serving_ca, Some(&identity));
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let tls = ClientConnection::new(Arc::new(tls), "localhost".try_into().expect("a name"));
-    let tcp = TcpStream::connect(("127.0.0.1", issuer.upstream_port())).expect("a connection");
+    let tcp = TcpStream::connect(("127.0.0.1", issuer.direct_port())).expect("a connection");
     let mut bobs_stream = StreamOwned::new(tls.expect("a client"), tcp);
     let request = uncompressed_http2(&[
         (":method", b"GET"),

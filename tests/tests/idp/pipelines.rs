@@ -407,10 +407,8 @@ fn rejects_untrusted_or_expired_job_tokens() {
         assert!(!detail.contains("stranger"), "{detail}");
     }
     // Another repository in the organization is accepted, but under its own username.
-    let other_repository = fixture.send_bound(&merge(
-        github_claims(),
-        &json!({"repository": "example/other"}),
-    ));
+    let other_repository =
+        fixture.send_bound(&merge(github_claims(), &json!({"repository": "example/other"})));
     assert_eq!(
         other_repository.expect_issued()["username"],
         "github:example/other"

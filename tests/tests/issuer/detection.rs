@@ -187,7 +187,7 @@ fn serving_key_cannot_impersonate_webhook() {
         interceptor.expect("the server listens").url(),
         path::CLUSTER
     );
-    assert!(world.issuer.http.is_ok(&url), "users trust the interceptor");
+    assert!(world.issuer.http.responds_ok(&url), "users trust the interceptor");
     let api_server = Http::trusting(&world.issuer.webhooks_ca());
     let refused = api_server
         .send("GET", &url, &[], Vec::new())

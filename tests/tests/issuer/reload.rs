@@ -89,7 +89,7 @@ fn under_load(issuer: &Issuer, login: &ManualLogin, change: impl FnOnce()) -> us
 fn served_certificate(issuer: &Issuer) -> String {
     let script = "openssl s_client -connect \"$0\" </dev/null 2>/dev/null | openssl x509";
     let out = Command::new("sh")
-        .args(["-c", script, &format!("127.0.0.1:{}", issuer.upstream_port())])
+        .args(["-c", script, &format!("127.0.0.1:{}", issuer.direct_port())])
         .output()
         .expect("sh runs");
     String::from_utf8(out.stdout).expect("PEM")

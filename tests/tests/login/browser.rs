@@ -69,7 +69,7 @@ fn landing_page_shows_setup_command_without_hash() {
     let private_ca_replica = world.issuer.replica_with("private", |config| {
         config["listen"]["tls"]["authority"] = "serving-ca.crt".into();
     });
-    let page = open(&private_ca_replica.upstream, "private");
+    let page = open(&private_ca_replica.direct_url, "private");
     assert!(
         page.contains("platform team sent you") && !page.contains(&setup_command),
         "{page}"

@@ -148,7 +148,7 @@ fn configured_pins_override_kubeconfig() {
 #[test]
 fn kubeconfig_can_only_run_get_credential() {
     let fixture = Fixture::new("commands");
-    let untrusted = LoadBalancer::start(fixture.issuer.upstream_port());
+    let untrusted = LoadBalancer::start(fixture.issuer.direct_port());
     let url = format!("https://localhost:{}", untrusted.port);
     let before = (fixture.pins(), fixture.idp.stats().connections());
     for args in [

@@ -10,7 +10,7 @@ use e2e::idp::Idp;
 use e2e::issuer::{Issuer, IssuerSetup, Replica};
 use e2e::kubernetes::node::Node;
 use e2e::recordings::{Auditor, Bucket, S3_CREDENTIALS};
-use e2e::system::paths::{asset, nanoidp_python, seaweedfs};
+use e2e::system::paths::{asset, nanoidp_python, recording_program};
 use e2e::system::process::{combined_output, until};
 use e2e::system::terminal::Terminal;
 use e2e::system::test_dirs::TestDirs;
@@ -82,7 +82,7 @@ impl Fixture {
         let replica = self.issuer.replica_with(&format!("{name}-replica"), |config| {
             config["recording"]["mode"] = mode.into()
         });
-        user.tunnel_to(&replica.upstream);
+        user.tunnel_to(&replica.direct_url);
         (replica, user)
     }
 
@@ -212,7 +212,7 @@ fn replay_matches_client_output() {
         &log.to_string_lossy(),
     ]);
     fs::write(&cast, verified_cast).expect("the directory is writable");
-    let mut asciinema = Command::new(seaweedfs("asciinema"));
+    let mut asciinema = Command::new(recording_program("asciinema"));
     asciinema
         .arg("play")
         .arg(&cast)

@@ -41,7 +41,7 @@ fn partitioned_replica_does_not_delay_revocation() {
     let login = ManualLogin::new(&world.idp, "alice");
     let request_credential = |upstream: &str| login.credential_at(upstream, &world.issuer);
     let alice = CertClient::new(
-        request_credential(&world.issuer.upstream()).expect("a certificate is issued"),
+        request_credential(&world.issuer.direct_url()).expect("a certificate is issued"),
         connected_api,
     );
     for cluster in [connected_api, &best_effort_api, &strict_api] {
@@ -62,7 +62,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         "the partitioned replica has not seen the revocation"
     );
     // The partitioned replica still issues a new certificate, but the connected replica must deny requests that use it.
-    let renewed = request_credential(&best_effort_replica.upstream)
+    let renewed = request_credential(&best_effort_replica.direct_url)
         .expect("the partitioned replica has not seen the revocation");
     let renewed = CertClient::new(renewed, connected_api);
     let response = renewed.list_pods();
@@ -74,7 +74,7 @@ fn partitioned_replica_does_not_delay_revocation() {
         response.message.ends_with("access was revoked: stolen"),
         "{response:?}"
     );
-    request_credential(&world.issuer.upstream())
+    request_credential(&world.issuer.direct_url())
         .expect_err("the connected replica refuses")
         .expect_refused(&Code::Revoked);
 
@@ -82,7 +82,7 @@ fn partitioned_replica_does_not_delay_revocation() {
     until("the strict replica becomes unready", || {
         (strict_replica.readiness().status == 503).then_some(())
     });
-    request_credential(&strict_replica.upstream)
+    request_credential(&strict_replica.direct_url)
         .expect_err("the strict replica refuses")
         .expect_refused(&Code::RevocationViewStale);
     // The webhook call fails, so the API server applies `failurePolicy: Deny` and returns a server error.

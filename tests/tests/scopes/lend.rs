@@ -129,7 +129,7 @@ fn delegated_kubectl_reads_only_within_scope() {
     assert!(
         output
             .stderr
-            .contains("sh has read-only access in default (reads) as you until "),
+            .contains("sh has read-only access as you in namespace default on cluster reads until "),
         "{output:?}"
     );
     assert!(
@@ -144,7 +144,7 @@ fn delegated_kubectl_reads_only_within_scope() {
     for (command, expected) in [
         (
             "kubectl get secrets",
-            "this access was lent to sh, for reading in default: it cannot read Secrets, open shells or make changes",
+            "this access was lent to sh, read-only in namespace default: it cannot read Secrets, open shells or make changes",
         ),
         (
             "kubectl get configmaps -n kube-system",
@@ -520,7 +520,7 @@ fn delegated_clients_survive_token_renewal() {
         );
         k9s.wait_for_text(&["Context: lent", "pods(shop)", "till"]);
         mcp.expect_response("pods_list", &json!({}), "till");
-        let denial = "this access was lent to sh, for reading in shop";
+        let denial = "this access was lent to sh, read-only in namespace shop";
         mcp.expect_response("pods_list_in_namespace", &json!({"namespace": "default"}), denial);
         mcp.expect_response("pods_delete", &json!({"name": "till"}), denial);
         mcp.expect_response(

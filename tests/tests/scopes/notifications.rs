@@ -105,8 +105,8 @@ fn two_replicas_report_each_event_once() {
         world.machine_via_gateway("alice"),
         world.machine_via_gateway("bob"),
     );
-    alice.tunnel_to(&world.issuer.upstream());
-    bob.tunnel_to(&other_replica.upstream);
+    alice.tunnel_to(&world.issuer.direct_url());
+    bob.tunnel_to(&other_replica.direct_url);
 
     let mut sudo = alice.command("kubectl");
     sudo.args([
@@ -152,11 +152,11 @@ fn two_replicas_report_each_event_once() {
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000);
     let client = Http::with_client_cert(&world.issuer.serving_ca, &certificate.pem, &key.serialize_pem());
     for replica in [
-        &other_replica.upstream,
-        &world.issuer.upstream(),
-        &other_replica.upstream,
+        &other_replica.direct_url,
+        &world.issuer.direct_url(),
+        &other_replica.direct_url,
     ] {
-        assert!(client.is_ok(&format!("{replica}/api")));
+        assert!(client.responds_ok(&format!("{replica}/api")));
     }
     let break_glass_message = slack_text(&receiver.wait_for_request(2));
     assert!(

@@ -91,8 +91,8 @@ fn approval_on_another_replica_resumes_command() {
     let world = World::with_setup(&DIRS, "prod", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
     let other_replica = world.issuer.replica("other");
-    alice.tunnel_to(&world.issuer.upstream());
-    bob.tunnel_to(&other_replica.upstream);
+    alice.tunnel_to(&world.issuer.direct_url());
+    bob.tunnel_to(&other_replica.direct_url);
     world.cluster.admin_ok(&["create", "configmap", "stuck"]);
     let delete = ["delete", "configmap", "stuck"];
     alice.kubectl(&delete).expect_refused(&[
@@ -111,7 +111,7 @@ fn approval_on_another_replica_resumes_command() {
     assert!(
         approval
             .output()
-            .contains("alice requests the role cluster-admin in prod for 30m"),
+            .contains("alice requests the role cluster-admin in cluster prod for 30m"),
         "{}",
         approval.output()
     );
@@ -120,7 +120,7 @@ fn approval_on_another_replica_resumes_command() {
     let typed_at = Instant::now();
     approval.wait_for("approved: alice has the role");
     let approved_at = Instant::now();
-    requester.wait_for("approved by bob: you have the role cluster-admin in prod until");
+    requester.wait_for("approved by bob: you have the role cluster-admin in cluster prod until");
     let resumed_after = approved_at.elapsed();
     requester.wait_for("deleted");
     println!(
@@ -206,7 +206,7 @@ fn role_is_limited_to_its_shell() {
 }
 
 #[test]
-fn request_ends_only_on_denial_or_ctrl_c() {
+fn request_stays_pending_until_denial_or_ctrl_c() {
     let mut world = World::with_setup(&DIRS, "cancel", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
     let mut requester = start_gatepass(&alice, "sudo --reason first -- touch ran");
@@ -329,10 +329,10 @@ fn first_release_rejects_only_scoped_tokens() {
             .replica_from_binary(released("2d50dcc", "gatepass-issuer"), "old", |config| {
                 config["sudo"] = Value::Null
             });
-    let new_upstream = world.issuer.upstream();
+    let new_upstream = world.issuer.direct_url();
     for (issuing_replica, verifying_replica) in [
-        (&old_replica.upstream, &new_upstream),
-        (&new_upstream, &old_replica.upstream),
+        (&old_replica.direct_url, &new_upstream),
+        (&new_upstream, &old_replica.direct_url),
     ] {
         alice.forget_credential();
         for replica in [issuing_replica, verifying_replica] {
@@ -351,8 +351,8 @@ fn first_release_rejects_only_scoped_tokens() {
         alice.tunnel_to(&new_upstream);
         get_pods_at(&new_upstream).expect_ok();
         // This is the old release's wording.
-        get_pods_at(&old_replica.upstream).expect_refused(&["the token is none of this issuer's"]);
-        alice.tunnel_to(&old_replica.upstream);
+        get_pods_at(&old_replica.direct_url).expect_refused(&["the token is none of this issuer's"]);
+        alice.tunnel_to(&old_replica.direct_url);
         get_pods_at(&new_upstream).expect_refused(&["is too old for this command"]);
     }
 }
@@ -365,10 +365,10 @@ fn approval_works_across_replica_versions() {
     let old_replica = world
         .issuer
         .replica_from_binary(released("850432c", "gatepass-issuer"), "old", |_| {});
-    let new_upstream = world.issuer.upstream();
+    let new_upstream = world.issuer.direct_url();
     for (requester_replica, approver_replica) in [
-        (&old_replica.upstream, &new_upstream),
-        (&new_upstream, &old_replica.upstream),
+        (&old_replica.direct_url, &new_upstream),
+        (&new_upstream, &old_replica.direct_url),
     ] {
         alice.tunnel_to(requester_replica);
         bob.tunnel_to(approver_replica);

@@ -164,7 +164,7 @@ fn revocation_deletes_unexpired_credential() {
 }
 
 #[test]
-fn rejecting_issuer_triggers_at_most_one_login() {
+fn repeated_rejections_trigger_at_most_one_login() {
     for (name, code, status, login_after) in [
         ("revoked-again", "revoked", 403, json!("just now")),
         ("ended", "session_ended", 401, Value::Null),
@@ -217,7 +217,7 @@ fn forced_login_cannot_switch_accounts() {
     fixture
         .interceptor
         .rewrite_responses(refuse_certificates("session_ended", 401, Value::Null));
-    fixture.alice.log_in_as("bob");
+    fixture.alice.set_browser_user("bob");
     fixture
         .get_hostile_credential()
         .expect_refused(&["you logged in as bob", "the login was not saved"]);

@@ -64,7 +64,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
     let fixture = Fixture::new("unknown-issuer");
     let before = fixture.connections();
     // An untrusted issuer that would respond if contacted.
-    let untrusted = LoadBalancer::start(fixture.issuer.upstream_port());
+    let untrusted = LoadBalancer::start(fixture.issuer.direct_port());
     let url = format!("https://localhost:{}", untrusted.port);
     fixture.write_kubeconfig(|_, extension| extension["issuer"] = json!(url));
     fixture
@@ -95,7 +95,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
 }
 
 #[test]
-fn kubeconfig_sets_only_issuer_ca_or_profile() {
+fn rejects_unsafe_settings_in_kubeconfig() {
     let fixture = Fixture::new("settings");
     let before = fixture.connections();
     let payload = fixture.alice.dir.join("payload");

@@ -71,7 +71,7 @@ fn replayed_request_gives_attacker_no_access() {
     let unrelated = serve("other", &|_| {});
     let same_id = serve("same-id", &|cluster| cluster["id"] = json!(id));
     let same_url = serve("same-url", &|cluster| cluster["url"] = json!(url));
-    let replay_at = |issuer: &Issuer| post(&issuer.http, &issuer.upstream(), proof, recorded.body.clone());
+    let replay_at = |issuer: &Issuer| post(&issuer.http, &issuer.direct_url(), proof, recorded.body.clone());
     let response = replay_at(&unrelated);
     assert!(
         ["proof_wrong_url", "proof_wrong_cluster"].contains(&response.code.as_str()),

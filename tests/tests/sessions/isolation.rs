@@ -112,7 +112,7 @@ fn profiles_have_independent_sessions() {
     machine.write_kubeconfig(&kubeconfig);
 
     machine.get_credential(&world.issuer).expect_ok();
-    machine.log_in_as("bob");
+    machine.set_browser_user("bob");
     let mut work_command = machine.get_credential_command(&world.issuer);
     machine.run(work_command.args(["--profile", "work"])).expect_ok();
     assert_eq!(machine.opened_urls().len(), 2);
@@ -237,8 +237,7 @@ fn same_subject_at_two_providers_is_two_users() {
 fn clusters_share_session_but_not_credentials() {
     let world = World::new(&DIRS, "clusters");
     let other_cluster = Cluster::start(&DIRS.dir("there"));
-    let setup =
-        IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);
+    let setup = IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);
     setup.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         mappings["username"]["prefix"] = json!("there:");

@@ -196,7 +196,7 @@ fn falls_back_to_memory_without_secret_service() {
                 alice.run(alice.command("sh").args(["-c", &script]))
             };
             run_as_other_admin("kubectl auth whoami").expect_refused(&["kubectl gatepass login"]);
-            alice.log_in_as("bob");
+            alice.set_browser_user("bob");
             run_as_other_admin(&format!("kubectl-gatepass login {}", world.issuer.url)).expect_ok();
             alice.forget_credential();
             whoami(&alice);

@@ -240,7 +240,7 @@ fn reports_session_left_in_unreachable_keyring() {
         alice.run(&mut logout)
     };
     let expected = [
-        "not logged out at",
+        "failed to log out of the session at",
         "no D-Bus session bus",
         "terminal on the desktop",
     ];
@@ -329,8 +329,7 @@ fn logout_does_not_affect_other_machines() {
 fn logout_all_continues_if_one_provider_is_down() {
     let (world, alice, first_token) = logged_in("all");
     let nano = NanoIdp::start(&world.dir.join("nano"));
-    let setup =
-        IssuerSetup::init(&world.dir.join("nano-issuer"), "nano", &nano).for_cluster(&world.cluster);
+    let setup = IssuerSetup::init(&world.dir.join("nano-issuer"), "nano", &nano).for_cluster(&world.cluster);
     setup.edit(|config| {
         config["authentication"]["jwt"][0]["claimMappings"] =
             json!({"username": {"claim": "sub", "prefix": ""}});

@@ -214,7 +214,7 @@ fn logout_revokes_role_from_earlier_session() {
 fn role_ends_with_command_after_account_switch() {
     let (_world, alice, _) = logged_in("role-exit", with_role);
     let sudo = ScopedCommand::start(&alice, SUDO);
-    alice.log_in_as("bob");
+    alice.set_browser_user("bob");
     alice.gatepass(&["login"]).expect_ok();
     let copy = sudo.copy.clone();
     list_pods(&alice, &copy).expect_ok();
@@ -342,7 +342,7 @@ fn warns_if_profiles_share_an_account() {
     };
     assert!(!warns("default"));
     assert!(warns("admin"));
-    alice.log_in_as("bob");
+    alice.set_browser_user("bob");
     assert!(!warns("admin"));
 }
 

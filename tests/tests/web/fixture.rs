@@ -120,9 +120,7 @@ impl Fixture {
             config["sudo"] =
                 json!([{"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}}]);
         });
-        let issuer = setup
-            .for_cluster(node_with_shop())
-            .serve_with_clock(fake_clock);
+        let issuer = setup.for_cluster(node_with_shop()).serve_with_clock(fake_clock);
         Self {
             issuer,
             idp,

@@ -29,7 +29,7 @@ use crate::token::marker::MacDomain;
 
 pub use bearer::UnsignedBearerToken;
 pub use break_glass::{BreakGlassError, EmergencySession};
-pub use certificate::{AUTHN_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
+pub use certificate::{ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 
 /// An authenticated identity. Only [`Cluster::authenticate_token`] and [`Cluster::authenticate_certificate`] create one from client input.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -107,7 +107,7 @@ pub enum CredentialError {
          server's own address instead of the gateway"
     )]
     Forged,
-    /// The certificate is not from this cluster, or an older issuer left out its [`AUTHN_CONTEXT_OID`].
+    /// The certificate is not from this cluster, or an older issuer left out its [`ISSUANCE_CONTEXT_OID`].
     #[error(
         "the client certificate was not issued for this gateway; run `kubectl gatepass login`. To use a certificate from another CA, \
          connect to the API server's own address instead of the gateway"

@@ -139,7 +139,7 @@ impl Participant<'_> {
             role,
             now,
         )?;
-        self.next_step(&request.clone(), request, &role.login, now)
+        self.next_step(&request.clone(), request, &role.step_up, now)
     }
 
     /// Approves another user's request.
@@ -156,7 +156,7 @@ impl Participant<'_> {
                 now,
             )
         })??;
-        self.next_step(request, approved, &role.login.for_approver(), now)
+        self.next_step(request, approved, &role.step_up.for_approver(), now)
     }
 
     /// Denies or withdraws a request. This grants nothing, so it needs no confirming login.

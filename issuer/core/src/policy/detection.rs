@@ -15,7 +15,7 @@ use crate::policy::pattern::Patterns;
 use crate::policy::revocation::RevocationCache;
 use crate::token::marker::MarkerKeys;
 
-pub use event::{Event, EventList, EventListError};
+pub use event::{Event, EventListError, EventListParser};
 pub use rules::{AllowedUser, DetectionRules};
 
 /// The username prefix of break-glass certificates.

@@ -82,7 +82,7 @@ impl RequestInfo {
     }
 
     /// Whether this is a GET of a non-resource path. That covers API discovery, but also paths such as `/metrics`.
-    pub fn is_discovery(&self) -> bool {
+    pub fn is_non_resource_get(&self) -> bool {
         self.resource.is_none() && self.verb == "get"
     }
 
@@ -211,8 +211,11 @@ mod tests {
             "/openapi/v3/apis/apps/v1",
         ] {
             let info = RequestInfo::parse("GET", path, "");
-            assert!(info.is_discovery(), "{path}");
-            assert!(!RequestInfo::parse("POST", path, "").is_discovery(), "{path}");
+            assert!(info.is_non_resource_get(), "{path}");
+            assert!(
+                !RequestInfo::parse("POST", path, "").is_non_resource_get(),
+                "{path}"
+            );
             let expected =
                 json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:user-info:get"}});
             assert_eq!(info.impersonation_review("user-info"), expected);

@@ -36,7 +36,7 @@ pub enum Error {
     )]
     NotEligible,
     #[error("choose one of these roles with --role: {}", .0.join(", "))]
-    AmbiguousRole(Vec<String>),
+    UnknownOrAmbiguousRole(Vec<String>),
     #[error("the maximum duration of this role is {}; request a shorter duration with --for", duration(*.0))]
     TooLong(u32),
     #[error(

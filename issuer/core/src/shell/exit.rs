@@ -9,12 +9,12 @@ const MAX_STATUS_LEN: usize = 128 * 1024;
 
 /// Extracts the `Status` object from the data that the API server sends, and skips all other channels.
 #[derive(Debug, Default)]
-pub struct ExitStatus {
+pub struct ExitStatusReader {
     decoder: Decoder,
     status: Vec<u8>,
 }
 
-impl ExitStatus {
+impl ExitStatusReader {
     /// Inspects the next bytes from the server.
     pub fn inspect(&mut self, bytes: &[u8]) {
         // After a decoding error, the exit code stays unknown.
@@ -55,7 +55,7 @@ mod tests {
             ("command terminated with non-zero exit code", None),
             ("", None),
         ] {
-            let mut status = ExitStatus::default();
+            let mut status = ExitStatusReader::default();
             status.inspect(&Channel::Stdout.frame(br#"{"status":"Success"}"#));
             for chunk in Channel::Status.frame(status_json.as_bytes()).chunks(5) {
                 status.inspect(chunk);

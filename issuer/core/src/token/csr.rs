@@ -20,7 +20,7 @@ pub enum Error {
     #[error("the CSR is not signed by its own key with ECDSA and SHA-256")]
     BadSignature,
     #[error("the CSR's key is not a P-256 key")]
-    WeakKey,
+    NotP256,
     #[error("the CSR's key is the session key; use a separate key for the certificate")]
     SessionKey,
 }
@@ -49,7 +49,7 @@ impl VerifiedCsr {
         let curve = key.algorithm.parameters.as_ref();
         let curve = curve.and_then(|any| any.decode_as::<ObjectIdentifier>().ok());
         if key.algorithm.oid != EC || curve != Some(P256) {
-            return Err(Error::WeakKey);
+            return Err(Error::NotP256);
         }
         // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring them also gives each key a single
         // encoding.

@@ -97,9 +97,12 @@ impl KeySecret {
         let (secret, mut files) = (self.secrets.get(&self.name).await?, self.read_local()?);
         if secret.data.as_ref() == Some(&files) {
             for (path, text) in additions {
-                let name = path
-                    .strip_prefix(&self.directory)
-                    .map_err(|_| io::Error::other(format!("the configured path {} is outside that directory", path.display())))?;
+                let name = path.strip_prefix(&self.directory).map_err(|_| {
+                    io::Error::other(format!(
+                        "the configured path {} is outside that directory",
+                        path.display()
+                    ))
+                })?;
                 files
                     .entry(name.display().to_string())
                     .or_default()

@@ -10,7 +10,7 @@ use der::oid::db::rfc5912::{ECDSA_WITH_SHA_256, ID_KP_CLIENT_AUTH};
 use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::pem::{LineEnding, encode_string};
 use der::{DateTime, Encode, Sequence};
-use gatepass_core::flows::credential::{AUTHN_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
+use gatepass_core::flows::credential::{ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::certificate::Version;
@@ -60,14 +60,14 @@ impl CaCertificate {
     /// Builds the unsigned certificate for `approved`, with a random serial number.
     pub(super) fn draft(&self, approved: &ApprovedCertificate) -> Result<Draft<'_>, SignError> {
         // The extension is critical on a scoped credential, so verifiers that cannot enforce the scope reject the certificate.
-        let authn_extension = approved.authn_context().map(|text| {
+        let context_extension = approved.issuance_context().map(|text| {
             Ok::<_, der::Error>(Extension {
-                extn_id: AUTHN_CONTEXT_OID,
+                extn_id: ISSUANCE_CONTEXT_OID,
                 critical: approved.is_scoped(),
                 extn_value: OctetString::new(Utf8StringRef::new(&text)?.to_der()?)?,
             })
         });
-        self.draft_with_subject(approved, subject(approved)?, authn_extension.transpose()?)
+        self.draft_with_subject(approved, subject(approved)?, context_extension.transpose()?)
     }
 
     /// Builds a certificate that has the key of `approved` but identifies no user. A client with a scoped credential presents it to prove

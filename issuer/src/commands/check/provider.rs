@@ -267,7 +267,8 @@ impl LoginProbe<'_> {
         };
         let body = request.send().await?.text().await?;
         let error: Value = serde_json::from_str(&body).unwrap_or_default();
-        let is_client_rejected = error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
+        let is_client_rejected =
+            error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
         // Google uses neither error code, but its error message mentions `client_secret`.
         if is_client_rejected || body.contains("client_secret") {
             if self.secret.is_some() {

@@ -249,7 +249,7 @@ async fn prefetches_keys_of_new_provider() {
     assert_eq!(fixture.reloader.read_once(true).await, POLL_INTERVAL);
     let jwks = Arc::clone(&fixture.reloader.targets.config.load().jwks);
     let keys_fetched = async {
-        while !jwks.without_keys().is_empty() {
+        while !jwks.providers_without_keys().is_empty() {
             tokio::task::yield_now().await;
         }
     };

@@ -117,8 +117,8 @@ impl SudoRole {
             name: self.role.clone(),
             eligible_groups: self.eligible_groups.clone(),
             max_seconds: to_seconds(self.longest.map_or(Duration::from_mins(30), |longest| longest.0)),
-            reason: reason.map_err(at_key(format!("{key}.reason")))?,
-            login: StepUpRule {
+            reason_pattern: reason.map_err(at_key(format!("{key}.reason")))?,
+            step_up: StepUpRule {
                 acr: self.login.acr.clone(),
                 max_age: self.login.max_age.map(|age| to_seconds(age.0)),
             },
@@ -184,7 +184,7 @@ mod tests {
             true,
         )
         .unwrap();
-        let parameters_for = |provider| serde_json::json!(roles.0[0].login.parameters(provider));
+        let parameters_for = |provider| serde_json::json!(roles.0[0].step_up.parameters(provider));
         assert_eq!(
             parameters_for("https://keycloak.test"),
             serde_json::json!({"acr_values": "2"})

@@ -280,7 +280,7 @@ async fn slow_storage_slows_output_down_without_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn required_shell_pauses_then_closes_when_storage_hangs() {
+async fn required_mode_pauses_then_closes_when_storage_hangs() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Gi", false).await;
     shell.delay_writes(HOUR);
     shell.client_sends(Channel::Stdin, b"first").await;
@@ -324,7 +324,7 @@ async fn best_effort_mode_continues_and_marks_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn size_limit_closes_required_shell() {
+async fn required_mode_closes_shell_at_size_limit() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
     let (output, status) = shell.run_to_end(2 * MIB).await;
     assert!(status.contains("recording.maxSize") && output.len() < MIB + (64 << 10));
@@ -360,7 +360,7 @@ async fn undecodable_input_closes_shell_in_both_modes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ended_shell_reserves_only_unstored_data() {
+async fn closed_shell_keeps_memory_only_for_unstored_data() {
     for (len, is_released) in [(0, true), (MIB, false)] {
         let budget = Budget::default();
         let mut reservations: Vec<_> = std::iter::from_fn(|| budget.reserve("alice").ok())

@@ -157,10 +157,10 @@ async fn fetches_keys_through_discovery() {
     let provider = FakeProvider::start().await;
     let sources = provider.sources();
     assert!(!has_keys(&sources));
-    assert_eq!(sources.without_keys(), [provider.idp.issuer()]);
+    assert_eq!(sources.providers_without_keys(), [provider.idp.issuer()]);
     assert!(sources.refresh(0).await);
     assert!(has_keys(&sources));
-    assert!(sources.without_keys().is_empty());
+    assert!(sources.providers_without_keys().is_empty());
 }
 
 #[tokio::test]

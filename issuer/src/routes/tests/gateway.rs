@@ -68,7 +68,7 @@ pub(super) fn csr_key_id() -> String {
 fn connection_with_key(key: Option<&str>) -> Connection {
     let certificate = key.map(|key| ClientCertificate {
         der: Box::default(),
-        key: key.to_owned(),
+        key_id: key.to_owned(),
     });
     Connection::new(certificate, None, CancelHandle::default())
 }
@@ -933,7 +933,7 @@ async fn enforces_authenticated_connection_limit() {
         let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
         fixture
             .gateway
-            .authenticate(headers, extensions, CredentialSource::Token)
+            .authenticate(headers, extensions, CredentialSource::TokenOrCertificate)
             .is_ok()
     };
     let [excess_connection, connections @ ..] =

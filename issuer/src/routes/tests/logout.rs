@@ -228,7 +228,7 @@ async fn accepts_expired_token() {
 }
 
 #[tokio::test]
-async fn revokes_session_despite_clock_skew() {
+async fn revokes_session_that_appears_expired() {
     let issuer = TestIssuer::new();
     let expired_by_issuer_clock = logged_in_at(NOW - 13 * 3600);
     assert_logged_out(

@@ -221,7 +221,8 @@ async fn rejects_request_outside_role_limits() {
     bob.send_and_confirm(&role_request(json!({})))
         .await
         .assert_denied(Error::NotEligible);
-    let ambiguous = || Error::AmbiguousRole(["admin", "root", "debug", "lax"].map(String::from).into());
+    let ambiguous =
+        || Error::UnknownOrAmbiguousRole(["admin", "root", "debug", "lax"].map(String::from).into());
     for (changes, expected) in [
         (json!({"role": "dba"}), ambiguous()),
         (json!({"role": null}), ambiguous()),

@@ -124,7 +124,7 @@ impl<'a> Browser<'a> {
 }
 
 #[tokio::test]
-async fn logout_clears_the_cookie_when_the_revocation_fails() {
+async fn logout_clears_the_cookie_even_if_the_revocation_fails() {
     for is_broken in [false, true] {
         let issuer = issuer();
         let mut browser = Browser::log_in(&issuer, "bob").await;

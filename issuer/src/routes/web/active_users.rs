@@ -35,12 +35,12 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     if !CredentialSource::has_credential(&browser.context.head.headers, &browser.context.head.extensions) {
         return render_page(&browser, None).await;
     }
-    let response = match browser.authenticate(CredentialSource::Token) {
+    let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
         Ok(credential) if credential.delegation().is_some() => Rejection::forbidden(
             "Gatepass: a credential from `kubectl gatepass lend` cannot list active users",
         )
         .into_response(false),
-        Ok(_) => call_revocations_api(&browser, CredentialSource::Token, None).await,
+        Ok(_) => call_revocations_api(&browser, CredentialSource::TokenOrCertificate, None).await,
         Err(refusal) => refusal.into_response(false),
     };
     if !response.status().is_success() {

@@ -130,7 +130,7 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let write_result = app.store.log_out(&logout).await;
     write_result.map_err(|error| context.refuse(app, Event::LogoutRefused, &audit_context, error))?;
     app.audit
-        .record_best_effort(&context.record(app, Event::SessionEnded, &audit_context));
+        .record_best_effort(&context.new_record(app, Event::SessionEnded, &audit_context));
     Ok(())
 }
 

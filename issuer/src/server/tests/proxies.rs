@@ -165,7 +165,7 @@ async fn unlisted_peer_cannot_choose_its_address() {
 }
 
 #[tokio::test]
-async fn proxy_header_replaces_the_peer() {
+async fn terminating_proxy_check_uses_proxy_protocol_address() {
     let listener = Listener::start_echo(LISTED, LISTED).await;
     assert_eq!(
         listener.response_body(b"").await.unwrap(),

@@ -73,8 +73,11 @@ impl UnverifiedClaims {
         let payload = token.expose().split('.').nth(1).unwrap_or_default();
         let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap_or_default();
         // Discard the parser's error message, because it could contain part of the token.
-        serde_json::from_slice(&payload)
-            .map_err(|_| WorkloadError::Source("the job's token is not a JWT with the claims `iss`, `aud` and `iat`".into()))
+        serde_json::from_slice(&payload).map_err(|_| {
+            WorkloadError::Source(
+                "the job's token is not a JWT with the claims `iss`, `aud` and `iat`".into(),
+            )
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use time::OffsetDateTime;
 use super::{NO_SESSION, lock_session};
 use crate::{
     auth::context::{AuthContext, LOG_IN_AGAIN},
-    clients::oidc::{self, ErrorKind, RefreshResponse},
+    clients::oidc::{self, CheckedTokens, ErrorKind},
     config::trusted_issuers::TrustedIssuer,
     error::Error,
     session::Session,
@@ -88,7 +88,7 @@ fn apply_response(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
     session: &mut Session,
-    refreshed: RefreshResponse,
+    refreshed: CheckedTokens,
 ) -> Option<String> {
     let (id_token, reason) = match refreshed.id_token {
         // OpenID Connect Core section 12.2 requires the same subject.

@@ -285,7 +285,7 @@ fn suggests_break_glass_on_outage_or_missing_issuer() {
             ui: &home.ui,
         };
         (
-            request.add_break_glass_hint(error).to_string(),
+            request.suggest_break_glass(error).to_string(),
             home.take_messages(),
         )
     };

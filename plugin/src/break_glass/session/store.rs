@@ -31,7 +31,7 @@ pub struct EmergencySessions {
     /// Expired sessions, which the caller should remove.
     pub expired: Vec<EmergencySession>,
     /// Sessions whose state is unknown because the clock shows a time before they were opened. Each has an entry in `warnings`.
-    pub clock_set_back: Vec<EmergencySession>,
+    pub opened_in_future: Vec<EmergencySession>,
     /// Messages for the user about sessions that cannot be used.
     pub warnings: Vec<String>,
 }
@@ -41,7 +41,7 @@ impl EmergencySessions {
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
             && self.expired.is_empty()
-            && self.clock_set_back.is_empty()
+            && self.opened_in_future.is_empty()
             && self.warnings.is_empty()
     }
 }
@@ -119,7 +119,7 @@ impl EmergencySessionStore {
                         "ignoring the emergency session {escaped_path}, because this machine's clock was set back to before the session \
                          was opened; correct the clock, or close the session: kubectl gatepass break-glass close"
                     ));
-                    sessions.clock_set_back.push(session);
+                    sessions.opened_in_future.push(session);
                 }
             }
         }

@@ -78,13 +78,13 @@ fn clock_offset_does_not_change_lifetime() {
         assert_eq!(state_after_minutes(&session, 55), State::Expired, "{offset}");
         let local_now = NOW - Duration::minutes(offset);
         assert_eq!(
-            session.expires(local_now),
+            session.cache_until(local_now),
             local_now + Duration::minutes(5),
             "{offset}"
         );
         let near_expiry = local_now + Duration::minutes(54);
         assert_eq!(
-            session.expires(near_expiry),
+            session.cache_until(near_expiry),
             near_expiry + Duration::seconds(55),
             "{offset}"
         );
@@ -122,7 +122,11 @@ fn extreme_timestamps_do_not_panic() {
         let mut session = session_with_offset(Duration::ZERO);
         (session.not_before, session.not_after) = (extreme, extreme);
         (session.opened, session.offset) = (extreme, extreme);
-        let _ = (session.state(NOW), session.expires(NOW), session.announcement());
+        let _ = (
+            session.state(NOW),
+            session.cache_until(NOW),
+            session.announcement(),
+        );
     }
 }
 

@@ -13,7 +13,10 @@ const VALUE_WIDTH: usize = 64;
 pub(super) fn row(name: &str, value: &str) -> String {
     let indent = " ".repeat(INDENT);
     // Escape before wrapping, because escaping makes the text wider.
-    let lines = escape::message(value).lines().flat_map(wrap_line).collect::<Vec<_>>();
+    let lines = escape::message(value)
+        .lines()
+        .flat_map(wrap_line)
+        .collect::<Vec<_>>();
     let value = lines.join(&format!("\n{indent}"));
     match name.len() + 3 {
         0..=INDENT => format!("  {name:<12} {value}"),

@@ -4,7 +4,7 @@ use gatepass_api::Token;
 use oauth2::{RefreshToken, Scope, TokenUrl};
 
 use super::{
-    ErrorKind, OidcError, RefreshResponse, TOKEN_RESPONSE, check_token_response, oauth_client,
+    CheckedTokens, ErrorKind, OidcError, TOKEN_RESPONSE, check_token_response, oauth_client,
     transport::{Transport, unreachable_error},
 };
 use crate::{
@@ -21,7 +21,7 @@ pub async fn refresh(
     refresh_token: &Token,
     scopes: &[String],
     nonce: &str,
-) -> Result<RefreshResponse, OidcError> {
+) -> Result<CheckedTokens, OidcError> {
     let endpoint = TokenUrl::new(token_endpoint.to_owned());
     let endpoint = endpoint.map_err(|error| OidcError::new(idp, ErrorKind::Metadata, error))?;
     let client = oauth_client(idp).set_token_uri(endpoint);

@@ -20,7 +20,7 @@ pub(super) fn idp() -> PinnedIdp {
 }
 
 /// The result of a refresh whose ID token has the default claims, with `overrides` applied.
-fn refresh_with_claims(overrides: Value) -> RefreshResponse {
+fn refresh_with_claims(overrides: Value) -> CheckedTokens {
     let mut claims =
         json!({"iss": "https://idp", "aud": "k", "sub": "s", "iat": 1000, "exp": 1060, "nonce": "n"});
     for (name, value) in overrides.as_object().unwrap() {

@@ -22,7 +22,7 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     }
     let store = ctx.settings.store(ctx.paths);
     let (mut any_closed, mut any_failed) = (false, false);
-    for session in stored.open.iter().chain(&stored.clock_set_back) {
+    for session in stored.open.iter().chain(&stored.opened_in_future) {
         let key = sessions.load_key(session, store.as_ref());
         let outcome = sessions.close(session, store.as_ref());
         ctx.terminal.say(&describe_outcome(session, &outcome));

@@ -267,7 +267,10 @@ mod tests {
     #[tokio::test]
     async fn revoked_only_after_issuer_confirms() {
         let (created, conflict) = ((201, json!({})), (409, json!({})));
-        let (pending, accepted) = (revocation_response("alice", None), revocation_response("alice", Some("True")));
+        let (pending, accepted) = (
+            revocation_response("alice", None),
+            revocation_response("alice", Some("True")),
+        );
         for (responses, expected) in [
             (
                 vec![created.clone(), pending.clone(), accepted.clone()],

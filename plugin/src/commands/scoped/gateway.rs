@@ -75,7 +75,7 @@ impl CommandError for ContextError {
 
 impl Gateway<'_> {
     /// Runs `command` with the gateway of the selected kubeconfig context.
-    pub fn connect(
+    pub fn run_command(
         context_args: &ContextArgs,
         env: &Environment,
         paths: &Paths,

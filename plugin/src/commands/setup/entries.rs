@@ -51,7 +51,8 @@ pub(super) fn entries(
     let mut entries = entries_with_issuer(&names.cluster, &cluster, program, &trusted.url);
     // Add `--gateway` only if the issuer already accepts a certificate alone. Otherwise, during a later upgrade, a client library could get
     // only a certificate from a new replica, and the old replicas would reject it without the token.
-    let accepts_certificate_alone = (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
+    let accepts_certificate_alone =
+        (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
     if accepts_certificate_alone
         && cluster["server"] == trusted.url
         && let Some(args) = entries["users"][0]["user"]["exec"]["args"].as_array_mut()

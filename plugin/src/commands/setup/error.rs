@@ -2,7 +2,7 @@ use std::{io, path::PathBuf};
 
 use crate::{config::settings::IssuerUrl, error::CommandError, text::escape::Escaped};
 
-/// Why `setup` failed. Only [`SetupError::NotWritten`] leaves changes behind.
+/// Why `setup` failed. Only [`SetupError::WriteFailed`] leaves changes behind.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     /// The issuer has a private CA, and `--ca-hash` is missing.
@@ -30,7 +30,7 @@ pub enum SetupError {
     File { path: PathBuf, source: io::Error },
     /// A file could not be written after the issuer was already trusted.
     #[error("the issuer is now trusted, but {path} cannot be written: {source}", path = path.display())]
-    NotWritten { path: PathBuf, source: io::Error },
+    WriteFailed { path: PathBuf, source: io::Error },
 }
 
 impl CommandError for SetupError {
@@ -57,7 +57,9 @@ impl CommandError for SetupError {
             Self::File { .. } => {
                 "make sure that the file is valid YAML, and that you can write to it and its directory"
             }
-            Self::NotWritten { .. } => "make sure that you can write to the file, then run the command again",
+            Self::WriteFailed { .. } => {
+                "make sure that you can write to the file, then run the command again"
+            }
         };
         Some(hint.into())
     }

@@ -176,7 +176,7 @@ impl Kubeconfig {
     }
 
     /// The contexts of this cluster that use the legacy user entry, which earlier versions shared among all clusters.
-    pub(super) fn contexts_with_shared_user(&self, cluster: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn contexts_with_legacy_user(&self, cluster: &str) -> impl Iterator<Item = &str> {
         let lists = self
             .files
             .iter()

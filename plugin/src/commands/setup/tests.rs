@@ -187,7 +187,7 @@ async fn warns_about_changed_ca_before_prompt() {
 }
 
 #[tokio::test]
-async fn only_system_ca_flag_ignores_pinned_ca() {
+async fn ignores_pinned_ca_only_with_system_ca_flag() {
     let other_ca = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
     // Neither the pinned CA nor the system's CAs can verify the issuer's certificate. The hint shows which of the two `setup` used.
     for (system_ca, hint) in [(false, "--system-ca"), (true, "--ca-hash sha256:…")] {

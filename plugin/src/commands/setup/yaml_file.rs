@@ -118,7 +118,7 @@ impl Prepared {
             Some(Ok(())) => Ok(()),
             _ => overwrite(&self.path, &self.text),
         };
-        written.map_err(|source| SetupError::NotWritten {
+        written.map_err(|source| SetupError::WriteFailed {
             path: self.path,
             source,
         })

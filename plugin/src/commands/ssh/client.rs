@@ -332,7 +332,10 @@ impl Forwarder<'_> {
             send_wait("confirm the prompt on your local machine")
                 .await
                 .map_err(SshError::Socket)?;
-            let question = format!("Let {} use your access to cluster {cluster}?", Escaped(&self.host));
+            let question = format!(
+                "Let {} use your access to cluster {cluster}?",
+                Escaped(&self.host)
+            );
             if !confirm_with_askpass(askpass, &question).await {
                 return Err(SshError::Declined.into());
             }

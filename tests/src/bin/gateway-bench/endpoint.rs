@@ -68,7 +68,7 @@ impl Endpoint {
         let identity = status_field("clientCertificateData").zip(status_field("clientKeyData"));
         Self {
             // Bypass the connection-counting load balancer that listens at the issuer's URL.
-            port: world.issuer.upstream_port(),
+            port: world.issuer.direct_port(),
             ca: world.issuer.serving_ca.clone(),
             identity: identity.map(|(certificate, key)| Identity {
                 certificate,

@@ -45,9 +45,12 @@ pub(crate) fn attack(scenario: &Scenario, replica_urls: &[String]) -> AttackStat
         for number in (0..).take_while(|_| scenario.is_running()) {
             // Faults start once a minute. This interval does not divide a minute, so revocations occur in every phase of a fault.
             pause(17.0);
-            if let Some(stolen) =
-                steal_credential(scenario, replica_urls, &format!("victim-{number}"), number % 2 == 0)
-            {
+            if let Some(stolen) = steal_credential(
+                scenario,
+                replica_urls,
+                &format!("victim-{number}"),
+                number % 2 == 0,
+            ) {
                 let _receiver_may_have_exited = sender.send(stolen);
             }
         }

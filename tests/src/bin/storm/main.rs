@@ -62,8 +62,8 @@ fn storm() -> Result<(), Box<dyn Error>> {
     let issuer = setup.for_cluster(&node).serve();
     let [server_clock, client_clock] = ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
     let replicas = ["second", "third"].map(|name| issuer.replica_with_clock(name, &server_clock));
-    let mut replica_urls = vec![issuer.upstream()];
-    replica_urls.extend(replicas.iter().map(|replica| replica.upstream.clone()));
+    let mut replica_urls = vec![issuer.direct_url()];
+    replica_urls.extend(replicas.iter().map(|replica| replica.direct_url.clone()));
     let scenario = Scenario {
         issuer,
         idp,

@@ -24,7 +24,7 @@ use crate::token::ids::key_id;
 
 /// The extension that holds an `IssuanceContext`, as JSON in a UTF8String. The OID uses the private enterprise number 32473, which RFC 5612
 /// reserves for examples, because Gatepass has not registered its own.
-pub const AUTHN_CONTEXT_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.32473.1");
+pub const ISSUANCE_CONTEXT_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.32473.1");
 /// Kubernetes' attribute for a user's UID (k8s.io/apimachinery `pkg/apis/asn1`).
 pub const UID_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.57683.2");
 /// The common name of the certificate that accompanies a scoped token. It only proves possession of the key.
@@ -112,8 +112,8 @@ impl Cluster {
 }
 
 impl ApprovedCertificate {
-    /// The value of the [`AUTHN_CONTEXT_OID`] extension; `None` unless the certificate is for a gateway.
-    pub fn authn_context(&self) -> Option<String> {
+    /// The value of the [`ISSUANCE_CONTEXT_OID`] extension; `None` unless the certificate is for a gateway.
+    pub fn issuance_context(&self) -> Option<String> {
         let context = IssuanceContext {
             provider: self.provider().to_owned(),
             bound: self.is_bound(),
@@ -127,12 +127,12 @@ impl ApprovedCertificate {
     }
 }
 
-/// Reads the [`AUTHN_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or if the certificate has an unknown
+/// Reads the [`ISSUANCE_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or if the certificate has an unknown
 /// critical extension.
 fn read_issuance_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
     let mut context = None;
     for extension in certificate.extensions() {
-        if extension.oid.as_bytes() == AUTHN_CONTEXT_OID.as_bytes() {
+        if extension.oid.as_bytes() == ISSUANCE_CONTEXT_OID.as_bytes() {
             let text = Utf8StringRef::from_der(extension.value).ok()?;
             context = Some(serde_json::from_str(text.as_str()).ok()?);
         } else if extension.critical && extension.parsed_extension().unsupported() {

@@ -199,7 +199,7 @@ fn rejects_foreign_or_malformed_certificate() {
 }
 
 #[test]
-fn unsigned_bytes_cannot_change_credential_id() {
+fn rejects_altered_or_reencoded_certificate() {
     let local = fixture();
     let is_accepted = |der: &[u8]| {
         local

@@ -87,7 +87,7 @@ pub enum EventListError {
 ///
 /// The length of a list is not limited. Users can make their own events large, and rejecting the list would hide other users' events.
 #[derive(Debug, Default)]
-pub struct EventList {
+pub struct EventListParser {
     scanner: JsonScanner,
     /// The JSON of the list, with `0` in place of each event.
     envelope: Vec<u8>,
@@ -107,7 +107,7 @@ struct Envelope {
     _items: Option<Vec<IgnoredAny>>,
 }
 
-impl EventList {
+impl EventListParser {
     /// Consumes the next chunk of the body, and calls `on_event` for every event that is now complete. A malformed event is passed as
     /// `None` and parsing continues, so that it cannot hide other users' events.
     pub fn feed(&mut self, chunk: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) {

@@ -64,7 +64,7 @@ fn event(user: &str, groups: &[&str], credential_id: &str) -> Value {
 
 /// Parses a list that arrives in small chunks.
 fn read_events(text: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) -> Result<usize, EventListError> {
-    let mut list = EventList::default();
+    let mut list = EventListParser::default();
     text.chunks(7).for_each(|chunk| list.feed(chunk, on_event));
     list.finish()
 }

@@ -166,7 +166,7 @@ impl RoleRequest {
         now: i64,
     ) -> impl Iterator<Item = &UserSession> {
         let approvals = self.0.approvals.iter();
-        let rule = role.login.for_approver();
+        let rule = role.step_up.for_approver();
         approvals.filter(move |approver| {
             approver.is_in_any(&role.approval.by)
                 && rule.was_met_by(approver)
@@ -234,7 +234,7 @@ impl RoleRequest {
         self.require_state(State::Granted, view, now)?;
         let role = policy.roles.select(Some(&terms.role), user)?;
         role.check_terms(terms)?;
-        if !role.login.was_met_by(&self.0.asker) {
+        if !role.step_up.was_met_by(&self.0.asker) {
             return Err(Error::LoginRuleChanged);
         }
         let approved_by: Vec<_> = self

@@ -24,9 +24,9 @@ pub struct Role {
     /// The maximum duration.
     pub max_seconds: u32,
     /// The pattern that reasons must match.
-    pub reason: Option<Pattern>,
+    pub reason_pattern: Option<Pattern>,
     /// How requesters and approvers must authenticate.
-    pub login: StepUpRule,
+    pub step_up: StepUpRule,
     pub approval: Approval,
 }
 
@@ -60,7 +60,9 @@ impl Roles {
             _ => available.iter().find(|role| Some(&*role.name) == name),
         };
         let names = || available.iter().map(|role| role.name.clone()).collect();
-        chosen.copied().ok_or_else(|| Error::AmbiguousRole(names()))
+        chosen
+            .copied()
+            .ok_or_else(|| Error::UnknownOrAmbiguousRole(names()))
     }
 }
 
@@ -74,7 +76,7 @@ impl Role {
         if terms.reason.len() > MAX_REASON_LEN || !is_one_line(&terms.reason) {
             return Err(Error::InvalidReason);
         }
-        match &self.reason {
+        match &self.reason_pattern {
             Some(pattern) if !pattern.matches(&terms.reason) => {
                 Err(Error::ReasonMismatch(pattern.to_string()))
             }

@@ -42,7 +42,7 @@ fn accepts_crlf_line_endings() {
 #[test]
 fn rejects_keys_other_than_p256() {
     for kind in [CsrKey::P384, CsrKey::Ed25519, CsrKey::Rsa2048] {
-        assert_eq!(verify(&csr(kind)).err(), Some(Error::WeakKey), "{kind:?}");
+        assert_eq!(verify(&csr(kind)).err(), Some(Error::NotP256), "{kind:?}");
     }
 }
 

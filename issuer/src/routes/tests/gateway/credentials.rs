@@ -319,7 +319,7 @@ async fn certificate_alone_can_impersonate_and_list_active_users() {
 }
 
 #[tokio::test]
-async fn revocation_applies_to_every_method() {
+async fn revocation_applies_to_every_auth_method() {
     for member in ["credentialId", "session"] {
         let fixture = fixture_with_mode("always").await;
         let credential = fixture.obtain_credential(ExchangeRequest::new()).await;

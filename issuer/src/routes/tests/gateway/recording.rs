@@ -208,7 +208,7 @@ async fn strips_undecodable_handshake_options() {
 }
 
 #[tokio::test]
-async fn storage_failure_refuses_only_required_shells() {
+async fn storage_failure_refuses_shells_only_in_required_mode() {
     let fixture = GatewayFixture::new().await;
     let _recordings = Recordings::enable_with_broken_storage(&fixture, "required");
     let (status, refusal) = fixture.get(EXEC, &[WEBSOCKET]).await;
