@@ -127,7 +127,7 @@ fn warns_when_revoking_unknown_user() {
     assert_eq!(
         run.stderr,
         format!(
-            "WARNING: {warning}\n  next: if the name is wrong, revoke the right one; then: kubectl gatepass unrevoke {}\n",
+            "WARNING: {warning}\n  next: if the name is wrong, revoke the right one; then undo this revocation: kubectl gatepass unrevoke {}\n",
             name.as_str().unwrap()
         )
     );
@@ -162,7 +162,7 @@ fn fails_if_no_issuer_confirms_revocation() {
 }
 
 #[test]
-fn dry_run_writes_nothing() {
+fn dry_run_is_server_side_and_does_not_wait() {
     let home = OperatorHome::new();
     assert_eq!(home.run(&["revoke", "--user=alice", "--dry-run"]).code, Some(0));
     let calls = home.kubectl_calls();
@@ -186,7 +186,11 @@ fn forwards_kubectl_errors() {
         assert_eq!((run.code, run.stdout.as_str()), (Some(1), ""));
         assert!(run.stderr.starts_with(stderr), "{}", run.stderr);
     }
-    assert_eq!(home.kubectl_calls().len(), 3, "the command does not wait");
+    assert_eq!(
+        home.kubectl_calls().len(),
+        3,
+        "each command stops after its first failed kubectl call"
+    );
 }
 
 #[test]

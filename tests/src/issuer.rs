@@ -24,7 +24,7 @@ use crate::system::clock::Clock;
 use crate::system::paths::binary;
 use crate::system::process::{ManagedProcess, StopSignal, open_for_append, until, write_atomically};
 
-/// A corporate proxy setting that points to a closed port. Requests to localhost must bypass it.
+/// A proxy variable that points to a closed port. The issuer runs with it, to check that requests to localhost bypass a corporate proxy.
 pub const PROXY: (&str, &str) = ("HTTPS_PROXY", "http://127.0.0.1:1");
 
 /// The output of `gatepass-issuer init`, before the issuer is started.
@@ -39,8 +39,8 @@ pub struct IssuerSetup {
 /// An additional issuer process with the same configuration and keys, and its own listeners.
 pub struct Replica {
     /// The replica's direct URL, which bypasses the load balancer.
-    pub upstream: String,
-    /// The port of `upstream`.
+    pub direct_url: String,
+    /// The port of `direct_url`.
     pub port: u16,
     readiness_url: String,
     /// The directory with the configuration files for an API server that calls this replica's webhooks.
@@ -166,7 +166,7 @@ impl IssuerSetup {
         write_atomically(&self.config_file(), &format!("{config:#}"));
     }
 
-    /// Stores revocations in `cluster`. Without a cluster, `serve` exits immediately.
+    /// Configures `cluster` as the place where revocations are stored. Without a cluster, `serve` exits immediately.
     #[must_use]
     pub fn for_cluster(self, cluster: &Cluster) -> Self {
         self.edit(|config| config["revocation"]["kubeconfig"] = json!(cluster.issuer_kubeconfig()));
@@ -276,7 +276,7 @@ impl IssuerSetup {
     }
 
     /// Returns the issuer's direct URL, which bypasses the load balancer.
-    pub fn upstream(&self) -> String {
+    pub fn direct_url(&self) -> String {
         format!("https://localhost:{}", self.listen_port)
     }
 
@@ -338,7 +338,7 @@ impl ServeProcess {
                 "gatepass-issuer exited: see {}.log",
                 self.path_stem.display()
             );
-            http.is_ok(&self.readiness_url).then_some(())
+            http.responds_ok(&self.readiness_url).then_some(())
         });
     }
 
@@ -447,6 +447,7 @@ fn read_audit_records(audit_file: &Path) -> Vec<Value> {
         .collect()
 }
 
+/// Counts the records with a credential ID. That includes the gateway's records of requests, such as `gateway.passed`.
 fn count_issued(audit_file: &Path) -> usize {
     let records = read_audit_records(audit_file);
     let issued = records.iter().filter(|record| !record["credentialId"].is_null());
@@ -463,7 +464,7 @@ impl Issuer {
     pub fn wait_for_public_url(&self) {
         let url = format!("{}/v1/cluster", self.url);
         until("the proxy forwards requests", || {
-            Http::trusting(&self.serving_ca).is_ok(&url).then_some(())
+            Http::trusting(&self.serving_ca).responds_ok(&url).then_some(())
         });
     }
 
@@ -491,12 +492,12 @@ impl Issuer {
     }
 
     /// Returns the issuer's direct URL, which bypasses the load balancer.
-    pub fn upstream(&self) -> String {
-        self.setup.upstream()
+    pub fn direct_url(&self) -> String {
+        self.setup.direct_url()
     }
 
-    /// Returns the port of `upstream`.
-    pub fn upstream_port(&self) -> u16 {
+    /// Returns the port of `direct_url`.
+    pub fn direct_port(&self) -> u16 {
         self.setup.listen_port
     }
 
@@ -555,13 +556,13 @@ impl Issuer {
         std::fs::read_to_string(self.setup.dir.join("issuer.log")).expect("the log file exists")
     }
 
-    /// Restarts gracefully at the same address. Other threads may have requests in flight.
+    /// Restarts gracefully at the same address, and waits until the issuer is ready.
     pub fn restart(&mut self) {
         let audit = open_for_append(&self.setup.audit_file());
         self.server.restart(audit.into());
     }
 
-    /// Stops the issuer, leaving nothing listening on its address.
+    /// Stops the issuer's process until [`Issuer::start_again`]. The load balancer keeps listening at `url`.
     pub fn shut_down(&mut self) {
         self.server.process.stop();
     }
@@ -644,9 +645,9 @@ impl Issuer {
             open_for_append(&audit_file).into(),
         );
         self.setup.load_balancer.add_upstream(listen_port);
-        let upstream = format!("https://localhost:{listen_port}");
+        let direct_url = format!("https://localhost:{listen_port}");
         Replica {
-            upstream,
+            direct_url,
             port: listen_port,
             readiness_url: format!("http://127.0.0.1:{health_port}/readyz"),
             api_server_files,
@@ -660,7 +661,7 @@ impl Issuer {
         self.server.process.signal(signal);
     }
 
-    /// Restarts at the same URL with a modified configuration.
+    /// Restarts at the same URL with a modified configuration, and without any fake clock or custom environment variables.
     pub fn restart_with(mut self, change: impl FnOnce(&mut Value)) -> Self {
         self.server.process.stop();
         self.setup.edit(change);

@@ -36,7 +36,10 @@ fn dashboard_works_when_installed_by_chart() {
     release.helm("install", "--wait --set web.enabled=true,web.image=headlamp:test,tls.secret=tls,config.listen.tls.authority=/run/tls/ca.crt");
     let mounts =
         release.kubectl("get pods -o 'jsonpath={.items[0].spec.initContainers[*].volumeMounts[*].name}'");
-    assert_eq!(mounts, "headlamp no-token", "Headlamp's image gets no token");
+    assert_eq!(
+        mounts, "headlamp no-token",
+        "the Headlamp init container gets no service account token"
+    );
     let check = "exec deploy/gatepass -- /gatepass-issuer check --online --config /etc/gatepass/issuer.yaml";
     let output = release.kubectl(&format!("{check} || true"));
     assert!(
@@ -130,7 +133,7 @@ fn dashboard_works_behind_terminating_proxy() {
 #[test]
 #[ignore = "extended: needs Chromium and a node"]
 fn expired_cookie_reloads_page_unless_shell_is_open() {
-    let fixture = Fixture::at("hour", -3700);
+    let fixture = Fixture::with_clock("hour", -3700);
     // Like Dex, the provider keeps one grant per user. If the browser login obtained a refresh token, kubectl's would become invalid.
     fixture.idp.set(&json!({"iatLag": 3700, "oneGrant": true}));
     let list_tab = fixture.browser("hugo", "shop", "/v1/people");
@@ -202,6 +205,7 @@ fn browser_session_does_not_affect_kubectl() {
 
         let tab = fixture.browser("kurt", "shop", "/ui/c/main/pods?namespace=shop");
         tab.wait_for_text("till");
+        // Headlamp logs out by calling `set-token`.
         tab.run("fetch('/ui/clusters/main/set-token', {method: 'POST'}).catch(String), 0");
         tab.wait_for_text("Logged out");
 
@@ -234,7 +238,7 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
     second_tab.log_in("gina").wait_for_text("busybox");
     first_tab.log_in("gina").wait_for_text("till");
     assert!(first_tab.cookies().len() > 2 && second_tab.url().ends_with("/till"));
-    for replica in [fixture.issuer.upstream(), other_replica.upstream.clone()] {
+    for replica in [fixture.issuer.direct_url(), other_replica.direct_url.clone()] {
         first_tab
             .open(&format!("{replica}/ui/c/main/pods?namespace=shop"))
             .wait_for_text("till");
@@ -247,13 +251,13 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
 fn active_users_page_lists_and_revokes_across_replicas() {
     let fixture = Fixture::new("people");
     let address = |url: &str| url.replace("https://localhost", "127.0.0.1");
-    let first_address = address(&fixture.issuer.upstream());
+    let first_address = address(&fixture.issuer.direct_url());
     let other_replica = fixture.issuer.replica_with("other", |config| {
         config["listen"]["replicas"] = json!([first_address])
     });
     let [(paul, mut paul_logs), (_pia, mut pia_logs)] = [
-        ("paul", fixture.issuer.upstream()),
-        ("pia<i>", other_replica.upstream.clone()),
+        ("paul", fixture.issuer.direct_url()),
+        ("pia<i>", other_replica.direct_url.clone()),
     ]
     .map(|(name, replica)| {
         fixture
@@ -268,7 +272,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
         (machine, logs)
     });
     let carol = fixture.browser("carol", "security", "/v1/people");
-    let page_url = format!("{}/v1/people", other_replica.upstream);
+    let page_url = format!("{}/v1/people", other_replica.direct_url);
     until("both logs are open", || {
         (carol
             .open(&page_url)
@@ -300,7 +304,7 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     );
 
     let carol_machine = fixture.machine("carol");
-    carol_machine.tunnel_to(&other_replica.upstream);
+    carol_machine.tunnel_to(&other_replica.direct_url);
     let who = || {
         carol_machine
             .kubectl(&["gatepass", "who", "-o", "json"])
@@ -390,7 +394,7 @@ fn approval_requires_genuine_form_and_fresh_login() {
     requester_tab.wait_for_text("This is your own request");
     assert_post_refused(&requester_tab, &form_token);
 
-    // Simulate an attacker who removed `prompt` and `max_age` from the login URL.
+    // Simulate an attacker who removed `prompt` and `max_age` from the login URL, so that the provider reuses an old login.
     fixture.idp.set(
         &json!({"tamper": {"authorization_code": {"auth_time": e2e::system::paths::unix_time() - 600}}}),
     );

@@ -25,7 +25,7 @@ pub(super) struct Streams {
     connections_by_user: Mutex<HashMap<String, Weak<()>>>,
 }
 
-/// An open request.
+/// An open request of any kind, not only a long-running one.
 pub(super) struct Stream {
     pub(super) credential: Arc<GatewayCredential>,
     connection: CancelHandle,
@@ -52,7 +52,7 @@ impl Streams {
     }
 
     /// Counts a connection against the user's limit until the returned value is dropped. Idle connections count too.
-    pub(super) fn connect(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
+    pub(super) fn count_connection(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
         let mut connections_by_user = lock(&self.connections_by_user);
         let user_slot = connections_by_user
             .get(&user_id(credential))
@@ -65,7 +65,7 @@ impl Streams {
         Ok(user_slot)
     }
 
-    /// Registers a request. If its credential has lost permissions, closes the requests that the user opened with older credentials.
+    /// Registers a request, and closes the user's requests whose older credential has another username or a group that this one lacks.
     pub(super) fn add(
         &self,
         credential: Arc<GatewayCredential>,
@@ -93,8 +93,7 @@ impl Streams {
                 "your groups or username have changed; retry the request",
             ));
         }
-        let index =
-            streams.partition_point(|other| credential_key(&other.credential) <= credential_key(&credential));
+        let index = streams.partition_point(|other| sort_key(&other.credential) <= sort_key(&credential));
         streams.insert(index, Arc::clone(&stream));
         Ok((stream, PendingRejection(receiver)))
     }
@@ -177,13 +176,12 @@ impl PendingRejection {
 /// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
 /// slow, and an IDE opens many watches with the same credential.
 fn by_credential(streams: &[Arc<Stream>]) -> impl Iterator<Item = &[Arc<Stream>]> {
-    streams
-        .chunk_by(|previous, next| credential_key(&previous.credential) == credential_key(&next.credential))
+    streams.chunk_by(|previous, next| sort_key(&previous.credential) == sort_key(&next.credential))
 }
 
 /// Identifies a credential by its ID and auth method. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow
 /// the bearer token while the certificate and the gateway token remain valid.
-fn credential_key(credential: &GatewayCredential) -> (&str, AuthMethod) {
+fn sort_key(credential: &GatewayCredential) -> (&str, AuthMethod) {
     (&credential.credential_id, credential.method)
 }
 
@@ -274,7 +272,7 @@ mod tests {
 
     #[test]
     fn lost_group_affects_only_the_same_user_or_job() {
-        // Each workload certificate has its own session.
+        // The two credentials have different sessions, because each workload certificate has its own.
         for (is_workload, key, has_lost) in [
             (false, "old", true),
             (false, "new", true),
@@ -309,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn browser_loses_a_group_at_its_next_login() {
+    fn compares_browser_credentials_only_with_each_other() {
         let in_browser = |mut credential: GatewayCredential| {
             let scope = json!({"purpose": {"browser": "web"}, "session": credential.session_id()});
             credential.scope = serde_json::from_value(scope).unwrap();
@@ -356,9 +354,11 @@ mod tests {
         let (streams, alice) = (Streams::new(None), credential("b", 600, &[], false, ""));
         let mut bob = alice.clone();
         bob.marker = bob.marker.replacen("aaaa", "bbbb", 1);
-        let connections: Vec<_> = (0..MAX_OPEN_PER_USER).map(|_| streams.connect(&alice)).collect();
+        let connections: Vec<_> = (0..MAX_OPEN_PER_USER)
+            .map(|_| streams.count_connection(&alice))
+            .collect();
         streams.reauthorize(NOW, |_| Ok(()));
-        assert!(streams.connect(&alice).is_err() && streams.connect(&bob).is_ok());
+        assert!(streams.count_connection(&alice).is_err() && streams.count_connection(&bob).is_ok());
         drop(connections);
         streams.reauthorize(NOW, |_| Ok(()));
         assert!(lock(&streams.connections_by_user).is_empty());

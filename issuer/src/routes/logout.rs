@@ -22,7 +22,7 @@ pub(super) async fn log_out(State(app): State<App>, request: Request) -> Result<
     match revoke_session(&app, &context, &mut audit_context).await {
         Ok(()) => {
             app.audit
-                .record_best_effort(&context.record(&app, Event::SessionEnded, &audit_context));
+                .record_best_effort(&context.new_record(&app, Event::SessionEnded, &audit_context));
             Ok(StatusCode::NO_CONTENT)
         }
         Err(refusal) => Err(context.refuse(&app, Event::LogoutRefused, &audit_context, refusal)),
@@ -49,7 +49,7 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
             if app
                 .audit
                 .rate_limiter
-                .allow("unread logouts", (app.clock)())
+                .allow("unreadable logout request", (app.clock)())
                 .is_some()
             {
                 tracing::warn!(code = %problem.code, "rejected a back-channel logout request");
@@ -61,7 +61,7 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
     match revoke_subject_sessions(&app, &context, &mut audit_context).await {
         Ok(()) => {
             app.audit
-                .record_best_effort(&context.record(&app, Event::SubjectLoggedOut, &audit_context));
+                .record_best_effort(&context.new_record(&app, Event::SubjectLoggedOut, &audit_context));
             StatusCode::OK.into_response()
         }
         Err(refusal) => {
@@ -85,8 +85,8 @@ async fn revoke_subject_sessions(
     Ok(app.store.put(&revocation.name, &revocation.spec).await?)
 }
 
-/// Formats an error response as in section 2.8 of OpenID Connect Back-Channel Logout 1.0. A failure in the issuer gets a 5xx status, so
-/// that the identity provider retries.
+/// Formats an error response as in section 2.8 of OpenID Connect Back-Channel Logout 1.0. A failure in the issuer or a rate limit gets a
+/// 5xx status, so that the identity provider retries.
 fn backchannel_error(problem: &Problem) -> Response {
     let (status, error) = match problem.code.status() {
         429 | 503 => (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable"),

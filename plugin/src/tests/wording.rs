@@ -18,7 +18,7 @@ use crate::{
     store::StoreError,
 };
 
-/// Renders each error as the plugin prints it, after its exit code.
+/// Renders each error as the plugin prints it, prefixed with its exit code.
 fn render(errors: impl IntoIterator<Item = impl Into<Error>>) -> String {
     let render_one = |error: Error| format!("[{}] {}\n", error.exit_code(), with_hint(&error, error.hint()));
     errors.into_iter().map(Into::into).map(render_one).collect()
@@ -64,9 +64,9 @@ fn login_errors() {
             profile: "default".into(),
         },
         ClockSkew {
-            whose: "the issuer".into(),
-            difference: "90 s behind".into(),
-            others: "the identity provider's",
+            server: "the issuer".into(),
+            offset_text: "90 s behind".into(),
+            reference_clocks: "the identity provider's",
         },
         SessionEnded("you logged out".into()),
         LoginTimeout(300),
@@ -219,7 +219,7 @@ fn break_glass_errors() {
         NoKit,
         NoShare,
         CertificateExpired,
-        SessionExpired("prod".into()),
+        NoSessionForCluster("prod".into()),
         Declined,
         NoSession,
         NotClosed,

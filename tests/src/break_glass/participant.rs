@@ -1,4 +1,4 @@
-//! A break-glass participant, with a home directory, a keyring, a share of the CA key, and the key that decrypts the share.
+//! A break-glass participant, with a machine and a key that decrypts the participant's share of the CA key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub enum KeyKind {
     /// A post-quantum key for age-plugin-pq.
     PostQuantum,
     /// A key for the fake plugin in [`crate::break_glass::age_plugin`].
-    Plugin,
+    FakePlugin,
     /// No key, only a passphrase that the holder types.
     Passphrase,
 }
@@ -40,14 +40,14 @@ pub struct Participant {
     /// The holder name in the kit.
     pub name: String,
     pub machine: Machine,
-    /// The age recipient that the share is encrypted to.
+    /// The age recipient that the share is encrypted to, or the word `passphrase`.
     pub recipient: String,
     /// Whether commands run without any network, including loopback.
     pub offline: bool,
 }
 
 impl Participant {
-    /// Creates a participant in a subdirectory of `dir`. The participant's plugin stores secrets in files.
+    /// Creates a participant in a subdirectory of `dir`. The machine has no keyring, so kubectl-gatepass stores secrets in files.
     pub fn new(dir: &Path, name: &str, key_kind: KeyKind) -> Self {
         Self::on_machine(Machine::without_idp(&dir.join(name), None, None), name, key_kind)
     }
@@ -62,7 +62,7 @@ impl Participant {
                 identity.to_public().to_string()
             }
             KeyKind::PostQuantum => generate_post_quantum_key(&key_file),
-            KeyKind::Plugin => {
+            KeyKind::FakePlugin => {
                 write_atomically(&key_file, &format!("{}\n", age_plugin::IDENTITY));
                 age_plugin::RECIPIENT.to_owned()
             }
@@ -101,13 +101,13 @@ impl Participant {
     }
 
     /// Returns the path of the key that decrypts the share.
-    pub fn identity(&self) -> PathBuf {
+    pub fn identity_file(&self) -> PathBuf {
         self.file(IDENTITY_FILE)
     }
 
-    /// Returns the contents of the key file, which must never leak.
+    /// Returns the private key that decrypts the share.
     pub fn key_file_contents(&self) -> String {
-        fs::read_to_string(self.identity()).expect("the participant has a key file")
+        fs::read_to_string(self.identity_file()).expect("the participant has a key file")
     }
 
     /// Copies a file into the home directory, as if received by USB drive or email.

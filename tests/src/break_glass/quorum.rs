@@ -137,14 +137,14 @@ impl Quorum {
         for name in names {
             let participant = self.participant(name);
             args.extend(["--share".into(), path_arg(&participant.file(SHARE_FILE))]);
-            if participant.identity().exists() {
-                args.extend(["--identity".into(), path_arg(&participant.identity())]);
+            if participant.identity_file().exists() {
+                args.extend(["--identity".into(), path_arg(&participant.identity_file())]);
             }
         }
         args
     }
 
-    /// Starts `open` or `drill` on the machine of a holder, who signs with their own share.
+    /// Starts `open`, `drill` or `approve` on the machine of a holder, who signs with their own share.
     pub fn start_with_share(&self, name: &str, args: &[&str]) -> PipedProcess {
         let share_args = self.share_args(&[name]);
         let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();

@@ -25,7 +25,7 @@ pub struct RecordedRequest {
 /// Rewrites a response, given the request's method and path, the status and the body. `None` makes the request hang.
 pub type ResponseRewriter = dyn Fn(&str, u16, Value) -> Option<(u16, Value)> + Send + Sync;
 
-/// A malicious issuer. It records every request and forwards it to the real issuer, optionally rewriting the response.
+/// Poses as the issuer. It records every request and forwards it to the real issuer, optionally rewriting the response.
 pub struct Interceptor {
     port: u16,
     recorded: Arc<Mutex<Vec<RecordedRequest>>>,
@@ -37,7 +37,7 @@ impl Interceptor {
     pub fn start(issuer: &IssuerSetup) -> Self {
         let read = |name: &str| std::fs::read(issuer.dir.join(name)).expect("`init` wrote the file");
         let http = Http::trusting(&String::from_utf8_lossy(&read("serving-ca.crt")));
-        let upstream = issuer.upstream();
+        let upstream = issuer.direct_url();
         let recorded = Arc::new(Mutex::new(Vec::new()));
         let rewriter = Arc::new(Mutex::new(None::<Arc<ResponseRewriter>>));
         let (requests, shared_rewriter) = (Arc::clone(&recorded), Arc::clone(&rewriter));

@@ -76,13 +76,14 @@ fn tolerates_failing_or_hostile_plugin() {
     creator.configure_cluster(DIRS.shared_cluster(), "https://localhost:1");
     install_fake(&creator.machine, "");
     let holders = vec![
-        Participant::new(&dir, "alice", KeyKind::Plugin),
+        Participant::new(&dir, "alice", KeyKind::FakePlugin),
         Participant::new(&dir, "bob", KeyKind::X25519),
     ];
     let quorum = Quorum::create(&creator, holders, &[]);
     let alice = quorum.participant("alice");
     install_fake(&alice.machine, "exit 1");
     let mut ceremony = start_open(&quorum, "bob");
+    // After each failure of the plugin, `open` asks for the key file again.
     for script in [
         "echo nonsense",
         &format!("refuse '{}'", stanza_body(HOSTILE_TEXT)),

@@ -44,7 +44,7 @@ fn non_kubectl_tools_authenticate() {
         alice.command("env").arg(node_program("helm")).arg("list"),
         "NAMESPACE",
     );
-    // Terraform does not tell the plugin whether it connects to the gateway or to the API server.
+    // Terraform does not tell the plugin whether it connects to the gateway or to the API server, so the credential must work for both.
     let provider_file = alice.dir.join("provider.json");
     for (host, ca) in [
         (&world.issuer.url, &world.issuer.serving_ca),
@@ -97,7 +97,7 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
     });
     let alice = world.machine("alice");
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
-    let (proxy, forwarder) = (Proxy::start(), LoadBalancer::start(world.issuer.upstream_port()));
+    let (proxy, forwarder) = (Proxy::start(), LoadBalancer::start(world.issuer.direct_port()));
     let [http_proxy, socks_proxy] = ["http", "socks5"].map(|scheme| format!("{scheme}://{}", proxy.address));
     let expected = [world.issuer.url.replace("https://", "")];
     let no_changes = json!({});

@@ -27,11 +27,11 @@ const SIGNING_KEY: &str = "the signing key of this one test";
 
 /// Configures the role `cluster-admin`, which Bob approves, the role `debug`, which needs no approval, and a webhook.
 fn with_notifications(receiver: &Receiver, format: &'static str) -> impl FnOnce(&IssuerSetup) {
-    move |prepared| {
-        prepared.enable_gateway();
-        write_secret(&prepared.dir.join("url"), &format!("{}\n", receiver.url()));
-        write_secret(&prepared.dir.join("key"), &BASE64.encode(SIGNING_KEY.as_bytes()));
-        prepared.edit(|config| {
+    move |setup| {
+        setup.enable_gateway();
+        write_secret(&setup.dir.join("url"), &format!("{}\n", receiver.url()));
+        write_secret(&setup.dir.join("key"), &BASE64.encode(SIGNING_KEY.as_bytes()));
+        setup.edit(|config| {
             config["sudo"] = json!([
                 {"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}},
                 {"role": "debug", "for": ["dev"]},
@@ -105,8 +105,8 @@ fn two_replicas_report_each_event_once() {
         world.machine_via_gateway("alice"),
         world.machine_via_gateway("bob"),
     );
-    alice.tunnel_to(&world.issuer.upstream());
-    bob.tunnel_to(&other_replica.upstream);
+    alice.tunnel_to(&world.issuer.direct_url());
+    bob.tunnel_to(&other_replica.direct_url);
 
     let mut sudo = alice.command("kubectl");
     sudo.args([
@@ -152,11 +152,11 @@ fn two_replicas_report_each_event_once() {
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000);
     let client = Http::with_client_cert(&world.issuer.serving_ca, &certificate.pem, &key.serialize_pem());
     for replica in [
-        &other_replica.upstream,
-        &world.issuer.upstream(),
-        &other_replica.upstream,
+        &other_replica.direct_url,
+        &world.issuer.direct_url(),
+        &other_replica.direct_url,
     ] {
-        assert!(client.is_ok(&format!("{replica}/api")));
+        assert!(client.responds_ok(&format!("{replica}/api")));
     }
     let break_glass_message = slack_text(&receiver.wait_for_request(2));
     assert!(
@@ -218,7 +218,7 @@ fn failing_webhook_does_not_affect_access() {
         (6, 3)
     );
 
-    // The URL file contains an invalid URL. The issuer still starts, and uses the corrected file without a reload.
+    // The URL file contains a plain HTTP URL, which is invalid. The issuer still starts, and uses the corrected file without a reload.
     let url_file = world.issuer.dir().join("url");
     write_secret(&url_file, &receiver.url().replace("https", "http"));
     world.issuer.restart();

@@ -64,7 +64,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
     let fixture = Fixture::new("unknown-issuer");
     let before = fixture.connections();
     // An untrusted issuer that would respond if contacted.
-    let untrusted = LoadBalancer::start(fixture.issuer.upstream_port());
+    let untrusted = LoadBalancer::start(fixture.issuer.direct_port());
     let url = format!("https://localhost:{}", untrusted.port);
     fixture.write_kubeconfig(|_, extension| extension["issuer"] = json!(url));
     fixture
@@ -95,7 +95,7 @@ fn sends_no_credentials_to_untrusted_issuer() {
 }
 
 #[test]
-fn kubeconfig_sets_only_issuer_ca_or_profile() {
+fn rejects_unsafe_settings_in_kubeconfig() {
     let fixture = Fixture::new("settings");
     let before = fixture.connections();
     let payload = fixture.alice.dir.join("payload");
@@ -186,11 +186,11 @@ fn cluster_tls_settings_do_not_apply_to_issuer() {
 #[test]
 fn rejects_issuer_claiming_another_url() {
     let fixture = Fixture::new("claims-url");
-    let prepared = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
+    let setup = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
         .for_cluster(DIRS.shared_cluster());
-    let real_url = prepared.url();
-    prepared.edit(|config| config["cluster"]["url"] = json!(fixture.issuer.url));
-    let hostile = prepared.serve();
+    let real_url = setup.url();
+    setup.edit(|config| config["cluster"]["url"] = json!(fixture.issuer.url));
+    let hostile = setup.serve();
     let ca = hostile.serving_ca_file().display().to_string();
     fixture
         .alice
@@ -204,10 +204,10 @@ fn rejects_issuer_claiming_another_url() {
 fn rejects_issuer_claiming_another_cluster_id() {
     let fixture = Fixture::new("claims-id");
     fixture.alice.get_credential(&fixture.issuer).expect_ok();
-    let prepared = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
+    let setup = IssuerSetup::init(&fixture.alice.dir.join("hostile"), "hostile", &fixture.idp)
         .for_cluster(DIRS.shared_cluster());
-    prepared.edit(|config| config["cluster"]["id"] = json!(fixture.issuer.cluster_id));
-    let hostile = prepared.serve();
+    setup.edit(|config| config["cluster"]["id"] = json!(fixture.issuer.cluster_id));
+    let hostile = setup.serve();
     let ca = hostile.serving_ca_file().display().to_string();
     fixture
         .alice

@@ -20,7 +20,7 @@ pub enum Error {
     #[error("the CSR is not signed by its own key with ECDSA and SHA-256")]
     BadSignature,
     #[error("the CSR's key is not a P-256 key")]
-    WeakKey,
+    NotP256,
     #[error("the CSR's key is the session key; use a separate key for the certificate")]
     SessionKey,
 }
@@ -49,9 +49,10 @@ impl VerifiedCsr {
         let curve = key.algorithm.parameters.as_ref();
         let curve = curve.and_then(|any| any.decode_as::<ObjectIdentifier>().ok());
         if key.algorithm.oid != EC || curve != Some(P256) {
-            return Err(Error::WeakKey);
+            return Err(Error::NotP256);
         }
-        // The API server's library reads only uncompressed points. Requiring them also gives each key a single encoding.
+        // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring them also gives each key a single
+        // encoding.
         if !matches!(key.subject_public_key.as_bytes(), Some([4, point @ ..]) if point.len() == 64) {
             return Err(Error::Malformed("its public key is not an uncompressed point"));
         }
@@ -70,8 +71,7 @@ impl VerifiedCsr {
         &self.key
     }
 
-    /// The whole request in DER, for a signer that verifies the signature itself. Names and extensions in it were not checked: do
-    /// not use them.
+    /// The whole request in DER. Names and extensions in it were not checked: do not use them.
     pub fn der(&self) -> &[u8] {
         &self.der
     }

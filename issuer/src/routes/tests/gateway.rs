@@ -68,7 +68,7 @@ pub(super) fn csr_key_id() -> String {
 fn connection_with_key(key: Option<&str>) -> Connection {
     let certificate = key.map(|key| ClientCertificate {
         der: Box::default(),
-        key: key.to_owned(),
+        key_id: key.to_owned(),
     });
     Connection::new(certificate, None, CancelHandle::default())
 }
@@ -374,6 +374,7 @@ async fn denies_when_revoked_or_cache_is_stale() {
         .app
         .revocations
         .update(|view| view.remove("dev", &target));
+    // The cache was last synced at `NOW`, and the gateway trusts it for 30 s.
     fixture.issuer.clock.store(NOW + 30, Ordering::Relaxed);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
     fixture.issuer.clock.store(NOW + 31, Ordering::Relaxed);
@@ -783,7 +784,7 @@ async fn intercepts_only_service_account_reviews() {
             "{malformed_account}"
         );
     }
-    // With constrained impersonation, the API server accepts no groups for a service account.
+    // With constrained impersonation, the API server derives a service account's groups itself, so the client cannot add one.
     let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
     for (headers, status) in [
         (&[as_service_account][..], 201),
@@ -932,7 +933,7 @@ async fn enforces_authenticated_connection_limit() {
         let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
         fixture
             .gateway
-            .authenticate(headers, extensions, CredentialSource::Token)
+            .authenticate(headers, extensions, CredentialSource::TokenOrCertificate)
             .is_ok()
     };
     let [excess_connection, connections @ ..] =

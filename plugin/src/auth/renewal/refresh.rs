@@ -5,7 +5,7 @@ use time::OffsetDateTime;
 use super::{NO_SESSION, lock_session};
 use crate::{
     auth::context::{AuthContext, LOG_IN_AGAIN},
-    clients::oidc::{self, ErrorKind, RefreshResponse},
+    clients::oidc::{self, CheckedTokens, ErrorKind},
     config::trusted_issuers::TrustedIssuer,
     error::Error,
     session::Session,
@@ -16,7 +16,7 @@ use crate::{
 /// later, so the text must not change.
 pub const NO_ID_TOKEN: &str = "the identity provider returns no ID token for a refresh token";
 
-/// Refreshes the session under its lock. Returns the reason if the session cannot be refreshed, otherwise `None`.
+/// Refreshes the session under its lock. Returns `Ok(None)` on success, and `Ok(Some(reason))` if it cannot be refreshed.
 pub(super) async fn refresh(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
@@ -88,7 +88,7 @@ fn apply_response(
     context: &AuthContext<'_>,
     trusted: &TrustedIssuer,
     session: &mut Session,
-    refreshed: RefreshResponse,
+    refreshed: CheckedTokens,
 ) -> Option<String> {
     let (id_token, reason) = match refreshed.id_token {
         // OpenID Connect Core section 12.2 requires the same subject.

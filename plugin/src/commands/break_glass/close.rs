@@ -22,7 +22,7 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     }
     let store = ctx.settings.store(ctx.paths);
     let (mut any_closed, mut any_failed) = (false, false);
-    for session in stored.open.iter().chain(&stored.clock_set_back) {
+    for session in stored.open.iter().chain(&stored.opened_in_future) {
         let key = sessions.load_key(session, store.as_ref());
         let outcome = sessions.close(session, store.as_ref());
         ctx.terminal.say(&describe_outcome(session, &outcome));
@@ -32,7 +32,7 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
             ctx.log_event(Event::Closed {
                 credential: session.credential_id.clone(),
             });
-            // Trigger the audit event last, because the server may not respond.
+            // Contact the server only after deleting the stored key, because the request may hang until it times out.
             if let Ok(key) = key {
                 probe::trigger_audit_event(session, &key);
             }

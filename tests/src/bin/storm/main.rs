@@ -1,6 +1,7 @@
 //! `make storm`: a chaos test. Users and attackers send requests while the components around the gateway fail in turn. Requires root.
 //!
-//! It fails if an attacker gains access, a user is locked out for more than a minute, or the issuer's memory grows.
+//! It fails if a stolen token works without its key or long after its revocation, if a user is locked out for more than a minute, or if
+//! the issuer's memory grows by more than 10%.
 
 mod attackers;
 mod faults;
@@ -61,8 +62,8 @@ fn storm() -> Result<(), Box<dyn Error>> {
     let issuer = setup.for_cluster(&node).serve();
     let [server_clock, client_clock] = ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
     let replicas = ["second", "third"].map(|name| issuer.replica_with_clock(name, &server_clock));
-    let mut replica_urls = vec![issuer.upstream()];
-    replica_urls.extend(replicas.iter().map(|replica| replica.upstream.clone()));
+    let mut replica_urls = vec![issuer.direct_url()];
+    replica_urls.extend(replicas.iter().map(|replica| replica.direct_url.clone()));
     let scenario = Scenario {
         issuer,
         idp,
@@ -99,7 +100,7 @@ fn storm() -> Result<(), Box<dyn Error>> {
         "Peak issuer memory: {first_peak} KB in the first half, {second_peak} KB in the second"
     ))?;
     if !attack_stats.all_blocked() {
-        return Err("an attacker gained access, or no credential was stolen to test that".into());
+        return Err("an attacker gained access, or the test is inconclusive because the attackers obtained no credential".into());
     }
     if user_stats.iter().any(|user| user.longest_gap > MAX_LOCKOUT) {
         return Err("a user was locked out for more than a minute".into());

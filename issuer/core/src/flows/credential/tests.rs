@@ -164,7 +164,7 @@ fn rejects_foreign_or_malformed_certificate() {
         ),
         (
             signed_token(&local, &local.cluster, &[]),
-            "it has no authentication context",
+            "it has no issuance context",
         ),
         (
             signed_token(
@@ -176,7 +176,7 @@ fn rejects_foreign_or_malformed_certificate() {
         ),
         (
             signed_token(&local, &local.cluster, &[(CONTEXT_OID, "{}", false)]),
-            "its authentication context is incomplete",
+            "its issuance context is incomplete",
         ),
         (
             sign(&local, &with_country),
@@ -199,7 +199,7 @@ fn rejects_foreign_or_malformed_certificate() {
 }
 
 #[test]
-fn unsigned_bytes_cannot_change_credential_id() {
+fn rejects_altered_or_reencoded_certificate() {
     let local = fixture();
     let is_accepted = |der: &[u8]| {
         local

@@ -64,7 +64,7 @@ fn event(user: &str, groups: &[&str], credential_id: &str) -> Value {
 
 /// Parses a list that arrives in small chunks.
 fn read_events(text: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) -> Result<usize, EventListError> {
-    let mut list = EventList::default();
+    let mut list = EventListParser::default();
     text.chunks(7).for_each(|chunk| list.feed(chunk, on_event));
     list.finish()
 }
@@ -411,6 +411,7 @@ fn malformed_event_does_not_hide_others() {
         format!(r#"{{"userAgent": {nested_arrays}}}"#),
         r#"{"userAgent": "\ud800"}"#.into(),
     ];
+    // Deep nesting and unpaired surrogates do not make an event malformed if they are in fields that Gatepass ignores.
     let mut valid_event = event("idp:mallory", &[], CREDENTIAL_ID);
     valid_event["requestObject"] = json!("DEEP");
     valid_event["responseObject"] = json!("SURROGATE");
