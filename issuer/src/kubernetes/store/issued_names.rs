@@ -184,12 +184,12 @@ mod tests {
     #[test]
     fn forgets_names_after_a_week() {
         let names = IssuedNames::new(NOW - 2 * MAX_NAME_AGE);
-        names.add("inactive", &[], NOW - MAX_NAME_AGE);
+        names.add("departed", &[], NOW - MAX_NAME_AGE);
         names.add("active", &[], NOW - MAX_NAME_AGE);
         names.add("active", &[], NOW - 1);
         names.forget_old(NOW);
         assert!(names.contains(&Target::User("active".into())));
-        let inactive_user = Target::User("inactive".into());
+        let inactive_user = Target::User("departed".into());
         assert!(!names.contains(&inactive_user));
         assert_eq!(
             names.unknown_name_warning(&inactive_user, NOW),
