@@ -95,8 +95,11 @@ pub fn check_private_dir(path: &Path) -> Result<(), PathsError> {
         })
     };
     let metadata = fs::symlink_metadata(path).map_err(|source| unusable(path, source))?;
-    if !metadata.is_dir() {
+    if metadata.is_symlink() {
         return untrusted("it is a symbolic link");
+    }
+    if !metadata.is_dir() {
+        return untrusted("it is not a directory");
     }
     match insecure_permissions(&metadata, 0o022) {
         Some(fault) => untrusted(fault),
