@@ -22,6 +22,7 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     }
     let store = ctx.settings.store(ctx.paths);
     let (mut any_closed, mut any_failed) = (false, false);
+    let mut to_report = Vec::new();
     for session in stored.open.iter().chain(&stored.opened_in_future) {
         let key = sessions.load_key(session, store.as_ref());
         let outcome = sessions.close(session, store.as_ref());
@@ -32,14 +33,15 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
             ctx.log_event(Event::Closed {
                 credential: session.credential_id.clone(),
             });
-            // Contact the server only after deleting the stored key, because the request may hang until it times out.
-            if let Ok(key) = key {
-                probe::trigger_audit_event(session, &key);
-            }
+            to_report.extend(key.ok().map(|key| (session, key)));
         }
     }
     for expired in &stored.expired {
         let _ = sessions.close(expired, store.as_ref());
+    }
+    // Contact the servers only after deleting all stored keys, because a request may hang until it times out.
+    for (session, key) in &to_report {
+        probe::trigger_audit_event(session, key);
     }
     match (any_failed, any_closed) {
         (true, _) => Err(BreakGlassError::NotClosed),
