@@ -11,6 +11,7 @@ use data_encoding::HEXLOWER;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::encoding::timestamp::rfc3339;
+use gatepass_core::policy::request_info::RequestInfo;
 use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
 use percent_encoding::percent_decode_str;
@@ -48,15 +49,18 @@ impl RequestAttributes {
         let enables_streaming = |(name, value): (Cow<'_, str>, Cow<'_, str>)| {
             ["watch", "follow"].contains(&&*name) && !["0", "false"].contains(&&*value)
         };
+        // Parse only paths that can be legacy watches, because this runs for every request.
+        let path = request.uri().path();
+        let is_legacy_watch = path.contains("/watch/") && RequestInfo::parse("GET", path, "").is_watch();
         Self {
             started: Instant::now(),
             method: request.method().clone(),
-            path: sanitize(request.uri().path(), MAX_PATH_LEN).into_owned(),
+            path: sanitize(path, MAX_PATH_LEN).into_owned(),
             remote,
             is_long_running: request.headers().contains_key(UPGRADE)
-                || request.uri().path().starts_with("/api/v1/watch/")
+                || is_legacy_watch
                 || form_urlencoded::parse(query.as_bytes()).any(enables_streaming),
-            target: Target::parse(request.uri().path(), query).map(Box::new),
+            target: Target::parse(path, query).map(Box::new),
         }
     }
 
@@ -287,4 +291,26 @@ pub(super) fn new_audit_id() -> String {
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
     let groups = [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| HEXLOWER.encode(&bytes[group]));
     groups.join("-")
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    #[test]
+    fn recognizes_watches_in_every_api_group() {
+        for (url, expected) in [
+            ("/api/v1/pods?watch=true", true),
+            ("/api/v1/watch/pods", true),
+            ("/apis/apps/v1/watch/deployments", true),
+            ("/apis/apps/v1/deployments", false),
+            ("/api/v1/namespaces/watch/pods", false),
+        ] {
+            let request = Request::get(url).body(Body::empty()).unwrap();
+            let attributes = RequestAttributes::new(&request, RemoteAddr(([127, 0, 0, 1], 1).into()));
+            assert_eq!(attributes.is_long_running, expected, "{url}");
+        }
+    }
 }

@@ -86,10 +86,15 @@ impl RequestInfo {
         self.resource.is_none() && self.verb == "get"
     }
 
+    /// Whether this is a watch, including one with a legacy path such as `/apis/apps/v1/watch/deployments`.
+    pub fn is_watch(&self) -> bool {
+        self.verb == "watch"
+    }
+
     /// Whether the response is a single object or list. Watches, subresources and non-resource paths may stream.
     pub fn returns_one_document(&self) -> bool {
         let has_no_subresource = |resource: &Value| resource["subresource"] == "";
-        self.verb != "watch" && self.resource.as_ref().is_some_and(has_no_subresource)
+        !self.is_watch() && self.resource.as_ref().is_some_and(has_no_subresource)
     }
 }
 
