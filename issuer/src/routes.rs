@@ -53,7 +53,7 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     };
     let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, /v1/certificates, /v1/sudo, /v1/logout and \
                             /v1/backchannel-logout";
-    let issuer_routes = with_request_ids(with_fallbacks(routes, not_found_detail), app);
+    let issuer_routes = with_common_layers(with_fallbacks(routes, not_found_detail), app);
     let Some(gateway) = gateway else {
         return issuer_routes;
     };
@@ -75,7 +75,7 @@ pub fn webhooks_router(app: App) -> Router {
     let not_found_detail = "unknown path: this port serves only the API server webhooks /v1/authorize and /v1/audit; other clients must \
                             connect to the issuer's `listen.address`";
     let client_check = from_fn_with_state(app.clone(), authorize_webhook::require_allowed_client);
-    with_request_ids(with_fallbacks(routes, not_found_detail).layer(client_check), app)
+    with_common_layers(with_fallbacks(routes, not_found_detail).layer(client_check), app)
 }
 
 /// Adds error responses for unknown paths and methods.
@@ -90,7 +90,7 @@ fn with_fallbacks(routes: Router<App>, not_found_detail: &'static str) -> Router
         })
 }
 
-fn with_request_ids(routes: Router<App>, app: App) -> Router {
+fn with_common_layers(routes: Router<App>, app: App) -> Router {
     routes
         .layer(from_fn_with_state(app.clone(), problem::finish_response))
         .with_state(app)

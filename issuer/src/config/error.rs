@@ -58,13 +58,19 @@ impl Display for InvalidSetting {
 
 impl From<serde_path_to_error::Error<serde_json::Error>> for InvalidSetting {
     fn from(error: serde_path_to_error::Error<serde_json::Error>) -> Self {
+        // serde names the Rust type that it expected, which means nothing to an operator.
+        let reason = error.inner().to_string();
+        let reason = match reason.rsplit_once(", expected struct ") {
+            Some((problem, _)) => format!("{problem}, expected a mapping"),
+            None => reason,
+        };
         match error
             .path()
             .iter()
             .all(|segment| matches!(segment, Segment::Unknown))
         {
-            true => Self::without_key(error.inner()),
-            false => Self::new(error.path(), error.inner()),
+            true => Self::without_key(reason),
+            false => Self::new(error.path(), reason),
         }
     }
 }

@@ -102,7 +102,7 @@ fn loads_first_release_configs() {
     for (old, new) in [
         ("", ""),
         ("minVersion: \"1.3\"", "minVersion: \"1.2\""),
-        // An Entra ID provider must load even if no user can log in through it, because another provider may work.
+        // Entra ID gets special treatment, which must not reject an existing configuration.
         (
             "url: \"https://idp.test\"",
             "url: https://login.microsoftonline.com/0a1b/v2.0",
@@ -344,7 +344,7 @@ fn redacts_values_in_errors() {
         (
             "{certificate: ca.crt, key: ca.key}",
             key.to_owned(),
-            r#"signer.file: invalid type: string "-----BEGIN…, expected struct FileSigner"#,
+            r#"signer.file: invalid type: string "-----BEGIN…, expected a mapping"#,
         ),
     ] {
         assert_eq!(fixture.problem(old, &new), expected);

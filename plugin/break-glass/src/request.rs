@@ -95,7 +95,7 @@ pub enum RequestError {
         local: Words<12>,
     },
     /// An unmodified plugin would not have made this request.
-    #[error("{0}, which an unmodified plugin never produces; the request may have been tampered with")]
+    #[error("{0}. An unmodified plugin never creates such a request, so it may have been tampered with")]
     Terms(&'static str),
 }
 

@@ -40,7 +40,7 @@ pub fn unix_time() -> i64 {
         .expect("the time fits in an i64")
 }
 
-/// A program of the control plane. `KUBEBUILDER_ASSETS` takes precedence over the programs that `tests/setup` installs.
+/// The path of a control plane binary. `KUBEBUILDER_ASSETS` takes precedence over the binaries that `tests/setup` installs.
 pub fn control_plane(program: &str) -> PathBuf {
     match env_var("KUBEBUILDER_ASSETS") {
         Some(dir) => require_installed(PathBuf::from(dir).join(program)),
@@ -48,7 +48,7 @@ pub fn control_plane(program: &str) -> PathBuf {
     }
 }
 
-/// A program of the Kubernetes node, or a client that is installed with it, such as Helm.
+/// The path of a node binary, or of a client that is installed with the node, such as Helm.
 pub fn node_program(program: &str) -> PathBuf {
     extended_dependency("kubernetes/1.36").join(program)
 }

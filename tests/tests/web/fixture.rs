@@ -1,4 +1,4 @@
-//! A gateway with the dashboard enabled, in front of the shared node's cluster, which has the namespace `shop`.
+//! A gateway with the dashboard enabled, in front of the single-node cluster that all tests share. The tests use the namespace `shop`.
 
 use std::path::PathBuf;
 use std::sync::Once;

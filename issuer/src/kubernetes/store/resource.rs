@@ -7,7 +7,8 @@ use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchPa
 use kube::core::{GroupVersionKind, ObjectList, Request};
 use serde_json::value::RawValue;
 
-/// The default page size. It is small because the allocator retains the memory of the largest page, once per thread.
+/// The default number of objects in a list response. It is small, because the allocator keeps as much memory for each thread as the largest
+/// response needed.
 const SMALL_PAGE: u32 = 100;
 /// The page size if more than `LONG_LIST` items remain after the first page. The API server is slower to return each page of a long list,
 /// so small pages would take too long.

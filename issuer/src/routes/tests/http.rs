@@ -316,7 +316,7 @@ async fn hides_problem_detail_only_for_5xx() {
     let issuer = TestIssuer::new();
     for code in Code::ALL {
         let problem = Problem::new(code.clone(), "secret cause");
-        let router = with_request_ids(
+        let router = with_common_layers(
             Router::new().fallback(move || async { problem }),
             issuer.app.clone(),
         );

@@ -123,7 +123,7 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let mut audit_context = AuditContext::default();
     audit_context.add("username", &credential.username);
     audit_context.add("session", credential.session_id());
-    // Revoke as of the current time, not this cookie's login time, because a newer token may exist for the same session.
+    // Set `loggedInBefore` to now, not to this cookie's login time, so that the revocation also covers the session's newer cookies.
     let logout = browser
         .cluster()
         .session_logout(credential.session_id().to_owned(), browser.now());

@@ -1,5 +1,5 @@
-//! Compatibility with files from the first release of this format. They must stay readable: a holder may need such a share in twenty years,
-//! in a ceremony with holders who run other releases.
+//! Files that the first release wrote must stay readable. A holder may need their key share twenty years from now, to sign together with
+//! holders who run other releases.
 
 use serde_json::{Value, json};
 use x509_cert_before::{

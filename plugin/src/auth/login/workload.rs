@@ -1,8 +1,8 @@
 //! The workload flow: a CI job or other program presents its platform's ID token, without user interaction.
 //!
 //! If the platform lets the job choose the token's audience, the audience carries the nonce that binds the token to the session key. Each
-//! certificate comes from a separate login. Nothing is stored, because the next job on the machine may belong to another project. Only a
-//! pod dedicated to one job may cache its credential (`Settings::caches_credentials`).
+//! certificate comes from a separate login. By default nothing is stored, because the next job on the machine may belong to another
+//! project. Outside CI, a workload such as a controller's pod can opt in to caching its credential (`Settings::caches_credentials`).
 
 use std::{
     process::{Command, Stdio},
@@ -142,21 +142,22 @@ impl TokenSource {
 }
 
 /// Whether GitHub's token request URL belongs to this identity provider's domain. The URL comes from an environment variable, which a
-/// malicious kubeconfig could set to steal the request token, and then obtain ID tokens for every service that trusts the job.
-fn belongs_to_provider(url: &str, issuer: &str) -> bool {
+/// kubeconfig can set. An attacker who redirected it would receive the request token, and could then get ID tokens for every service that
+/// trusts the job.
+fn belongs_to_provider(url: &str, idp_url: &str) -> bool {
     let host = |url: &str| {
         let url = Url::parse(url).ok().filter(|url| url.scheme() == "https")?;
         url.host_str().map(str::to_owned)
     };
-    let Some((host, issuer)) = host(url).zip(host(issuer)) else {
+    let Some((host, idp_host)) = host(url).zip(host(idp_url)) else {
         return false;
     };
     // Also accept sibling hosts. For example, the provider token.actions.githubusercontent.com serves tokens from
     // pipelines.actions.githubusercontent.com.
-    let domain_suffix = issuer
+    let domain_suffix = idp_host
         .strip_prefix("token")
         .filter(|domain_suffix| domain_suffix.starts_with(".actions."));
-    host == issuer || domain_suffix.is_some_and(|domain_suffix| host.ends_with(domain_suffix))
+    host == idp_host || domain_suffix.is_some_and(|domain_suffix| host.ends_with(domain_suffix))
 }
 
 async fn request_github_token(
@@ -246,8 +247,8 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
     }
 }
 
-/// The value that a job's credential stores in place of a login fingerprint. Each of a job's certificates comes from a different login, and
-/// a constant value lets them reuse one key.
+/// Stands in for the session fingerprint in a job's credential. A key is reused only if the fingerprint is unchanged, and a job starts a
+/// new session for each certificate, so jobs use a constant.
 const JOB_FINGERPRINT: &str = "job";
 
 /// Obtains a credential with the platform's ID token.

@@ -57,7 +57,7 @@ impl TrustError {
     /// The suggested next step.
     pub fn hint(&self) -> Option<String> {
         Some(match self {
-            // Do not repeat the URL: it may be mistyped.
+            // Do not suggest a setup command with this URL, because the user could then trust a mistyped one.
             Self::NotTrusted(_) | Self::Declined(_) => format!("in a terminal, {SETUP_HINT}"),
             Self::PinChanged { .. } => {
                 "if your platform team announced this change, run their new setup command: kubectl gatepass setup …"

@@ -62,7 +62,8 @@ pub struct ForbiddenName {
 }
 
 impl Violation {
-    /// Whether the name is reserved or belongs to another provider, so that it would grant permissions that this provider may not grant.
+    /// Whether the name has a reserved prefix or another provider's prefix. Such a name could carry permissions that this provider is not
+    /// allowed to grant.
     pub(super) fn is_forbidden_prefix(self) -> bool {
         matches!(self, Self::Reserved(_) | Self::OtherProvider)
     }
