@@ -97,7 +97,10 @@ fn drill_verifies_shares_without_granting_access() {
     cluster.trust_client_ca(&ca_pem);
     cluster.bind_break_glass();
     let output = run_drill("bob", true);
-    assert!(output.contains("by gatepass-break-glass"), "{output}");
+    assert!(
+        output.contains("ClusterRoleBindings: gatepass-break-glass"),
+        "{output}"
+    );
     alice.configure_cluster(cluster, "https://localhost:1");
     assert_eq!(faults(alice), "[]");
     assert_eq!(
