@@ -1,4 +1,4 @@
-//! Facts about a request, collected while it is checked, for its audit record.
+//! The fields of a request's audit record, collected while the request is checked.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub struct AuditContext {
     #[serde(skip)]
     pub display_name: String,
     #[serde(flatten)]
-    facts: BTreeMap<&'static str, String>,
+    fields: BTreeMap<&'static str, String>,
 }
 
 /// The kind of subject that a token identifies. The kind matters because anyone can get a validly signed workload token from a public CI
@@ -45,12 +45,12 @@ pub enum SubjectKind {
 impl AuditContext {
     /// The kind of subject, once the token's signature is verified.
     pub fn subject_kind(&self) -> Option<SubjectKind> {
-        self.facts.contains_key("subject").then_some(self.subject_kind)
+        self.fields.contains_key("subject").then_some(self.subject_kind)
     }
 
-    /// Adds a fact. The value is escaped, so that it cannot forge or hide a log line.
+    /// Adds a field. The value is escaped, so that it cannot forge or hide a log line.
     pub fn add(&mut self, name: &'static str, text: &str) {
-        self.facts
+        self.fields
             .insert(name, sanitize(text, MAX_VALUE_BYTES).into_owned());
     }
 

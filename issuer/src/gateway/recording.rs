@@ -114,8 +114,9 @@ impl Session {
             request.headers_mut().remove(UPGRADE);
             return Ok(None);
         }
-        // The limits also apply in `bestEffort` mode, because a user could otherwise reach a limit on purpose to avoid being recorded. They
-        // are checked before the protocol, so that kubectl's retry with SPDY fails with the same error.
+        // Enforce the per-user and per-replica limits on recorded shells even in `bestEffort` mode. Otherwise a user could open enough
+        // shells to avoid being recorded. Check them before the protocol, so that kubectl's retry with SPDY fails with the same
+        // error.
         let credential = caller.credential;
         let reservation = (credential.emergency.is_none())
             .then(|| gateway.recording_budget.reserve(&credential.username))
@@ -123,8 +124,8 @@ impl Session {
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
         let (mode, now) = (settings.mode(credential), (app.clock)());
         if !handshake::restrict(request) {
-            // kubectl retries with SPDY after any refusal, and shows only the second error. If a storage failure caused the first refusal,
-            // report that failure again instead of the unsupported protocol.
+            // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows only the retry's error. Probe the
+            // storage, so that a storage failure is reported instead of the unsupported protocol.
             let probe_result = match mode {
                 RecordingMode::Required => settings.storage.probe(now).await,
                 RecordingMode::BestEffort => Ok(()),

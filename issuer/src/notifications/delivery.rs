@@ -20,7 +20,8 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_ATTEMPTS: u32 = 12;
 /// A message that could not be sent within this time is dropped, so that a backlog does not delay newer messages.
 const MAX_MESSAGE_AGE: Duration = Duration::from_mins(15);
-/// Timeout for claiming a break-glass message at the API server. After the timeout, the message is sent without a claim.
+/// Timeout for creating the Kubernetes Event that lets only one replica send a break-glass notification. After the timeout, this replica
+/// sends the notification anyway.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The receiving end of a [`super::Notifier`].

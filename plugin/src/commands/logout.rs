@@ -152,8 +152,7 @@ impl LogoutContext<'_> {
         let sessions: Vec<_> = sessions
             .filter_map(|item| Session::read_ignoring_age(&item.secret))
             .collect();
-        let mut message_suffix =
-            " on this machine; the stored session was unreadable, so its refresh token was not revoked";
+        let mut message_suffix = " on this machine only; the stored session was unreadable, so no cluster was notified and its refresh token was not revoked";
         for session in &sessions {
             issuers::revoke_everywhere(self, session, &matching_issuers, &name.profile).await;
             message_suffix = self.revoke_refresh_token(name, &matching_issuers, session).await;

@@ -64,7 +64,7 @@ impl Paths {
         self.state.join("break-glass")
     }
 
-    /// The log of credentials that hosts obtained through `kubectl gatepass ssh`.
+    /// The log of credentials that `kubectl gatepass ssh` has provided to remote hosts.
     pub fn ssh_log(&self) -> PathBuf {
         self.state.join("ssh.log")
     }

@@ -82,7 +82,7 @@ impl<'a> ValidRevocation<'a> {
         };
         let logged_in_before = parse_time(&spec.logged_in_before, "loggedInBefore")?;
         let expires_at = parse_time(&spec.expires_at, "expiresAt")?;
-        // By default, a session's revocation expires once the session must have ended, whatever `session.maxAge` is.
+        // By default, a session's revocation expires after the longest possible session, regardless of `session.maxAge`.
         let session_end = matches!(spec.target, Target::Session(_))
             .then_some(created)
             .flatten()
@@ -166,7 +166,8 @@ impl RevocationCache {
         self.state().view.len()
     }
 
-    /// The number of revoked session IDs that start with `prefix`. It limits a user's logouts, which must work even if the view is stale.
+    /// The number of revoked session IDs that start with `prefix`. A session ID starts with the user's subject ID, so this count enforces
+    /// the per-user logout limit. It accepts a stale view, because logout must keep working.
     pub fn count_sessions(&self, prefix: &str) -> usize {
         self.state().view.count_sessions(prefix)
     }
@@ -180,7 +181,8 @@ impl RevocationCache {
         self.state_mut().invalid_count = invalid_count;
     }
 
-    /// Whether a certificate is revoked by its credential ID. This accepts a stale view, because audit events describe the past.
+    /// Whether a certificate is revoked by its credential ID. This accepts a stale view, because the result is used only to report
+    /// suspicious use.
     pub fn is_credential_revoked(&self, credential_id: &str, now: i64) -> bool {
         self.state().view.denies_credential(credential_id, now).is_some()
     }

@@ -16,7 +16,7 @@ use super::CheckResult::{self, Failed, Passed, Warning};
 use super::{CheckOutcome, check_result};
 use crate::oidc::jwks::{Fetcher, supported_scopes};
 
-/// The configuration key of the web login.
+/// The configuration key of the browser login.
 const WEB_KEY: &str = "web";
 /// The port in the redirect URI if the client has no `redirectPort`. The check does not listen on this port.
 const ANY_PORT: u16 = 49152;
@@ -89,7 +89,7 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
     results
 }
 
-/// Checks the web login, which redirects to `redirect_uri`.
+/// Checks the browser login, which redirects to `redirect_uri`.
 pub(super) async fn check_web_login(
     browser_auth: &BrowserAuth,
     secret: Option<&str>,
@@ -125,7 +125,8 @@ fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
     if supported_claims.contains(&claim) {
         return None;
     }
-    // Short names are too alike to suggest a typo. `groups` is always a candidate, because many providers do not list it.
+    // Make no suggestion for names of four characters or fewer, because unrelated short names often differ by only two edits. `groups` is
+    // always a candidate, because many providers do not list it.
     let is_similar = |other: &&&str| claim.len() > 4 && (1..=2).contains(&osa_distance(claim, other));
     Some(
         match supported_claims.iter().chain(&["groups"]).find(is_similar) {
@@ -142,7 +143,7 @@ fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
 
 /// Sends the same login requests as the plugin, but never completes the login.
 struct LoginProbe<'a> {
-    /// The client's configuration key, such as `authentication.jwt[0].clients[0]`, or [`WEB_KEY`] for the web login.
+    /// The client's configuration key, such as `authentication.jwt[0].clients[0]`, or [`WEB_KEY`] for the browser login.
     key: &'a str,
     client: &'a Client,
     secret: Option<&'a str>,
@@ -160,7 +161,8 @@ impl LoginProbe<'_> {
             redirect_uri,
             ..
         } = self;
-        // The web login has no scopes or parameters of its own. It uses those of the provider's client with the `browser` flow.
+        // The dashboard's browser login has no scopes or parameters of its own. It takes them from the client whose `flows` include
+        // `browser`.
         let client_key = if *key == WEB_KEY {
             "authentication.jwt[].clients[]"
         } else {

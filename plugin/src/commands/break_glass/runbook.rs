@@ -60,9 +60,9 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          AFTERWARDS, to see who signed:\n\
          \x20  $ kubectl gatepass break-glass report\n\
          \n\
-         Kept at      ___________________________ (kubectl-gatepass, kit and kubeconfig)\n\
+         Location of kubectl-gatepass, the kit and the kubeconfig: ____________________\n\
          Server       {server}\n\
-         Kit's words  {first_words}\n\
+         Kit hash     {first_words}\n\
          \x20            {last_words}\n\
          CA, SHA-256  {fingerprint_start}\n\
          \x20            {fingerprint_end}\n\
