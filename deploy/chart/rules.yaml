@@ -10,7 +10,8 @@ issuer:
   verbs: [patch]
 
 # Replicas race to create an Event when a break-glass certificate is first used, and only the winner sends the notification. The chart
-# grants this in the release's namespace, and only with `notifications`.
+# grants this in the release's namespace, and only with `notifications`. `init --kubeconfig` always grants it, in all namespaces, because
+# notifications can be enabled later.
 notifications:
 - apiGroups: [""]
   resources: [events]

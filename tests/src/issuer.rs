@@ -434,7 +434,7 @@ impl Replica {
         self.server.process.cpu_time()
     }
 
-    /// Counts the issued certificates in the audit log.
+    /// Counts the audit records with a credential ID: issued certificates, and the gateway's records of requests.
     pub fn issued_count(&self) -> usize {
         count_issued(&self.audit_file)
     }
@@ -447,7 +447,6 @@ fn read_audit_records(audit_file: &Path) -> Vec<Value> {
         .collect()
 }
 
-/// Counts the records with a credential ID. That includes the gateway's records of requests, such as `gateway.passed`.
 fn count_issued(audit_file: &Path) -> usize {
     let records = read_audit_records(audit_file);
     let issued = records.iter().filter(|record| !record["credentialId"].is_null());
@@ -506,7 +505,7 @@ impl Issuer {
         read_audit_records(&self.setup.audit_file())
     }
 
-    /// Counts the issued certificates in the audit log.
+    /// Counts the audit records with a credential ID: issued certificates, and the gateway's records of requests.
     pub fn issued_count(&self) -> usize {
         count_issued(&self.setup.audit_file())
     }

@@ -392,9 +392,9 @@ pub struct ClaimMappings {
     pub groups: Option<Names>,
     /// The source of the UID. Defaults to a hash of the OIDC issuer URL and the `sub` claim.
     pub uid: Option<Uid>,
-    /// Extra user attributes that the gateway passes to the API server. Requires `gateway`, and the issuer's ClusterRole must allow
-    /// `impersonate` on `userextras/KEY` for each key. A value is dropped if it contains a control character or has a leading or trailing
-    /// space.
+    /// Extra user attributes that the gateway passes to the API server. Requires `gateway`, and the issuer's ClusterRole must list
+    /// `userextras/KEY` next to its other `userextras` resources, for each key. A value is dropped if it contains a control character or
+    /// has a leading or trailing space.
     #[serde(default)]
     pub extra: Vec<Extra>,
 }

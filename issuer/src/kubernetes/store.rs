@@ -94,8 +94,8 @@ pub struct Store {
 pub enum ConnectError {
     /// The issuer does not run in a pod with a service account.
     #[error(
-        "no pod service account was found: {0}. An issuer outside the cluster needs `revocation.kubeconfig`. To create that \
-         kubeconfig, run `gatepass-issuer init --kubeconfig ADMIN_KUBECONFIG`"
+        "no pod service account was found: {0}. An issuer outside the cluster needs `revocation.kubeconfig`. To create one, run \
+         `gatepass-issuer init --dir NEW_DIR --kubeconfig ADMIN_KUBECONFIG` and use NEW_DIR/issuer.kubeconfig"
     )]
     InCluster(#[from] kube::config::InClusterError),
     /// The kubeconfig cannot be read.

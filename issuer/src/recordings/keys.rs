@@ -34,7 +34,7 @@ pub(crate) fn encrypt(
         Recipient::Ssh(key) => key,
     });
     let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
-    // Leave room for age's header and authentication tags, so that the buffer is not reallocated at twice the size.
+    // Leave room for age's header and authentication tags, so that the buffer is not reallocated while it is written.
     buffer.clear();
     buffer.reserve(plaintext.len() + 4096);
     let mut writer = encryptor.wrap_output(buffer)?;

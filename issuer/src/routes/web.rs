@@ -1,6 +1,6 @@
 //! The routes for browsers. The credential is in a cookie, which browsers also attach to requests that other sites trigger, so each route
-//! that returns a user's data or acts for a user first checks the request's `Sec-Fetch-*` or `Origin` headers. The OIDC callback checks
-//! its `state` parameter instead.
+//! that uses the cookie to return a user's data or to act for a user first checks the request's `Sec-Fetch-*` or `Origin` headers. The OIDC
+//! callback checks its `state` parameter instead.
 //!
 //! | module | contents |
 //! |---|---|

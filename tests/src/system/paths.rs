@@ -176,12 +176,7 @@ fn require_installed(path: PathBuf) -> PathBuf {
 /// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from the running test's build directory. `make bench` and `make storm` set the
 /// variable to use the release binaries.
 pub fn binary(name: &str) -> PathBuf {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "`make bench` and `make storm` select the binaries with this variable"
-    )]
-    let override_dir = std::env::var_os("GATEPASS_BIN");
-    let dir = match override_dir {
+    let dir = match env_var("GATEPASS_BIN") {
         Some(dir) => std::path::absolute(dir).expect("a path"),
         None => {
             let executable = std::env::current_exe().expect("a running program has a path");

@@ -465,6 +465,6 @@ fn rejected_job_does_not_leak_tokens() {
         json!([{"name": "ACTIONS_ID_TOKEN_REQUEST_URL", "value": url}]);
     runner.write_kubeconfig(&kubeconfig);
     run(&runner, WHOAMI, &fixture.github.variables())
-        .expect_refused(&["ID token does not match any provider"]);
+        .expect_refused(&["ID tokens do not come from any provider"]);
     assert_eq!(attacker.connections(), 0);
 }

@@ -403,8 +403,8 @@ fn copied_directory_works_only_at_gateway_until_exit() {
             credentials.request(&world.issuer.url, "GET", pods_path, &[]).0,
             200
         );
-        // The gateway token is itself an X.509 certificate from a CA that the API server trusts. A scoped one has a critical extension,
-        // so the API server rejects it. `tls.crt` is a placeholder that identifies no user, and is rejected too.
+        // A scoped gateway token is itself an X.509 certificate from a CA that the API server trusts. It has a critical extension, so the
+        // API server rejects it. `tls.crt` is a placeholder that identifies no user, and is rejected too.
         let token_pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
             to_pem_base64(&credentials.token)

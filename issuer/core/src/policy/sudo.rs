@@ -62,7 +62,8 @@ pub enum Error {
     )]
     OtherSession,
     #[error(
-        "an approval is no longer valid, because the approver's access was revoked or the role's rules changed: request the role again"
+        "an approval is no longer valid, because the approver logged out, their access was revoked, or the role's rules \
+         changed: request the role again"
     )]
     ApprovalInvalidated,
     #[error(

@@ -33,12 +33,10 @@ pub(crate) struct FakeState {
     events: Vec<(u64, Value)>,
     /// The number of upcoming PUT and DELETE requests for which another client updates the object first.
     pub(crate) conflicts: usize,
-    /// Fails every request except watches.
+    /// Fails every request except watches, like an API server that cannot reach etcd.
     pub(crate) broken: bool,
     /// Rejects watches and selectors, like an API server whose cache is not ready after startup or after a CRD is installed.
     pub(crate) initializing: bool,
-    /// Simulates an API server that cannot reach etcd. The effect is the same as that of `broken`.
-    pub(crate) without_etcd: bool,
     /// Makes reads take two seconds: one before the objects are read, and one before the response arrives.
     pub(crate) slow: bool,
     /// While a test holds this lock, objects are created but the responses are delayed.
@@ -112,7 +110,7 @@ impl FakeState {
     }
 
     fn respond(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
-        if self.broken || self.without_etcd {
+        if self.broken {
             return failure_status(500, "revocations are broken");
         }
         let name = path.rsplit('/').next().unwrap().to_owned();

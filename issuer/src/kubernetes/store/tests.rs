@@ -186,11 +186,11 @@ async fn cache_goes_stale_without_etcd() {
     fixture.insert("r", json!({"target": {"user": "a"}}));
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
     fixture.advance_clocks(10).await;
-    fixture.api_server.state().without_etcd = true;
+    fixture.api_server.state().broken = true;
     fixture.advance_clocks(60).await;
     assert!(fixture.cache_age().unwrap() >= 59, "{:?}", fixture.cache_age());
     assert_eq!(fixture.revocations.count(), 1, "known revocations are kept");
-    fixture.api_server.state().without_etcd = false;
+    fixture.api_server.state().broken = false;
     fixture.advance_clocks(5).await;
     assert!(fixture.cache_age().unwrap() <= 5, "{:?}", fixture.cache_age());
     watch_task.abort();

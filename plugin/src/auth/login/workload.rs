@@ -2,7 +2,8 @@
 //!
 //! If the platform lets the job choose the token's audience, the audience carries the nonce that binds the token to the session key. Each
 //! certificate comes from a separate login. By default nothing is stored, because the next job on the machine may belong to another
-//! project. Outside CI, a workload such as a controller's pod can opt in to caching its credential (`Settings::caches_credentials`).
+//! project. Outside CI, a workload that has its pod to itself, such as a controller, can opt in to caching its credential
+//! (`Settings::caches_credentials`).
 
 use std::{
     process::{Command, Stdio},
@@ -120,7 +121,8 @@ impl TokenSource {
         let found = info.identity_providers.iter().find(matches_job);
         Ok(found.ok_or_else(|| TrustError::NoIdp {
             url: url.clone(),
-            problem: "this job's ID token does not match any provider that allows the `workload` flow".into(),
+            problem: "this job's ID tokens do not come from any provider that allows the `workload` flow"
+                .into(),
         })?)
     }
 

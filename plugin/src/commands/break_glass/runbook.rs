@@ -55,7 +55,8 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          \n\
          3. Check the requester and the reason. Type the six words that you HEAR.\n\
          4. Decrypt your share file with your passphrase or key file.\n\
-         5. Send back the printed message. If the command waits for a reply, paste it.\n\
+         5. Send back the printed message. Keep the command running until it exits,\n\
+         \x20  and paste the reply if it waits for one.\n\
          \n\
          AFTERWARDS, to see who signed:\n\
          \x20  $ kubectl gatepass break-glass report\n\

@@ -159,7 +159,7 @@ async fn run_probe(
     }
 }
 
-/// Compares the local clock with the closest issuer clock, so that one issuer with a wrong clock does not cause a warning.
+/// Compares the local clock with the closest issuer clock, because an issuer's clock may also be wrong.
 fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
     const CHECK: &str = "clock";
     let closest = offsets.iter().min_by_key(|(_, offset)| offset.abs());

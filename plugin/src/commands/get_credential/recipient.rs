@@ -48,7 +48,7 @@ impl CommandError for BearerTokenError {
 }
 
 impl Recipient {
-    /// Whether the user entry has `--gateway` and the recipient is not client-go. Many such client libraries run the plugin only once.
+    /// Whether the user entry declares a gateway and the recipient is not client-go. Many such client libraries run the plugin only once.
     pub(super) fn is_library(self) -> bool {
         self.declares_gateway && !self.is_client_go
     }
@@ -58,7 +58,7 @@ impl Recipient {
         match self.requested.unwrap_or_else(|| self.default_form(&credential)) {
             CredentialForm::Both => Ok(credential.into_exec_credential(self.server)),
             CredentialForm::Certificate => Ok(credential.into_exec_credential(ServerKind::Api)),
-            // Do not send a bearer token to a server that is known not to be the gateway, because it could replay the token there.
+            // Do not send a bearer token to a server that is known not to be the gateway. That server could replay it at the gateway.
             CredentialForm::Token if self.server == ServerKind::Api => Err(BearerTokenError::NotGateway),
             CredentialForm::Token => {
                 let token = credential.bearer_token.as_ref();

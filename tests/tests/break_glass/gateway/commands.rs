@@ -19,7 +19,7 @@ fn make_kit(world: &World, args: &[&str]) -> Quorum {
     )
 }
 
-/// Creates a kit whose server URL is the API server instead of the gateway.
+/// Creates a kit whose server URL is the API server instead of the gateway, like the kits of earlier releases.
 fn make_api_server_kit(world: &World, extra_args: &[&str]) -> Quorum {
     let ca = path_arg(&world.cluster.ca_file());
     let args = [

@@ -293,7 +293,7 @@ mod tests {
     use crate::token::marker::MarkerKey;
 
     #[test]
-    fn stored_request_is_valid_only_in_its_cluster() {
+    fn first_format_is_valid_only_in_its_cluster() {
         let keys = MarkerKeys::new(vec![MarkerKey::new(&[7; 32]).unwrap()]).unwrap();
         let object = serde_json::from_str(include_str!("first.json")).unwrap();
         let read_in = |cluster| RoleRequest::from_object("cvhnx5bd", &object, cluster, &keys);
