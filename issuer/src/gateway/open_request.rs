@@ -113,6 +113,10 @@ impl OpenRequest {
         }
     }
 
+    pub(super) fn stream(&self) -> &Arc<Stream> {
+        &self.stream
+    }
+
     pub(super) fn is_long_running(&self) -> bool {
         self.attributes.is_long_running
     }
@@ -169,7 +173,7 @@ impl OpenRequest {
         }
     }
 
-    pub(super) fn exit_code(&self) -> Option<i32> {
+    fn exit_code(&self) -> Option<i32> {
         self.exit_status.as_ref()?.code()
     }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::UPGRADE;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::shell::target::{Shell, Target};
@@ -33,6 +33,7 @@ use tokio_util::io::InspectReader;
 
 use super::open_request::OpenRequest;
 use super::rejection::Rejection;
+use super::streams::Stream;
 use super::{Gateway, stream_response, with_review_timeout};
 use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::recordings::cast::{Header, Metadata, Sudo};
@@ -82,9 +83,10 @@ pub(super) async fn start(
     let Some(shell) = shell else {
         return Err(reporter.refuse(Failure::IndirectShell));
     };
+    let stream = Arc::clone(open_request.stream());
     // Box this future, because it would otherwise increase the size of every request's future.
     let session = Box::pin(Session::start(
-        gateway, settings, reporter, &caller, shell, request,
+        gateway, settings, reporter, &caller, shell, stream, request,
     ))
     .await?;
     if let Some(session) = &session {
@@ -100,16 +102,14 @@ impl Session {
         reporter: Reporter,
         caller: &Caller<'_>,
         shell: &Shell,
+        stream: Arc<Stream>,
         request: &mut Request,
     ) -> Result<Option<Self>, Rejection> {
         let (api_server, app) = (&gateway.api_server, &gateway.app);
-        let preflight = handshake::preflight(
-            api_server,
-            request.method().clone(),
-            request.uri().clone(),
-            caller,
-        );
-        if !with_review_timeout(preflight).await? {
+        let uri = request.uri().clone();
+        let preflight =
+            |method| with_review_timeout(handshake::preflight(api_server, method, uri.clone(), caller));
+        if preflight(request.method().clone()).await?.as_u16() > StatusCode::BAD_REQUEST.as_u16() {
             // Forward the request, so that the client receives the API server's own error. Without `Upgrade`, it cannot open a shell.
             request.headers_mut().remove(UPGRADE);
             return Ok(None);
@@ -124,8 +124,12 @@ impl Session {
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
         let (mode, now) = (settings.mode(credential), (app.clock)());
         if !handshake::restrict(request) {
-            // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows only the retry's error. Probe the
-            // storage, so that a storage failure is reported instead of the unsupported protocol.
+            // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows only the retry's error. Look for
+            // the cause of that refusal, a missing permission or a storage failure, and report it instead of the unsupported protocol.
+            if request.method() != Method::GET && preflight(Method::GET).await? == StatusCode::FORBIDDEN {
+                let subresource = if shell.command.is_some() { "exec" } else { "attach" };
+                return Err(reporter.refuse(Failure::Permission(subresource)));
+            }
             let probe_result = match mode {
                 RecordingMode::Required => settings.storage.probe(now).await,
                 RecordingMode::BestEffort => Ok(()),
@@ -151,7 +155,7 @@ impl Session {
         let header = Header::new(now, metadata);
         let notice = format!("Gatepass: this session is recorded ({id}).\r\n");
         Ok(Some(Self {
-            recorder: Recorder::start(settings, mode, reporter, id, &header, reservation).await?,
+            recorder: Recorder::start(settings, mode, reporter, id, &header, reservation, stream).await?,
             notice: (shell.tty && shell.stdout).then_some(notice),
             accept_key: handshake::accept_key(request.headers()),
         }))
@@ -166,7 +170,7 @@ impl Session {
         mut open_request: OpenRequest,
     ) -> Result<Response, Rejection> {
         let Self {
-            recorder,
+            mut recorder,
             notice,
             accept_key,
         } = self;
@@ -192,9 +196,10 @@ impl Session {
                 let upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
                     open_request.inspect_output(bytes)
                 });
+                recorder.mark_open();
                 relay::run(TokioIo::new(client_io), upstream_io, &recorder, notice).await;
+                recorder.finish();
             }
-            recorder.finish(open_request.exit_code());
         }));
         Ok(response.map(|_| Body::empty()))
     }

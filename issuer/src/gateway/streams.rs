@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use gatepass_core::flows::credential::{AuthMethod, GatewayCredential};
@@ -35,6 +35,7 @@ pub(super) struct Stream {
     opened_at: i64,
     /// Sends a rejection to the request's handler. `None` once the API server has responded or a rejection has been sent.
     rejection_sender: Mutex<Option<oneshot::Sender<Rejection>>>,
+    close_reason: OnceLock<Rejection>,
 }
 
 /// Receives the rejection of a request to which the API server has not yet responded.
@@ -80,6 +81,7 @@ impl Streams {
             stream_path,
             opened_at: now,
             rejection_sender: Mutex::new(Some(sender)),
+            close_reason: OnceLock::new(),
         });
         let mut by_user = lock(&self.by_user);
         let streams = by_user.entry(user_id(&credential)).or_default();
@@ -156,7 +158,13 @@ impl Stream {
         }
     }
 
+    /// Why the gateway has closed the request, if it has. The reason is set before the request is cancelled.
+    pub(super) fn close_reason(&self) -> Option<&Rejection> {
+        self.close_reason.get()
+    }
+
     fn end(&self, rejection: Rejection) {
+        self.close_reason.get_or_init(|| rejection.clone());
         let sender = lock(&self.rejection_sender).take();
         if sender.is_none_or(|sender| sender.send(rejection).is_err()) {
             self.connection.cancel();

@@ -7,11 +7,42 @@ use super::frames::{Channel, Decoder};
 /// The maximum size of a `Status` object, in bytes. It can be large because it quotes the command, which may be as long as a URL.
 const MAX_STATUS_LEN: usize = 128 * 1024;
 
+/// The data of the status channel.
+#[derive(Debug, Default)]
+pub struct ExitStatus(Vec<u8>);
+
+impl ExitStatus {
+    pub fn extend(&mut self, data: &[u8]) {
+        let capacity_left = MAX_STATUS_LEN - self.0.len();
+        self.0.extend(data.iter().take(capacity_left));
+    }
+
+    /// The exit code; `None` if the command has not exited or could not be started, or if the protocol version is below 4.
+    pub fn code(&self) -> Option<i32> {
+        let status: Value = serde_json::from_slice(&self.0).ok()?;
+        if status["status"] == "Success" {
+            return Some(0);
+        }
+        let causes = status["details"]["causes"].as_array()?;
+        let cause = causes.iter().find(|cause| cause["reason"] == "ExitCode")?;
+        cause["message"].as_str()?.parse().ok()
+    }
+
+    /// The server's message if it reported a failure without an exit code, for example because the command does not exist.
+    pub fn failure(&self) -> Option<String> {
+        if self.code().is_some() {
+            return None;
+        }
+        let status: Value = serde_json::from_slice(&self.0).ok()?;
+        Some(status["message"].as_str()?.to_owned())
+    }
+}
+
 /// Extracts the `Status` object from the data that the API server sends, and skips all other channels.
 #[derive(Debug, Default)]
 pub struct ExitStatusReader {
     decoder: Decoder,
-    status: Vec<u8>,
+    status: ExitStatus,
 }
 
 impl ExitStatusReader {
@@ -20,21 +51,13 @@ impl ExitStatusReader {
         // After a decoding error, the exit code stays unknown.
         let _ignored = self.decoder.decode(bytes, |channel, data| {
             if channel == Channel::Status {
-                let capacity_left = MAX_STATUS_LEN - self.status.len();
-                self.status.extend(data.iter().take(capacity_left));
+                self.status.extend(data);
             }
         });
     }
 
-    /// The exit code; `None` if the command has not exited or could not be started, or if the protocol version is below 4.
     pub fn code(&self) -> Option<i32> {
-        let status: Value = serde_json::from_slice(&self.status).ok()?;
-        if status["status"] == "Success" {
-            return Some(0);
-        }
-        let causes = status["details"]["causes"].as_array()?;
-        let cause = causes.iter().find(|cause| cause["reason"] == "ExitCode")?;
-        cause["message"].as_str()?.parse().ok()
+        self.status.code()
     }
 }
 

@@ -25,8 +25,8 @@ const V5_PROTOCOL: &str = PROTOCOLS[0];
 const MAX_POD_LEN: usize = 4 << 20;
 const MAX_ERROR_LEN: usize = 16 << 10;
 
-/// Whether the API server would allow the request. This is checked before the recording starts, so that unauthorized users cannot fill the
-/// storage.
+/// Returns a status above 400 if the API server would refuse the request. This is checked before the recording starts, so that unauthorized
+/// users cannot fill the storage.
 ///
 /// The request is sent without its `Upgrade` header. The API server applies authorization and admission, looks up the pod, and only then
 /// responds with 400 because the header is missing.
@@ -35,9 +35,8 @@ pub(super) async fn preflight(
     method: Method,
     uri: Uri,
     caller: &Caller<'_>,
-) -> Result<bool, Rejection> {
-    let status = send_as_caller(api_server, method, uri, caller).await?.status();
-    Ok(status.as_u16() <= StatusCode::BAD_REQUEST.as_u16())
+) -> Result<StatusCode, Rejection> {
+    Ok(send_as_caller(api_server, method, uri, caller).await?.status())
 }
 
 /// Whether the container that `attach` connects to has a terminal. `false` if the user may not read the pod.

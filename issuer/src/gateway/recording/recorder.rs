@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
+use gatepass_core::encoding::escape::sanitize;
+use gatepass_core::shell::exit::ExitStatus;
 use gatepass_core::shell::frames::{Channel, Decoder};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -20,6 +22,7 @@ use super::report::{Failure, Outcome, Reporter};
 use super::transcript::Transcript;
 use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::gateway::rejection::Rejection;
+use crate::gateway::streams::Stream;
 use crate::recordings::cast::{Header, write_line};
 use crate::recordings::keys::{encrypt, hash};
 use crate::recordings::storage::RecordingId;
@@ -40,6 +43,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const ENDED_SESSION_OVERHEAD: usize = 64 << 10;
 /// The maximum memory use per byte of session data. Encoding turns one byte into at most eight, and the buffer may be half empty.
 const MAX_EXPANSION: usize = 16;
+/// The maximum recorded length of an error message from the server, in bytes.
+const MAX_ERROR_LEN: usize = 1024;
 
 /// The side of the connection that sent the data.
 #[derive(Clone, Copy)]
@@ -54,8 +59,19 @@ pub(super) struct Recorder {
     started: Instant,
     header_len: usize,
     records_input: bool,
-    exit_code: Option<i32>,
-    error: Option<String>,
+    /// The status message of `attach` has no exit code.
+    is_exec: bool,
+    stream: Arc<Stream>,
+    phase: Phase,
+}
+
+/// How far the shell has got. A cancelled request just drops the recorder, so the phase at that moment shows how the shell ended.
+enum Phase {
+    Opening,
+    Refused(String),
+    Open,
+    /// The client or the server has closed the connection.
+    Finished,
 }
 
 /// State shared between the relay and the task that stores segments.
@@ -70,6 +86,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     transcript: Transcript,
+    status: ExitStatus,
     /// The number of recorded bytes, as counted toward `maxSize`.
     size: u64,
     /// When the write of the current segment began, if one is in progress.
@@ -106,6 +123,7 @@ impl Recorder {
         id: RecordingId,
         header: &Header,
         reservation: Option<Reservation>,
+        stream: Arc<Stream>,
     ) -> Result<Self, Rejection> {
         reporter.recording = Some(id.clone());
         let shared = Arc::new(Shared {
@@ -133,8 +151,9 @@ impl Recorder {
             started: Instant::now(),
             header_len,
             records_input: header.metadata.input_recorded,
-            exit_code: None,
-            error: None,
+            is_exec: header.metadata.command.is_some(),
+            stream,
+            phase: Phase::Opening,
         })
     }
 
@@ -181,11 +200,11 @@ impl Recorder {
             };
             state.transcript.now = self.started.elapsed();
             let decoded = decoder.decode(bytes, |channel, data| match skip_reason {
-                _ if !self.is_recorded(side, channel) => {
-                    if channel == Channel::Stdin {
-                        state.transcript.unechoed_bytes += data.len() as u64;
-                    }
-                }
+                _ if !self.is_recorded(side, channel) => match (side, channel) {
+                    (Side::Client, Channel::Stdin) => state.transcript.unechoed_bytes += data.len() as u64,
+                    (Side::Server, Channel::Status) => state.status.extend(data),
+                    _ => {}
+                },
                 Some(failure) => {
                     state.transcript.skip(data.len(), failure);
                     shared.fail(state, failure);
@@ -229,30 +248,56 @@ impl Recorder {
             .expect("the stop reason is never cleared")
     }
 
-    pub(super) fn finish(mut self, exit_code: Option<i32>) {
-        self.exit_code = exit_code;
+    pub(super) fn mark_open(&mut self) {
+        self.phase = Phase::Open;
+    }
+
+    pub(super) fn finish(mut self) {
+        self.phase = Phase::Finished;
     }
 
     /// Ends the recording when the API server or the kubelet has refused to open the shell.
     pub(super) fn abandon(mut self, status: StatusCode) {
-        self.error = Some(format!("the shell was not opened: {status}"));
+        self.phase = Phase::Refused(format!("the shell was not opened: {status}"));
     }
 
     pub(super) fn refuse(mut self, failure: Failure) -> Rejection {
-        self.error = Some(failure.to_string());
+        self.phase = Phase::Refused(failure.to_string());
         self.shared.reporter.refuse(failure)
+    }
+
+    /// Why the shell ended, unless its command exited or one side hung up.
+    fn error(&self, state: &State) -> Option<String> {
+        if let Some(failure) = state.stop_reason {
+            return Some(failure.to_string());
+        }
+        if state.status.code().is_some() {
+            return None;
+        }
+        if let Some(rejection) = self.stream.close_reason() {
+            let reason = rejection.message.trim_start_matches("Gatepass: ");
+            return Some(format!("the gateway closed the shell: {reason}"));
+        }
+        if let Some(message) = state.status.failure() {
+            return Some(sanitize(&message, MAX_ERROR_LEN).into_owned());
+        }
+        match &self.phase {
+            Phase::Opening => Some("the request ended before the shell was opened".to_owned()),
+            Phase::Refused(reason) => Some(reason.clone()),
+            // Only a shutdown cancels an open shell without giving a reason.
+            Phase::Open => Some("the gateway closed the shell: the replica shut down".to_owned()),
+            Phase::Finished => None,
+        }
     }
 }
 
 impl Drop for Recorder {
     fn drop(&mut self) {
         self.shared.state.send_modify(|state| {
-            let error = self
-                .error
-                .take()
-                .or(state.stop_reason.map(|failure| failure.to_string()));
+            let error = self.error(state);
+            let exit_code = take(&mut state.status).code().filter(|_| self.is_exec);
             state.transcript.now = self.started.elapsed();
-            state.transcript.end(self.exit_code, error);
+            state.transcript.end(exit_code, error);
             state.is_ended = true;
             // Release the memory that is no longer needed. Otherwise, a script that runs many short commands during a storage outage would
             // exhaust the budget.

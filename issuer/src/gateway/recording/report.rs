@@ -28,6 +28,12 @@ pub(super) enum Failure {
          KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false"
     )]
     Protocol,
+    /// The user may open this subresource only with SPDY's POST request.
+    #[error(
+        "a recorded shell uses WebSocket, which needs the `get` permission on pods/{0} in addition to `create`; ask your platform team \
+         to add it to your role"
+    )]
+    Permission(&'static str),
     #[error(transparent)]
     Frame(#[from] frames::Error),
     #[error(

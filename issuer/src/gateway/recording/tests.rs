@@ -19,10 +19,12 @@ use super::recorder::SEGMENT_LEN;
 use super::*;
 use crate::app::App;
 use crate::config::sections::recording::RecordingSection;
+use crate::gateway::streams::Streams;
 use crate::recordings::cast::{End, Event, Kind};
 use crate::recordings::keys::Identities;
 use crate::recordings::storage::Storage;
 use crate::routes::tests::{NOW, TestIssuer};
+use crate::server::CancelHandle;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MIB: usize = 1 << 20;
@@ -36,6 +38,7 @@ struct Fixture {
     identities: Identities,
     id: RecordingId,
     app: App,
+    streams: Streams,
 }
 
 impl Fixture {
@@ -70,8 +73,13 @@ impl Fixture {
         let credential = json!({
             "provider": "", "username": "alice", "uid": "", "groups": [], "marker": "", "credentialId": "", "bound": true, "key": "",
         });
+        let credential = Arc::new(serde_json::from_value(credential).unwrap());
+        let streams = Streams::new(None);
+        let (stream, _) = streams
+            .add(Arc::clone(&credential), CancelHandle::default(), None, NOW)
+            .unwrap();
         let caller = Caller {
-            credential: &serde_json::from_value(credential).unwrap(),
+            credential: &credential,
             identity: &HeaderMap::new(),
             acting_as: None,
             remote: ([192, 0, 2, 1], 1234).into(),
@@ -82,12 +90,15 @@ impl Fixture {
             Header::new(NOW, Metadata::default()),
         );
         header.metadata.input_recorded = !is_terminal;
-        let recorder = Recorder::start(settings, mode, reporter, id.clone(), &header, reservation)
-            .await
-            .unwrap();
+        header.metadata.command = Some(vec!["sh".into()]);
+        let mut recorder =
+            Recorder::start(settings, mode, reporter, id.clone(), &header, reservation, stream)
+                .await
+                .unwrap();
         // With this buffer size, reads end in the middle of frames.
         let ((client, client_io), (server, server_io)) = (duplex(10_007), duplex(10_007));
         let relay = tokio::spawn(async move {
+            recorder.mark_open();
             relay::run(
                 client_io,
                 server_io,
@@ -95,6 +106,7 @@ impl Fixture {
                 is_terminal.then(|| "recorded\r\n".into()),
             )
             .await;
+            recorder.finish();
         });
         Self {
             client,
@@ -104,6 +116,7 @@ impl Fixture {
             identities,
             id,
             app,
+            streams,
         }
     }
 
@@ -243,12 +256,57 @@ async fn records_input_without_terminal_until_revoked() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
     shell.client_sends(Channel::Stdin, b"ls /x\n").await;
     shell.server_sends(Channel::Stderr, b"not found\n").await;
-    // A revocation drops the relay.
+    shell.streams.reauthorize(NOW, |_| {
+        Err(Rejection::forbidden("Gatepass: access was revoked: stolen"))
+    });
+    // Cancelling the connection drops the relay.
     shell.relay.abort();
     let events = shell.stored_events(Duration::from_millis(10)).await;
     assert_eq!(event_data(&events, Kind::Input), "ls /x\n");
     assert_eq!(event_data(&events, Kind::Output), "not found\n");
-    assert_eq!(end_event(&events), End::default());
+    assert_eq!(
+        end_event(&events).error.unwrap(),
+        "the gateway closed the shell: access was revoked: stolen"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn tells_shutdown_from_hang_up() {
+    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+    shell.server_sends(Channel::Stdout, b"$ ").await;
+    shell.relay.abort();
+    let error = end_event(&shell.stored_events(HOUR).await).error;
+    assert_eq!(
+        error.unwrap(),
+        "the gateway closed the shell: the replica shut down"
+    );
+
+    let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+    shell
+        .client_sends(Channel::Status, br#"{"status":"Success"}"#)
+        .await;
+    shell.disconnect_then_print(&[]).await;
+    assert_eq!(end_event(&shell.stored_events(HOUR).await), End::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn keeps_server_status_if_cancelled_afterwards() {
+    for (status, exit_code, error) in [
+        (json!({"status": "Success"}), Some(0), None),
+        (
+            json!({"status": "Failure", "message": "no such file"}),
+            None,
+            Some("no such file"),
+        ),
+    ] {
+        let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
+        shell
+            .server_sends(Channel::Status, status.to_string().as_bytes())
+            .await;
+        shell.relay.abort();
+        let end = end_event(&shell.stored_events(HOUR).await);
+        assert_eq!((end.exit_code, end.error.as_deref()), (exit_code, error));
+    }
 }
 
 #[tokio::test(start_paused = true)]

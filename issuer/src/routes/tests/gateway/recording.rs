@@ -277,6 +277,25 @@ async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
 }
 
 #[tokio::test]
+async fn names_missing_get_permission() {
+    let create_only = get(StatusCode::FORBIDDEN).post(StatusCode::BAD_REQUEST);
+    let routes = |_: &App| Router::new().route("/api/v1/namespaces/shop/pods/web/{subresource}", create_only);
+    let fixture = GatewayFixture::with_api_routes(routes).await;
+    let _recordings = Recordings::enable(&fixture, &json!({}));
+    for subresource in ["exec", "attach"] {
+        let (status, refusal) = fixture
+            .post(&EXEC.replace("exec", subresource), &[SPDY], &json!({}))
+            .await;
+        let message = refusal["message"].as_str().unwrap();
+        assert_eq!(status, 403);
+        assert!(
+            message.contains(&format!("`get` permission on pods/{subresource}")),
+            "{message}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn records_input_unless_a_terminal_echoes_it() {
     let pod = json!({"spec": {"containers": [{"name": "app"}], "ephemeralContainers": [{"name": "debugger", "tty": true}]}});
     let routes = |_: &App| Router::new().route("/api/v1/namespaces/shop/pods/web", get(Json(pod)));
