@@ -288,11 +288,16 @@ impl Gateway {
         }
         self.app.activity.record_request(&credential, remote.ip(), now);
         if !connection.cancel_handle().is_authenticated() {
-            let user_slot = self.streams.count_connection(&credential)?;
+            let user_slot = if connection.is_shared() {
+                Arc::default()
+            } else {
+                self.streams.count_connection(&credential)?
+            };
             let slot = Arc::clone(&self.connection_slots).try_acquire_owned();
             connection.mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
-        } else if connection.is_shared() {
-            connection.reassign_user_slot(|| self.streams.count_connection(&credential))?;
+        }
+        if connection.is_shared() {
+            connection.reassign_user_slot(|| self.streams.count_shared_connection(&credential));
         }
         connection.cancel_handle().mark_used();
         Ok(credential)

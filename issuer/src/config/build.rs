@@ -94,10 +94,9 @@ impl RuntimeConfig {
         let kits = verify_kits(&config.break_glass, &config.cluster.url, config.gateway.is_some())?;
         let client_auth = match config.gateway {
             Some(_) => {
-                let ca_subject = signer.ca().name_der().map_err(at_key("signer"))?;
                 let kit_subjects = kits.iter().map(Kit::ca_subject);
                 ClientAuthMode::Any(AnyClientVerifier::new(
-                    [ca_subject].into_iter().chain(kit_subjects),
+                    config.signer.ca_names().into_iter().chain(kit_subjects),
                 ))
             }
             None => ClientAuthMode::Disabled,

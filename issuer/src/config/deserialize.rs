@@ -6,9 +6,65 @@ use serde_path_to_error::{Error, Path, Segment, deserialize};
 
 use super::InvalidSetting;
 
+/// Keys whose default can be less secure than the value that the operator forgot to fill in. Each entry is the end of a key's path.
+const NEED_A_VALUE: [&str; 21] = [
+    ".acr",
+    ".approval",
+    ".approval.count",
+    ".authority",
+    ".certificateAuthority",
+    ".claimValidationRules",
+    ".expected",
+    ".expected.groups",
+    ".expected.usernames",
+    ".login",
+    ".longest",
+    ".maxAge",
+    ".maxTokenAge",
+    ".mode",
+    ".only.breakGlass",
+    ".only.namespaces",
+    ".only.sudo",
+    ".publicAuthority",
+    ".reason",
+    ".ttl",
+    ".userValidationRules",
+];
+
+/// Removes keys without a value, such as a section whose lines are all commented out, so that their defaults apply.
+fn remove_nulls(value: &mut Value, path: &str) -> Result<(), InvalidSetting> {
+    match value {
+        Value::Object(members) => {
+            for (key, member) in members.iter_mut() {
+                let path = format!("{path}.{key}");
+                // An example's claims are data, not settings.
+                if member.is_null()
+                    && !path.contains("].claims.")
+                    && NEED_A_VALUE.iter().any(|end| path.ends_with(end))
+                {
+                    return Err(InvalidSetting::new(
+                        &path[1..],
+                        "has no value: set one, or remove the key to use the default",
+                    ));
+                }
+                remove_nulls(member, &path)?;
+            }
+            members.retain(|_, member| !member.is_null());
+        }
+        Value::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                remove_nulls(item, &format!("{path}[{index}]"))?;
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
 /// Deserializes `document`. Never converts a number or boolean to a string, because the YAML parser has already lost the original text of
 /// values such as `1.10`, `007` and `on`.
 pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, InvalidSetting> {
+    remove_nulls(&mut document, "")?;
     let error = match deserialize(&document) {
         Ok(typed) => return Ok(typed),
         Err(error) => error,

@@ -676,7 +676,7 @@ impl Configuration {
                 error.render_with_formatter(&UserMessageFormatter)
             ))
         })?;
-        deserialize::from_value(without_nulls(value))
+        deserialize::from_value(value)
     }
 
     /// Reads `file` but not the files that it refers to, so that the caller can create the missing ones. Returns `None` on any error.
@@ -783,24 +783,5 @@ pub(super) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
             InvalidSetting::without_key(format!("{before}{BEGIN}…{expected}"))
         }
         None => problem,
-    }
-}
-
-/// Removes keys without a value, such as a section whose lines are all commented out.
-fn without_nulls(value: Value) -> Value {
-    // The defaults of these keys can be less secure than the value that the operator forgot to fill in. Keep the null, so that the key's
-    // deserializer can reject it.
-    const KEEP_IF_NULL: [&str; 4] = ["acr", "approval", "certificateAuthority", "mode"];
-    match value {
-        Value::Object(members) => {
-            let kept_members = members
-                .into_iter()
-                .filter(|(key, value)| !value.is_null() || KEEP_IF_NULL.contains(&key.as_str()));
-            kept_members
-                .map(|(key, value)| (key, without_nulls(value)))
-                .collect()
-        }
-        Value::Array(list) => list.into_iter().map(without_nulls).collect(),
-        other => other,
     }
 }

@@ -548,6 +548,17 @@ fn rejects_empty_security_settings() {
             "authentication.jwt[0].issuer.certificateAuthority: ",
         ),
         ("mode: best-effort", "mode:".into(), "revocation.mode: "),
+        (
+            "\ncluster:",
+            "\ncluster:\n  apiServer: {url: 'https://api.test', certificateAuthority: }".into(),
+            "cluster.apiServer.certificateAuthority: has no value",
+        ),
+        (
+            "    claimMappings:",
+            "    claimValidationRules:\n    claimMappings:".into(),
+            "authentication.jwt[0].claimValidationRules: has no value",
+        ),
+        ("maxAge: 12h", "maxAge:".into(), "session.maxAge: has no value"),
     ] {
         let problem = fixture.problem(old, &new);
         assert!(problem.starts_with(key), "{problem}");

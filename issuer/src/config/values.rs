@@ -264,13 +264,6 @@ pub(super) fn none_if_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     }
 }
 
-/// A key that may be omitted, but must not be null.
-pub(super) fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<Option<T>, D::Error> {
-    T::deserialize(deserializer).map(Some)
-}
-
 pub(super) fn role_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     validated_string(deserializer, "1 to 63 of the characters a-z 0-9 -", |name| {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';

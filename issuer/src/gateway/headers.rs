@@ -205,7 +205,10 @@ pub(super) fn for_impersonation(
     groups: &[String],
     credential: &GatewayCredential,
 ) -> Result<HeaderMap, Rejection> {
-    let mut headers = identity_headers(user, uid, groups)?;
+    // The API server adds this group to every impersonated user, so it need not be sent. All other `system:` groups stay reserved.
+    let mut groups = groups.to_vec();
+    groups.retain(|group| group != "system:authenticated");
+    let mut headers = identity_headers(user, uid, &groups)?;
     headers.extend([
         extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
         extra_header(EXTRA_IMPERSONATOR, &credential.username)?,

@@ -85,7 +85,7 @@ impl Impersonation {
 
     /// Whether the request is API discovery as a service account, which kubectl runs before it checks that account's permissions.
     pub(super) fn is_service_account_discovery(&self, request_info: &RequestInfo) -> bool {
-        self.service_account().is_some() && request_info.is_non_resource_get()
+        self.service_account().is_some() && request_info.is_discovery()
     }
 
     /// Checks with the API server that the user may impersonate each name, either with the `impersonate` verb or with the constrained verbs

@@ -54,16 +54,26 @@ impl Streams {
 
     /// Counts a connection against the user's limit until the returned value is dropped. Idle connections count too.
     pub(super) fn count_connection(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
+        self.take_slot(user_id(credential))
+            .ok_or_else(Rejection::user_limit)
+    }
+
+    /// Like [`Self::count_connection`], with a separate limit, so that a proxy's idle connections never lock a user out.
+    pub(super) fn count_shared_connection(&self, credential: &GatewayCredential) -> Option<Arc<()>> {
+        self.take_slot(format!("{} shared", user_id(credential)))
+    }
+
+    fn take_slot(&self, key: String) -> Option<Arc<()>> {
         let mut connections_by_user = lock(&self.connections_by_user);
         let user_slot = connections_by_user
-            .get(&user_id(credential))
-            .and_then(Weak::upgrade);
-        let user_slot = user_slot.unwrap_or_default();
+            .get(&key)
+            .and_then(Weak::upgrade)
+            .unwrap_or_default();
         if Arc::strong_count(&user_slot) > MAX_OPEN_PER_USER {
-            return Err(Rejection::user_limit());
+            return None;
         }
-        connections_by_user.insert(user_id(credential), Arc::downgrade(&user_slot));
-        Ok(user_slot)
+        connections_by_user.insert(key, Arc::downgrade(&user_slot));
+        Some(user_slot)
     }
 
     /// Registers a request, and closes the user's requests whose older credential has another username or a group that this one lacks.

@@ -42,6 +42,7 @@ struct State {
     credential: Mutex<Option<CachedCredential>>,
     /// The connection's slots in the overall connection limit and in the per-user limit. The latter counts the clones of the user's `Arc`.
     slots: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
+    is_reusable: AtomicBool,
     tunnel: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Held while a request body is read into memory.
     body_lock: tokio::sync::Mutex<()>,
@@ -117,6 +118,7 @@ impl Connection {
             certificate,
             credential: Mutex::default(),
             slots: Mutex::new((slot, Arc::default())),
+            is_reusable: AtomicBool::new(true),
             tunnel: Mutex::default(),
             body_lock: tokio::sync::Mutex::default(),
             body_queue: Semaphore::new(MAX_WAITING_BODIES),
@@ -126,6 +128,12 @@ impl Connection {
             cancel_handle,
             proxied: None,
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn shared() -> Self {
+        Self::new(None, None, CancelHandle::default())
+            .for_proxied_request([127, 0, 0, 1].into(), BodySlots::default())
     }
 
     /// Returns the connection state for one request from a TLS-terminating proxy. Must be called in the request's own task.
@@ -191,13 +199,22 @@ impl Connection {
     }
 
     /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse an HTTP/1.1 connection
-    /// until its client has read the response, so one user could otherwise occupy all of the proxy's connections.
-    pub fn reassign_user_slot<E>(&self, user_slot: impl FnOnce() -> Result<Arc<()>, E>) -> Result<(), E> {
+    /// until its client has read the response, so one user could otherwise occupy all of the proxy's connections. Such a connection looks
+    /// the same as an idle one, so a user without a free slot is still served, but the connection is closed after the response.
+    pub fn reassign_user_slot(&self, user_slot: impl FnOnce() -> Option<Arc<()>>) {
         let mut slots = self.state.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        // Release the previous slot first. It may belong to the same user, who could otherwise be rejected at the limit.
+        // Release the previous slot first. It may belong to the same user.
         slots.1 = Arc::default();
-        slots.1 = user_slot()?;
-        Ok(())
+        let user_slot = user_slot();
+        self.state
+            .is_reusable
+            .store(user_slot.is_some(), Ordering::Relaxed);
+        slots.1 = user_slot.unwrap_or_default();
+    }
+
+    /// Whether the connection may stay open after the current response. See [`Self::reassign_user_slot`].
+    pub(crate) fn is_reusable(&self) -> bool {
+        self.state.is_reusable.load(Ordering::Relaxed)
     }
 
     /// Waits for this request's turn to read a body into memory. Returns `None` if too many are already waiting: HTTP/2 lets a client start

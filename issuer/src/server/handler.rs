@@ -3,15 +3,16 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::http::header::COOKIE;
-use axum::http::{Request, StatusCode};
+use axum::http::header::{CONNECTION, COOKIE};
+use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
+use hyper::rt::{Sleep, Timer};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -201,7 +202,7 @@ impl ActiveConnection {
         });
         let header_timeout = self.handler.limits.header_timeout;
         http.http1()
-            .timer(TokioTimer::new())
+            .timer(HeaderTimer(self.connection.cancel_handle().clone()))
             .header_read_timeout(match self.connection.key_id() {
                 _ if is_shared => PROXY_IDLE_TIMEOUT,
                 Some(_) => header_timeout.max(IDLE_TIMEOUT),
@@ -247,7 +248,15 @@ impl ActiveConnection {
         if let Some(name) = &self.peer.name {
             request.extensions_mut().insert(name.clone());
         }
-        self.handler.router.clone().oneshot(request).await
+        let is_http1 = request.version() < Version::HTTP_2;
+        let mut response = self.handler.router.clone().oneshot(request).await?;
+        if is_http1 && !self.connection.is_reusable() && response.status() != StatusCode::SWITCHING_PROTOCOLS
+        {
+            response
+                .headers_mut()
+                .insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response)
     }
 
     /// Returns the address of the request's client. Uses the current list of trusted proxies, because a proxy's connection can stay open
@@ -292,6 +301,27 @@ impl ActiveConnection {
                 let _timed_out = timeout(limits.header_timeout, first_request).await;
             }
         }
+    }
+}
+
+/// Extends the HTTP/1.1 header timeout, which includes the time between requests, once the connection has authenticated. hyper's timeout is
+/// fixed when the connection opens, before a client with a bearer token can be told from an anonymous one.
+struct HeaderTimer(CancelHandle);
+
+impl Timer for HeaderTimer {
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
+        self.sleep_until(self.now() + duration)
+    }
+
+    fn sleep_until(&self, mut deadline: Instant) -> Pin<Box<dyn Sleep>> {
+        if self.0.is_authenticated() {
+            deadline = deadline.max(self.now() + IDLE_TIMEOUT);
+        }
+        TokioTimer::new().sleep_until(deadline)
+    }
+
+    fn now(&self) -> Instant {
+        TokioTimer::new().now()
     }
 }
 

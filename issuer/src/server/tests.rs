@@ -289,6 +289,27 @@ async fn authenticated_connections_free_their_slot() {
 }
 
 #[tokio::test]
+async fn keeps_idle_connection_that_authenticated_without_certificate() {
+    let authenticate = async |Extension(connection): Extension<Connection>| {
+        let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        connection.mark_authenticated(slot, Arc::default());
+        "hello"
+    };
+    let limits = Limits {
+        header_timeout: Duration::from_secs(10),
+        ..limits()
+    };
+    let server = start_server(Router::new().route("/", get(authenticate)), limits, None).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    stream.write_all(GET.as_bytes()).await.unwrap();
+    stream.read_exact(&mut [0; 12]).await.unwrap();
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::resume();
+    assert!(send(&mut stream, GET_AND_CLOSE).await.contains("HTTP/1.1 200"));
+}
+
+#[tokio::test]
 async fn enforces_max_connection_age() {
     let limits = Limits {
         max_connection_age: SHORT_TIMEOUT,

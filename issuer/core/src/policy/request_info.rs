@@ -81,9 +81,10 @@ impl RequestInfo {
         }
     }
 
-    /// Whether this is a GET of a non-resource path. That covers API discovery, but also paths such as `/metrics`.
-    pub fn is_non_resource_get(&self) -> bool {
-        self.resource.is_none() && self.verb == "get"
+    /// Whether this is API discovery, whose response is the same for every authenticated user.
+    pub fn is_discovery(&self) -> bool {
+        let root = self.path.split('/').nth(1).unwrap_or_default();
+        self.resource.is_none() && self.verb == "get" && ["api", "apis", "openapi", "version"].contains(&root)
     }
 
     /// Whether this is a watch, including one with a legacy path such as `/apis/apps/v1/watch/deployments`.
@@ -216,11 +217,8 @@ mod tests {
             "/openapi/v3/apis/apps/v1",
         ] {
             let info = RequestInfo::parse("GET", path, "");
-            assert!(info.is_non_resource_get(), "{path}");
-            assert!(
-                !RequestInfo::parse("POST", path, "").is_non_resource_get(),
-                "{path}"
-            );
+            assert_eq!(info.is_discovery(), path != "/", "{path}");
+            assert!(!RequestInfo::parse("POST", path, "").is_discovery(), "{path}");
             let expected =
                 json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:user-info:get"}});
             assert_eq!(info.impersonation_review("user-info"), expected);

@@ -78,11 +78,6 @@ impl CaCertificate {
         self.validity
     }
 
-    /// The CA's subject name in DER.
-    pub fn name_der(&self) -> der::Result<Vec<u8>> {
-        self.name.to_der()
-    }
-
     /// The CA's SubjectPublicKeyInfo in DER.
     pub fn public_key(&self) -> &[u8] {
         &self.public_key

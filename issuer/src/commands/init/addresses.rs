@@ -32,7 +32,8 @@ impl Addresses {
             url: options.url.clone().unwrap_or_else(localhost_url),
             listen,
             webhooks: options.webhook_listen.unwrap_or((ip, 8444).into()),
-            health: (ip, 8081).into(),
+            // Metrics need no authentication, so never serve them on more addresses than the issuer itself.
+            health: (if ip.is_loopback() { ip.into() } else { listen.ip() }, 8081).into(),
         }
     }
 

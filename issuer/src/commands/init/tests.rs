@@ -77,6 +77,21 @@ fn url_option_sets_addresses_and_setup_command() {
 }
 
 #[test]
+fn serves_metrics_on_no_more_addresses_than_clients() {
+    let health = |flags: &[&str]| {
+        Addresses::new(&parse_args(Path::new("d"), flags))
+            .health
+            .to_string()
+    };
+    assert_eq!(health(&["--url", "https://h"]), "0.0.0.0:8081");
+    assert_eq!(
+        health(&["--url", "https://h", "--listen", "127.0.0.1:8443"]),
+        "127.0.0.1:8081"
+    );
+    assert_eq!(health(&["--listen", "0.0.0.0:8443"]), "127.0.0.1:8081");
+}
+
+#[test]
 fn listens_on_url_port() {
     let listen = |flags: &[&str]| {
         Addresses::new(&parse_args(Path::new("d"), flags))

@@ -203,6 +203,37 @@ impl SignerConfig {
         Ok(signer::Signer::remote(ca, service))
     }
 
+    /// Returns the certificates of the previous, the current and all newer keys, each with its position relative to the current key.
+    fn trusted_certificates(&self) -> Vec<(Ordering, Certificate)> {
+        let (_, pems, current_index) = self.certificates();
+        let trusted_pems = pems
+            .iter()
+            .enumerate()
+            .skip(current_index.saturating_sub(1))
+            .filter(|(_, pem)| !pem.is_empty());
+        let certificates = trusted_pems.flat_map(|(index, pem)| {
+            let mut chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
+            // The first section is for file-based keys, and lists several CAs during a rotation. In a key service's section, only the first
+            // certificate belongs to that key.
+            if index > 0 {
+                chain.truncate(1);
+            }
+            chain
+                .into_iter()
+                .map(move |certificate| (index.cmp(&current_index), certificate))
+        });
+        certificates.collect()
+    }
+
+    /// Returns the subjects, in DER, of all CAs that may have signed a valid certificate. Java presents its certificate only if the TLS
+    /// handshake names that certificate's CA.
+    pub(in crate::config) fn ca_names(&self) -> Vec<Vec<u8>> {
+        let certificates = self.trusted_certificates().into_iter();
+        certificates
+            .filter_map(|(_, certificate)| certificate.tbs_certificate().subject().to_der().ok())
+            .collect()
+    }
+
     /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
     /// time after a switch.
     pub(in crate::config) fn trusted_keys(
@@ -222,22 +253,13 @@ impl SignerConfig {
         let previous_until = switched_at.transpose()?.map_or(0, |time| {
             (time + ROLLOUT_TIMEOUT).saturating_add_unsigned(ttl.as_secs())
         });
-        let (_, pems, current_index) = self.certificates();
-        let trusted_pems = pems
-            .iter()
-            .enumerate()
-            .skip(current_index.saturating_sub(1))
-            .filter(|(_, pem)| !pem.is_empty());
-        let ca_keys = trusted_pems.flat_map(|(index, pem)| {
-            let mut chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
-            // The first section is for file-based keys, and lists several CAs during a rotation. In a key service's section, only the first
-            // certificate belongs to that key.
-            if index > 0 {
-                chain.truncate(1);
-            }
-            chain.into_iter().filter_map(move |certificate| {
+        let (_, _, current_index) = self.certificates();
+        let ca_keys = self
+            .trusted_certificates()
+            .into_iter()
+            .filter_map(|(order, certificate)| {
                 let certificate = certificate.tbs_certificate();
-                let expiry = match index.cmp(&current_index) {
+                let expiry = match order {
                     Ordering::Less => previous_until,
                     Ordering::Equal => TrustedKeys::ALWAYS,
                     Ordering::Greater => NEXT_KEY_MAX_AGE.saturating_add_unsigned(
@@ -245,8 +267,7 @@ impl SignerConfig {
                     ),
                 };
                 Some((certificate.subject_public_key_info().to_der().ok()?, expiry))
-            })
-        });
+            });
         // Tokens with only a MAC are issued while the CA key is in a file, so they are accepted for as long as that key is trusted.
         let mac_until = match current_index {
             _ if matches!(self.key, Key::File(_)) => TrustedKeys::ALWAYS,
@@ -302,6 +323,18 @@ mod tests {
                 .unwrap(),
             "signer.switchedAt"
         );
+    }
+
+    #[test]
+    fn names_every_ca_during_a_rotation() {
+        let mut signer = parse(&json!({"file": {"certificate": "ca.crt", "key": "ca.key"}})).unwrap();
+        let pems = ["new", "old"].map(|name| pki::generate_ca(name, &[], NOW).unwrap().pem());
+        signer.files()[0].1.text = pems.concat().into();
+        let subjects = pems.map(|pem| {
+            let chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap();
+            chain[0].tbs_certificate().subject().to_der().unwrap()
+        });
+        assert_eq!(signer.ca_names(), subjects);
     }
 
     fn parse(section: &serde_json::Value) -> Result<SignerConfig, serde_json::Error> {

@@ -29,7 +29,6 @@ pub struct SudoRole {
     #[serde(default)]
     login: SudoLogin,
     /// The approvals that a request needs. By default, no approval is needed.
-    #[serde(default, deserialize_with = "values::not_null")]
     approval: Option<SudoApproval>,
 }
 
@@ -140,17 +139,20 @@ mod tests {
     #[test]
     fn rejects_invalid_role_settings() {
         for (setting, expected) in [
-            (
-                "approval: ",
-                "sudo[0].approval: invalid type: null, expected the approvers",
-            ),
+            ("approval: ", "sudo[0].approval: has no value"),
             ("approval: {by: []}", "sudo[0].approval.by: must be a list"),
             (
                 "approval: {by: [a], count: 0}",
                 "sudo[0].approval.count: must be from 1",
             ),
             ("approvals: {by: [a]}", "unknown field `approvals`"),
-            ("login: {acr: }", "sudo[0].login.acr: must be an `acr` value"),
+            ("login: {acr: }", "sudo[0].login.acr: has no value"),
+            ("login: ", "sudo[0].login: has no value"),
+            ("reason: ", "sudo[0].reason: has no value"),
+            (
+                "approval: {by: [a], count: }",
+                "sudo[0].approval.count: has no value",
+            ),
             ("login: {acr: []}", "sudo[0].login.acr: must be an `acr` value"),
             (
                 "login: {acr: [phr, '']}",

@@ -542,6 +542,25 @@ fn authorizing_api_server(is_allowed: impl Fn(&Value) -> bool + Clone + Send + S
 }
 
 #[tokio::test]
+async fn accepts_impersonation_of_authenticated_group() {
+    let fixture = GatewayFixture::with_api_routes(|_| authorizing_api_server(|_| true)).await;
+    let list_pods_as = async |group| {
+        let headers = [
+            ("impersonate-user", "bob"),
+            ("impersonate-group", group),
+            ("impersonate-group", "dev"),
+        ];
+        fixture.list_pods(&headers).await
+    };
+    let (status, upstream_headers) = list_pods_as("system:authenticated").await;
+    assert_eq!(
+        (status, &upstream_headers["impersonate-group"]),
+        (200, &json!(["dev"]))
+    );
+    assert_eq!(list_pods_as("system:unauthenticated").await.0, 403);
+}
+
+#[tokio::test]
 async fn reviews_service_account_without_impersonating() {
     let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
     let access_review =
@@ -586,6 +605,12 @@ async fn reviews_service_account_without_impersonating() {
         (status, &upstream_headers["impersonate-user"]),
         (200, &json!(["idp:alice"]))
     );
+    for path in ["/metrics", "/logs/", "/debug/pprof/", "/healthz", "/apiserver"] {
+        let (status, _) = fixture
+            .get_with_key(path, Some(&fixture.key_id), &[as_service_account])
+            .await;
+        assert_eq!(status, 403, "{path}");
+    }
 
     for (path, status, phrase) in [
         (

@@ -237,6 +237,23 @@ async fn declines_http2_and_keeps_idle_proxy_connections() {
 }
 
 #[tokio::test]
+async fn closes_proxy_connection_above_user_limit() {
+    let at_limit = async |Extension(connection): Extension<Connection>| {
+        connection.reassign_user_slot(|| None);
+        "served"
+    };
+    let listener = Listener::start(
+        Router::new().route("/", get(at_limit)),
+        limits(),
+        UNLISTED,
+        LISTED,
+    )
+    .await;
+    let stream = listener.connect(b"", &[]).await.unwrap();
+    assert_eq!(read_final_body(stream, GET).await, "served");
+}
+
+#[tokio::test]
 async fn cancel_resets_only_the_unread_stream() {
     let open_streams = Arc::new(Mutex::new(Vec::new()));
     let endless_body = {

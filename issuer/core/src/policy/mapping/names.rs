@@ -4,6 +4,42 @@ use gatepass_escape::classify_chars;
 
 /// These prefixes are reserved by Kubernetes, kubeadm or Gatepass. No claim may map to a name that has one.
 const RESERVED_PREFIXES: [&str; 4] = ["system:", "kubeadm:", "gatepass:", "break-glass:"];
+/// Usernames that managed clusters bind to privileged roles by default. Their prefixes stay available, because an installation may use one,
+/// such as `eks:`, for its own users.
+const CLOUD_USERNAMES: &[&str] = &[
+    // AKS
+    "aks-support",
+    "aksProblemDetector",
+    "aksService",
+    "clusterAdmin",
+    "clusterUser",
+    "masterclient",
+    // EKS
+    "eks:addon-manager",
+    "eks:authenticator",
+    "eks:az-poller",
+    "eks:certificate-controller",
+    "eks:cloud-controller-manager",
+    "eks:cluster-bootstrap",
+    "eks:cluster-event-watcher",
+    "eks:coredns-autoscaler",
+    "eks:fargate-manager",
+    "eks:fargate-scheduler",
+    "eks:k8s-metrics",
+    "eks:network-policy-controller",
+    "eks:node-manager",
+    "eks:nodewatcher",
+    "eks:pod-identity-mutating-webhook",
+    "eks:service-operations",
+    "eks:support-engineer",
+    "eks:vpc-resource-controller",
+    // GKE
+    "cluster-autoscaler",
+    "kube-apiserver",
+    "kubelet",
+    "kubelet-bootstrap",
+    "kubelet-nodepool-bootstrap",
+];
 const MAX_USERNAME_LEN: usize = 253;
 /// The maximum length of a group name or UID, in bytes. It is far longer than any real name, and prevents a single claim from bloating the
 /// credential that every request carries.
@@ -43,6 +79,8 @@ pub(crate) enum Violation {
     Empty,
     /// The name starts with this reserved prefix.
     Reserved(&'static str),
+    /// The name is one of [`CLOUD_USERNAMES`].
+    CloudUsername,
     /// The name starts or ends with whitespace.
     SurroundingSpace,
     /// The name contains an invisible character, so it looks like another name.
@@ -74,6 +112,7 @@ impl fmt::Display for Violation {
         match self {
             Self::Empty => f.write_str("is empty"),
             Self::Reserved(prefix) => write!(f, "begins with the reserved prefix `{prefix}`"),
+            Self::CloudUsername => f.write_str("is reserved for a component of EKS, AKS or GKE"),
             Self::SurroundingSpace => f.write_str("begins or ends with whitespace"),
             Self::InvisibleCharacter => f.write_str("contains an invisible character"),
             Self::TooLong(limit) => write!(f, "is longer than {limit} bytes"),
@@ -107,6 +146,8 @@ pub(super) fn validate_name(
         Violation::Empty
     } else if let Some(prefix) = reserved_prefix(&name) {
         Violation::Reserved(prefix)
+    } else if kind == NameKind::Username && CLOUD_USERNAMES.contains(&name.as_str()) {
+        Violation::CloudUsername
     } else if other_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
         Violation::OtherProvider
     } else if name.starts_with(char::is_whitespace) || name.ends_with(char::is_whitespace) {
@@ -178,6 +219,19 @@ mod tests {
                 assert_eq!(violation(kind, name), Some(expected), "{name:?}");
             }
         }
+    }
+
+    #[test]
+    fn rejects_cloud_usernames_but_not_their_prefixes() {
+        for name in ["eks:addon-manager", "clusterAdmin", "kubelet-bootstrap"] {
+            assert_eq!(
+                violation(NameKind::Username, name),
+                Some(Violation::CloudUsername)
+            );
+            assert_eq!(violation(NameKind::Group, name), None);
+        }
+        assert!(validate_name(NameKind::Username, "eks:", "addon-manager", &[]).is_err());
+        assert!(validate_name(NameKind::Username, "eks:", "alice", &[]).is_ok());
     }
 
     #[test]

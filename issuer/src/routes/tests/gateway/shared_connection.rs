@@ -169,25 +169,23 @@ async fn revocation_resets_only_that_users_unread_stream() {
 }
 
 #[tokio::test]
-async fn connection_counts_against_its_latest_user() {
-    let mut proxy = Proxy::connect().await;
-    let (alice_token, bob_token) = (proxy.bearer_token("alice").await, proxy.bearer_token("bob").await);
-    let mut direct_connections = Vec::new();
-    // Opens direct connections for Alice until she reaches her limit, and returns their total.
-    let mut connect_until_limit = async |proxy: &Proxy| loop {
-        let connection = connection_with_key(None);
-        let request = Request::get("/api").header("authorization", format!("Bearer {alice_token}"));
+async fn idle_connections_limit_reuse_but_not_requests() {
+    let proxy = Proxy::connect().await;
+    let alice_token = proxy.bearer_token("alice").await;
+    let bob_token = proxy.bearer_token("bob").await;
+    let stays_open = async |connection: &Connection, token: &str| {
+        let request = Request::get("/api").header("authorization", format!("Bearer {token}"));
         let response = proxy.fixture.send_on(request, connection.clone(), Body::empty());
-        if read_json(response.await).await.0 != 200 {
-            return direct_connections.len();
-        }
-        direct_connections.push(connection);
+        assert_eq!(read_json(response.await).await.0, 200);
+        connection.is_reusable()
     };
-    assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_ok());
-    assert_eq!(connect_until_limit(&proxy).await, 999);
-    assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_ok());
-    assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
-    assert_eq!(connect_until_limit(&proxy).await, 1000);
-    assert_eq!(proxy.whoami(&alice_token, "203.0.113.1").await, Err(429));
-    assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
+    let pool: Vec<_> = (0..1000).map(|_| Connection::shared()).collect();
+    for connection in &pool {
+        assert!(stays_open(connection, &alice_token).await);
+    }
+    assert!(!stays_open(&Connection::shared(), &alice_token).await);
+    assert!(stays_open(&connection_with_key(None), &alice_token).await);
+    assert!(stays_open(&pool[0], &alice_token).await);
+    assert!(stays_open(&pool[0], &bob_token).await);
+    assert!(stays_open(&Connection::shared(), &alice_token).await);
 }

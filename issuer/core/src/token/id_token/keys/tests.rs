@@ -1,3 +1,5 @@
+use std::sync::LazyLock;
+
 use fakes::{Idp, SigningKey, b64, unb64};
 use proptest::prelude::*;
 use serde_json::json;
@@ -119,13 +121,14 @@ fn rejects_malformed_key_set() {
     assert!(KeySet::parse(br#"{"keys":[]}"#).unwrap().is_empty());
 }
 
-/// Fuzz target: arbitrary bytes are parsed or rejected without a panic.
+static VALID_KEY_SET: LazyLock<Vec<u8>> = LazyLock::new(|| Idp::new("i").jwks().to_string().into_bytes());
+
+/// Checks that the bytes are parsed or rejected without a panic, and that no key accepts a forged signature.
 fn fuzz_key_set(bytes: &[u8]) {
-    if let Ok(keys) = KeySet::parse(bytes) {
-        let _is_verified = keys
-            .candidates(Algorithm::Rs256, None)
-            .iter()
-            .any(|key| key.verifies(b"message", b"signature"));
+    let Ok(keys) = KeySet::parse(bytes) else { return };
+    for name in ["RS256", "ES256", "ES384", "ES512", "EdDSA"] {
+        let candidates = keys.candidates(Algorithm::from_name(name).unwrap(), None);
+        assert!(!candidates.iter().any(|key| key.verifies(b"message", &[1; 64])));
     }
 }
 
@@ -133,7 +136,9 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn damaged_key_set_verifies_no_forgery(position: prop::sample::Index, byte in 0x20..0x7f_u8) {
+        let mut bytes = VALID_KEY_SET.clone();
+        *position.get_mut(&mut bytes) = byte;
         fuzz_key_set(&bytes);
     }
 
