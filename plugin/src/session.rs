@@ -130,6 +130,9 @@ pub struct Tokens {
 
 const VERSION: u8 = 1;
 
+/// How [`Session::cannot_refresh`] begins if the identity provider refused the refresh token. It is stored, so it must not change.
+pub const REFUSED_PREFIX: &str = "your session at the identity provider has ended: ";
+
 /// The plugin stops using a session this long after its login, even if issuers would still accept it.
 pub const MAX_AGE: Duration = Duration::days(30);
 
@@ -254,6 +257,14 @@ impl Session {
     /// Whether there is a refresh token that may still work.
     pub fn can_refresh(&self) -> bool {
         self.refresh_token.is_some() && self.cannot_refresh.is_none()
+    }
+
+    /// The identity provider's refusal to refresh this session, if any. The account may be disabled, so the session's ID tokens must no
+    /// longer be exchanged for certificates, even if issuers would still accept them.
+    pub fn refusal(&self) -> Option<&str> {
+        self.cannot_refresh
+            .as_deref()
+            .filter(|reason| reason.starts_with(REFUSED_PREFIX))
     }
 
     /// Whether the issuer still accepts the latest ID token. `now` is the issuer's time.

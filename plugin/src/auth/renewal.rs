@@ -138,8 +138,8 @@ pub async fn exchange<T>(
     }
     let max_age = trusted.identity_provider.max_token_age();
     let now = context.clock.now() + trusted.clock_offset();
-    // Holds the result of the refresh, if there was one. Even after a failed refresh, the issuer may accept the old ID token until it
-    // expires.
+    // Holds the result of the refresh, if there was one. Unless the provider refused it, the issuer may still accept the old ID
+    // token until that expires.
     let mut refresh_result = None;
     if session.needs_refresh(now, max_age) {
         match refresh(context, trusted, &mut session, started).await {
@@ -151,6 +151,9 @@ pub async fn exchange<T>(
         }
     }
     loop {
+        if let Some(refusal) = session.refusal() {
+            return login_needed(context, &session, refusal.into(), None);
+        }
         let error = match request(&session).await {
             Ok(issued) => match save_unless_replaced(context, trusted, &session, || save(&issued)).await? {
                 None => return Ok(Renewal::Success(Box::new(issued))),

@@ -130,7 +130,8 @@ fn build_row(
             logged_in: i64::try_from(session.salt().login_time()).ok().and_then(rfc3339),
             renewable: Some(session.can_refresh()),
             can_get_credential: session.can_refresh()
-                || session.is_fresh(now + trusted.clock_offset(), idp.max_token_age()),
+                || session.refusal().is_none()
+                    && session.is_fresh(now + trusted.clock_offset(), idp.max_token_age()),
             stored_in,
         },
         Ok((None, Some(_))) => no_session("unreadable; the next login replaces it".into()),

@@ -8,7 +8,7 @@ use crate::{
     clients::oidc::{self, CheckedTokens, ErrorKind},
     config::trusted_issuers::TrustedIssuer,
     error::Error,
-    session::Session,
+    session::{REFUSED_PREFIX, Session},
     text::escape::Escaped,
 };
 
@@ -55,11 +55,7 @@ pub(super) async fn refresh(
         Ok(refreshed) => apply_response(context, trusted, session, refreshed),
         Err(error) if error.kind == ErrorKind::Refused => {
             // Never resend a rejected refresh token: some providers treat that as theft.
-            let reason = format!(
-                "your session at the identity provider has ended: {}",
-                error.problem
-            );
-            session.cannot_refresh = Some(reason);
+            session.cannot_refresh = Some(format!("{REFUSED_PREFIX}{}", error.problem));
             session.cannot_refresh.clone()
         }
         Err(error) => {

@@ -133,6 +133,52 @@ async fn does_not_send_expired_id_token() {
     ));
 }
 
+/// Responds to a refresh with `response`. Returns whether the older ID token is then exchanged: by that command, and by one for a cluster
+/// that accepts older tokens and so needs no refresh.
+async fn uses_older_id_token_after(response: (u16, Value)) -> [bool; 2] {
+    let provider = fake_server(vec![response]);
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let mut trusted = home.trust(|_| {});
+    let mut session = session(500);
+    session.refresh_token = Some(gatepass_api::Token::new("r".into()));
+    session.token_endpoint = format!("{}/token", provider.url);
+    session.idp_ca = Some(provider.ca.clone());
+    home.save_session(&trusted, &session);
+    let is_exchanged = async |trusted: &TrustedIssuer| {
+        let outcome = exchange(
+            &home.context(),
+            trusted,
+            SystemClock.now(),
+            async |_| Ok(()),
+            |()| {},
+        )
+        .await;
+        matches!(outcome.unwrap(), Renewal::Success(_))
+    };
+    let first = is_exchanged(&trusted).await;
+    assert_eq!(provider.next().path, "/token");
+    trusted.identity_provider.max_token_age_seconds = 3600;
+    [first, is_exchanged(&trusted).await]
+}
+
+#[tokio::test]
+async fn stops_exchanging_after_provider_refuses_refresh() {
+    // Keycloak's, Dex's and Entra ID's refusals.
+    for error in ["invalid_grant", "invalid_request", "interaction_required"] {
+        assert_eq!(
+            uses_older_id_token_after((400, json!({"error": error}))).await,
+            [false; 2],
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn keeps_exchanging_during_provider_outage() {
+    let outage = (503, json!({"error": "temporarily_unavailable"}));
+    assert_eq!(uses_older_id_token_after(outage).await, [true; 2]);
+}
+
 #[tokio::test]
 async fn huge_clock_offset_does_not_panic() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
