@@ -298,7 +298,7 @@ fn plugin_commands_work_behind_terminating_proxy() {
     // Simulate a proxy with a publicly trusted certificate: stop advertising its CA, and add that CA to the system's trust store.
     world
         .issuer
-        .edit(|config| config["listen"]["terminatingProxy"]["publicAuthority"] = json!(null));
+        .edit(|config| config["listen"]["terminatingProxy"] = json!({"trustedProxies": ["127.0.0.1"]}));
     world.issuer.restart();
     world.issuer.wait_for_public_url();
     let system_cas = world.issuer.serving_ca_file();

@@ -6,7 +6,7 @@ use e2e::client::machine::{Browser, Context, Machine};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
-use serde_json::{Value, json};
+use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("browser");
 
@@ -28,7 +28,7 @@ fn landing_page_shows_setup_command_without_hash() {
     let world = World::with_setup(&DIRS, "page", |issuer| {
         issuer.edit(|config| {
             config["cluster"]["download"] = "https://wiki.example.com/gatepass".into();
-            config["listen"]["tls"]["authority"] = Value::Null;
+            config["listen"]["tls"] = json!({"certificate": "serving.crt", "key": "serving.key"});
         });
     });
     let alice = Machine::with_browser(

@@ -23,8 +23,11 @@ fn clients_get_public_ca_and_replicas_backend_ca() {
     let public_ca = pki::generate_ca("public", &[], NOW).unwrap().pem();
     std::fs::write(path("public.crt"), &public_ca).unwrap();
     for (file, expected) in [(None, None), (Some("public.crt"), Some(public_ca))] {
-        let change =
-            |config: &mut Value| config["listen"]["terminatingProxy"]["publicAuthority"] = json!(file);
+        let change = |config: &mut Value| {
+            if let Some(file) = file {
+                config["listen"]["terminatingProxy"]["publicAuthority"] = json!(file);
+            }
+        };
         let cluster = load(&fixture, change).unwrap().cluster;
         assert_eq!(cluster.issuer_ca, expected);
         assert_eq!(cluster.api_server.unwrap().certificate_authority, expected);
