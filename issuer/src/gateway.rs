@@ -6,15 +6,13 @@
 //! | module | contents |
 //! |---|---|
 //! | `credential_source`, `cookie` | reads the credential from a request |
-//! | `access` | checks that an authenticated user still has access |
 //! | `delegation`, `impersonation` | enforces the limits of `lend`; handles `kubectl --as` |
 //! | `headers` | header filtering and the impersonation headers |
-//! | `streams` | tracks, limits and closes open requests |
+//! | `registry` | tracks, limits and closes open requests |
 //! | `open_request`, `break_glass` | audit records, metrics and findings |
 //! | `recording` | records `exec` and `attach` |
 //! | `rejection` | errors in the form that kubectl displays |
 
-mod access;
 mod break_glass;
 pub(crate) mod cookie;
 mod credential_source;
@@ -23,8 +21,8 @@ mod headers;
 mod impersonation;
 mod open_request;
 mod recording;
+mod registry;
 mod rejection;
-mod streams;
 
 pub(crate) use headers::websocket_accept;
 
@@ -39,7 +37,7 @@ use axum::http::header::COOKIE;
 use axum::http::{Extensions, HeaderMap, StatusCode, Version};
 use axum::response::Response;
 use gatepass_api::people::People;
-use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::request_info::RequestInfo;
 use http_body_util::BodyExt as _;
 use hyper::upgrade::OnUpgrade;
@@ -53,12 +51,11 @@ use crate::app::App;
 use crate::https::error_chain;
 use crate::kubernetes::api_server::{AllowMultiplexing, ApiServer, was_not_sent};
 use crate::server::{Connection, RemoteAddr};
-use access::authorize;
 pub(crate) use credential_source::CredentialSource;
 use impersonation::Impersonation;
 use open_request::{OpenRequest, RequestAttributes};
+use registry::Registry;
 pub(crate) use rejection::Rejection;
-use streams::Streams;
 
 /// Timeout for access reviews that the gateway sends to the API server.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,7 +71,7 @@ const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Gateway {
     app: App,
     api_server: ApiServer,
-    streams: Streams,
+    registry: Registry,
     /// Permits for authenticated connections. These have a separate limit, so that they cannot use up the connections that logins need.
     connection_slots: Arc<Semaphore>,
     /// Permits for [`MAX_DEDICATED_CONNECTIONS`]. A short request holds one until its response is complete. A read without a permit shares
@@ -96,7 +93,7 @@ impl Gateway {
         Ok(Self {
             app,
             api_server: ApiServer::new(config)?,
-            streams: Streams::new(max_stream_age),
+            registry: Registry::new(max_stream_age),
             connection_slots: Arc::new(Semaphore::new(max_connections)),
             dedicated_slots: Arc::new(Semaphore::new(MAX_DEDICATED_CONNECTIONS)),
             recording_budget: recording::Budget::default(),
@@ -138,16 +135,16 @@ impl Gateway {
         // cancelled by a revocation.
         let attributes = RequestAttributes::new(&request, remote);
         let cancel_handle = connection.cancel_handle().clone();
-        let (stream, pending_rejection) = self.streams.add(
+        let (registration, denial) = self.registry.add(
             Arc::clone(&credential),
             cancel_handle,
             attributes.stream_path(),
             now,
         )?;
-        let open_request = OpenRequest::new(Arc::clone(&self), stream, attributes);
+        let open_request = OpenRequest::new(Arc::clone(&self), registration, attributes);
         tokio::select! {
             biased;
-            rejection = pending_rejection.rejection() => Err(rejection),
+            denied = denial.wait() => Err(denied.into()),
             response = self.serve(request, source, &credential, open_request) => response,
         }
     }
@@ -272,32 +269,26 @@ impl Gateway {
         let (cluster, now) = (Arc::clone(&self.app.config.load().cluster), (self.app.clock)());
         let (connection, RemoteAddr(remote)) = peer(extensions)?;
         let credential = source.credential(headers, &connection, &cluster, now)?;
-        if credential.emergency.is_some() {
-            break_glass::report_use(&self.app, &credential, headers, remote, now);
+        match credential.origin {
+            Origin::Login(_) => {}
+            Origin::Emergency(_) => break_glass::report_use(&self.app, &credential, headers, remote, now),
         }
-        // Reject requests while the revocation watch is disconnected and the cache is stale. A revocation could be missing from the cache:
-        // an API server that has just started may store revocations and serve users before it can list revocations.
-        if let Some(reason) = self.app.revocations.disconnect_reason(now) {
-            return Err(Rejection::revocations_unknown(reason));
-        }
-        authorize(&credential, &cluster, &self.app.revocations, now)
+        cluster
+            .authorize_new_request(&credential, &self.app.revocations, now)
+            .map_err(Rejection::from)
             .inspect_err(|rejection| self.record_denial(&credential, remote, rejection))?;
-        if source == CredentialSource::Cookie {
-            // Check expiry only after `authorize`, so that a revoked user sees the reason instead of being sent to log in again.
-            credential.check_expiry(now).map_err(Rejection::unauthorized)?;
-        }
         self.app.activity.record_request(&credential, remote.ip(), now);
         if !connection.cancel_handle().is_authenticated() {
             let user_slot = if connection.is_shared() {
                 Arc::default()
             } else {
-                self.streams.count_connection(&credential)?
+                self.registry.count_connection(&credential)?
             };
             let slot = Arc::clone(&self.connection_slots).try_acquire_owned();
             connection.mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
         }
         if connection.is_shared() {
-            connection.reassign_user_slot(|| self.streams.count_shared_connection(&credential));
+            connection.reassign_user_slot(|| self.registry.count_shared_connection(&credential));
         }
         connection.cancel_handle().mark_used();
         Ok(credential)
@@ -306,7 +297,7 @@ impl Gateway {
     fn record_denial(&self, credential: &GatewayCredential, remote: SocketAddr, rejection: &Rejection) {
         if rejection.is_denial {
             self.app.activity.record_refusal(
-                &credential.username,
+                &credential.identity.username,
                 remote.ip(),
                 &rejection.message,
                 (self.app.clock)(),
@@ -317,10 +308,13 @@ impl Gateway {
     /// Returns the active sessions and recent refusals on this replica.
     pub(crate) fn activity(&self) -> People {
         let (config, now) = (self.app.config.load(), (self.app.clock)());
-        let open_paths = self.streams.open_paths();
+        let open_paths = self.registry.open_paths();
         self.app.activity.forget_idle(&open_paths, now);
         self.app.activity.snapshot(open_paths, |credential| {
-            authorize(credential, &config.cluster, &self.app.revocations, now).is_ok()
+            config
+                .cluster
+                .authorize(credential, &self.app.revocations, now)
+                .is_ok()
         })
     }
 
@@ -328,14 +322,14 @@ impl Gateway {
     pub async fn reauthorize_streams(self: Arc<Self>) {
         let (mut reauthorize_timer, mut sweep_timer) =
             (interval(REAUTHORIZE_INTERVAL), interval(IDLE_SWEEP_INTERVAL));
-        let Self { app, streams, .. } = &*self;
+        let Self { app, registry, .. } = &*self;
         loop {
             tokio::select! {
                 _ = reauthorize_timer.tick() => {
                     let (cluster, now) = (Arc::clone(&app.config.load().cluster), (app.clock)());
-                    streams.reauthorize(now, |credential| authorize(credential, &cluster, &app.revocations, now));
+                    registry.reauthorize(now, |credential| cluster.authorize(credential, &app.revocations, now));
                 }
-                _ = sweep_timer.tick() => app.activity.forget_idle(&streams.open_paths(), (app.clock)()),
+                _ = sweep_timer.tick() => app.activity.forget_idle(&registry.open_paths(), (app.clock)()),
             }
         }
     }
@@ -397,98 +391,55 @@ fn stream_response(mut response: Response, guard: impl Send + 'static) -> Respon
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-    use gatepass_api::Marker;
+    use gatepass_core::flows::credential::{AccessDenied, CredentialError};
+    use gatepass_core::token::marker::MacDomain;
     use serde_json::json;
 
     use super::*;
     use crate::routes::tests::{NOW, TestIssuer};
-    use crate::server::CancelHandle;
 
-    fn credential(login_time: i64) -> GatewayCredential {
+    /// Verifies a gateway token of alice, in the oldest format.
+    pub(super) fn credential(app: &App, login_time: i64) -> GatewayCredential {
+        let cluster = &app.config.load().cluster;
         let session = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
-        let tag = "a".repeat(26);
-        let marker = Marker {
-            session,
-            login_time,
-            not_after: NOW + 600,
-            tag: &tag,
-        }
-        .to_string();
-        let credential = json!({
+        let marker = (cluster.hmac_keys).create(&cluster.id, "alice", [], session, login_time, NOW + 600);
+        let claims = json!({
             "provider": "https://idp.test", "username": "alice", "uid": "", "groups": [], "marker": marker, "credentialId": "",
             "bound": true, "key": "",
         });
-        serde_json::from_value(credential).unwrap()
+        let token = cluster.encode_with_mac(MacDomain::GatewayToken, &claims);
+        cluster.authenticate_token(&token).unwrap()
     }
 
     #[tokio::test]
     async fn denies_expired_access_or_removed_provider() {
         let app = TestIssuer::new().app;
         let cluster = Arc::clone(&app.config.load().cluster);
-        let authorize_login =
-            |login_time| authorize(&credential(login_time), &cluster, &app.revocations, NOW);
-        assert_eq!(authorize_login(NOW - 12 * 3600 + 1), Ok(()));
-        assert_eq!(
-            authorize_login(NOW - 12 * 3600),
-            Err(Rejection::unauthorized("your session has expired; log in again"))
-        );
-        let mut delegated = credential(NOW);
-        let purpose = json!({"by": "claude", "until": NOW + 60});
-        let scope = json!({"purpose": purpose, "session": "a-b"});
-        delegated.scope = Some(serde_json::from_value(scope).unwrap());
-        assert_eq!(authorize(&delegated, &cluster, &app.revocations, NOW + 1), Ok(()));
-        let expired =
-            Rejection::unauthorized(gatepass_core::flows::credential::CredentialError::ScopeExpired);
-        app.revocations.mark_synced(NOW + 60);
-        assert_eq!(
-            authorize(&delegated, &cluster, &app.revocations, NOW + 60),
-            Err(expired)
-        );
-        app.revocations.mark_synced(NOW);
-        let mut from_removed_provider = credential(NOW);
-        from_removed_provider.provider = "https://removed.test".into();
-        assert_eq!(
-            authorize(&from_removed_provider, &cluster, &app.revocations, NOW),
-            Err(Rejection::unauthorized(
-                "the identity provider that you logged in with is no longer trusted; log in again"
-            ))
-        );
-    }
-
-    #[tokio::test]
-    async fn enforces_stream_age_and_per_user_limits() {
-        let (streams, credential) = (
-            Streams::new(Some(Duration::from_secs(60))),
-            Arc::new(credential(NOW)),
-        );
-        let connection = Connection::new(None, None, CancelHandle::default());
-        let add_request = || {
-            streams.add(
-                Arc::clone(&credential),
-                connection.cancel_handle().clone(),
-                None,
+        let idp = "https://idp.test";
+        let lent = |until: i64| json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
+        for (login_time, provider, scope, expected) in [
+            (NOW - 12 * 3600 + 1, idp, json!(null), Ok(())),
+            (
+                NOW - 12 * 3600,
+                idp,
+                json!(null),
+                Err(AccessDenied::SessionExpired),
+            ),
+            (NOW, idp, lent(NOW + 1), Ok(())),
+            (NOW, idp, lent(NOW), Err(CredentialError::ScopeExpired.into())),
+            (
                 NOW,
-            )
-        };
-        let (_stream, pending_rejection) = add_request().ok().unwrap();
-        streams.reauthorize(NOW + 60, |_| Ok(()));
-        let expected = Rejection::unauthorized(
-            "the request was open for longer than gateway.streams.maxAge allows; retry it",
-        );
-        assert_eq!(pending_rejection.rejection().now_or_never(), Some(expected));
-        for _ in 1..1000 {
-            assert!(add_request().is_ok());
+                "https://removed.test",
+                json!(null),
+                Err(AccessDenied::ProviderRemoved),
+            ),
+        ] {
+            let mut credential = credential(&app, login_time);
+            if let Origin::Login(login) = &mut credential.origin {
+                login.provider = provider.into();
+                login.scope = serde_json::from_value(scope).unwrap();
+            }
+            assert_eq!(cluster.authorize(&credential, &app.revocations, NOW), expected);
         }
-        assert_eq!(add_request().err(), Some(Rejection::user_limit()));
-
-        let connections: Vec<_> = (0..1000).map(|_| streams.count_connection(&credential)).collect();
-        assert!(connections.iter().all(Result::is_ok));
-        assert_eq!(
-            streams.count_connection(&credential).err(),
-            Some(Rejection::user_limit())
-        );
-        drop(connections);
-        assert!(streams.count_connection(&credential).is_ok());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! - [`exchange`] turns an ID token, a proof and a CSR into an approved certificate. [`browser_login`] approves a certificate for a
 //!   browser.
-//! - [`credential`] issues gateway tokens, and authenticates tokens and certificates at the gateway.
+//! - [`credential`] issues gateway tokens, and authenticates and authorizes the gateway's users.
 //! - [`sudo_action`] requests, approves and denies roles.
 //! - [`logout`] builds the revocation that closes a session.
 //! - `caller` authenticates the user for the exchange and for sudo.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{Extensions, HeaderMap};
 use gatepass_core::cluster::Cluster;
-use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::flows::credential::{GatewayCredential, Proof};
 
 use super::cookie;
 use super::rejection::Rejection;
@@ -38,7 +38,7 @@ impl CredentialSource {
             let credential =
                 cookie::token(headers).and_then(|text| connection.credential(cluster, Some(&text)).ok());
             return credential
-                .filter(|credential| credential.is_for_browser())
+                .filter(|credential| credential.proof == Proof::Cookie)
                 .ok_or_else(|| Rejection::unauthorized("you are not logged in"));
         }
         // An invalid token is refused even if the certificate is valid: the client may have meant another identity or a narrower scope.

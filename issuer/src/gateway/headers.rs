@@ -9,7 +9,7 @@ use axum::http::header::{
     CONNECTION, COOKIE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE, WARNING,
 };
 use data_encoding::BASE64;
-use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::authorize::{BREAK_GLASS_GROUP, EXTRA_CREDENTIAL_ID, EXTRA_SESSION};
 use gatepass_core::policy::delegation;
 use gatepass_core::policy::mapping::reserved_prefix;
@@ -159,13 +159,15 @@ pub(super) fn filter_response(headers: &mut HeaderMap) {
 
 /// Returns the headers that impersonate the credential's user.
 pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
-    if credential.emergency.is_some() {
-        return for_break_glass(credential);
-    }
-    let mut headers = identity_headers(&credential.username, &credential.uid, &credential.groups)?;
+    let login = match &credential.origin {
+        Origin::Login(login) => login,
+        Origin::Emergency(_) => return for_break_glass(credential),
+    };
+    let user = &credential.identity;
+    let mut headers = identity_headers(&user.username, &user.uid, &user.groups)?;
     headers.extend([
         extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
-        extra_header(EXTRA_SESSION, &credential.marker)?,
+        extra_header(EXTRA_SESSION, &login.marker)?,
     ]);
     if let Some(delegation) = credential.delegation() {
         headers.extend([extra_header(EXTRA_DELEGATION, &delegation::describe(delegation))?]);
@@ -178,7 +180,7 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
         );
         headers.extend([sudo_header(elevation)?]);
     }
-    for (key, values) in &credential.extra {
+    for (key, values) in &user.extra {
         for value in values {
             let (name, value) = extra_header(key, value)?;
             headers.append(name, value);
@@ -190,7 +192,8 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
 /// Returns the headers that impersonate a break-glass user. This is the only function that allows a reserved username: [`identity_headers`]
 /// rejects reserved names for every other credential, and for `--as`.
 fn for_break_glass(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
-    let user = HeaderValue::try_from(&credential.username).expect("break-glass names are printable ASCII");
+    let user =
+        HeaderValue::try_from(&credential.identity.username).expect("break-glass names are printable ASCII");
     Ok(HeaderMap::from_iter([
         (USER, user),
         (GROUP, HeaderValue::from_static(BREAK_GLASS_GROUP)),
@@ -211,7 +214,7 @@ pub(super) fn for_impersonation(
     let mut headers = identity_headers(user, uid, &groups)?;
     headers.extend([
         extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
-        extra_header(EXTRA_IMPERSONATOR, &credential.username)?,
+        extra_header(EXTRA_IMPERSONATOR, &credential.identity.username)?,
     ]);
     headers.extend(credential.elevation().map(sudo_header).transpose()?);
     Ok(headers)
@@ -230,10 +233,13 @@ fn sudo_header(elevation: &Elevation) -> Result<(HeaderName, HeaderValue), Rejec
 /// Adds a sudo hint to a `Forbidden` response if the user may request a role. kubectl prints warnings with code 299.
 pub(super) fn add_sudo_hint(response: &mut HeaderMap, credential: &GatewayCredential, roles: &Roles) {
     let roles: Vec<_> = roles
-        .available_to(&credential.groups)
+        .available_to(&credential.identity.groups)
         .map(|role| &*role.name)
         .collect();
-    if roles.is_empty() || credential.scope.is_some() || credential.is_workload {
+    let may_request = credential
+        .login()
+        .is_some_and(|login| login.scope.is_none() && !login.is_workload);
+    if roles.is_empty() || !may_request {
         return;
     }
     let role_flag = match roles.len() {

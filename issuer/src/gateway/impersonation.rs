@@ -127,7 +127,7 @@ impl Impersonation {
         Err(Rejection::forbidden(format!(
             "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \"{resource}\" in API group \"{}\"",
             attribute("name"),
-            credential.username,
+            credential.identity.username,
             attribute("group"),
             resource = attribute("resource"),
         )))

@@ -11,6 +11,7 @@ use data_encoding::HEXLOWER;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::encoding::timestamp::rfc3339;
+use gatepass_core::flows::credential::Origin;
 use gatepass_core::policy::request_info::RequestInfo;
 use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
@@ -18,11 +19,11 @@ use percent_encoding::percent_decode_str;
 use url::form_urlencoded;
 
 use super::Gateway;
-use super::streams::Stream;
+use super::registry::Registration;
 use crate::app::App;
 use crate::recordings::storage::RecordingId;
 use crate::server::RemoteAddr;
-use crate::telemetry::audit::{Event, GatewayDetails, GatewayRequest, PodAccess, Record};
+use crate::telemetry::audit::{AuthMethod, Event, GatewayDetails, GatewayRequest, PodAccess, Record};
 
 /// Maximum recorded length of a path, in bytes.
 pub(super) const MAX_PATH_LEN: usize = 1024;
@@ -82,7 +83,7 @@ impl RequestAttributes {
 /// An open request. Dropping it updates the metrics and writes the audit record, however the request ends.
 pub(super) struct OpenRequest {
     gateway: Arc<Gateway>,
-    stream: Arc<Stream>,
+    registration: Arc<Registration>,
     attributes: RequestAttributes,
     /// Whether the request was sent to the API server. If not, it gets no `gateway.passed` record, except under break-glass.
     is_forwarded: bool,
@@ -98,11 +99,15 @@ pub(super) struct OpenRequest {
 }
 
 impl OpenRequest {
-    pub(super) fn new(gateway: Arc<Gateway>, stream: Arc<Stream>, attributes: RequestAttributes) -> Self {
+    pub(super) fn new(
+        gateway: Arc<Gateway>,
+        registration: Arc<Registration>,
+        attributes: RequestAttributes,
+    ) -> Self {
         gateway.app.metrics.add_in_flight(1);
         Self {
             gateway,
-            stream,
+            registration,
             attributes,
             is_forwarded: false,
             acting_as: None,
@@ -113,8 +118,8 @@ impl OpenRequest {
         }
     }
 
-    pub(super) fn stream(&self) -> &Arc<Stream> {
-        &self.stream
+    pub(super) fn registration(&self) -> &Arc<Registration> {
+        &self.registration
     }
 
     pub(super) fn is_long_running(&self) -> bool {
@@ -144,7 +149,7 @@ impl OpenRequest {
 
     /// Records the status, audit ID and latency of the API server's response, and the opening of a stream.
     pub(super) fn record_response<B>(&mut self, response: &Response<B>) {
-        self.stream.mark_responded();
+        self.registration.mark_responded();
         if self.audit_id.is_empty() {
             let id = response.headers().get(AUDIT_ID).and_then(|id| id.to_str().ok());
             id.unwrap_or_default().clone_into(&mut self.audit_id);
@@ -183,16 +188,20 @@ impl OpenRequest {
     }
 
     fn describe(&self) -> GatewayRequest<'_> {
-        let credential = &self.stream.credential;
+        let credential = &self.registration.credential;
+        let (auth_method, bound) = match &credential.origin {
+            Origin::Login(login) => (AuthMethod::Login(credential.proof), login.bound),
+            Origin::Emergency(_) => (AuthMethod::BreakGlass, true),
+        };
         GatewayRequest {
-            username: &credential.username,
+            username: &credential.identity.username,
             acting_as: self.acting_as.as_deref(),
             lent_to: credential.delegation().map(|delegation| &*delegation.by),
             sudo: credential.elevation(),
             session: credential.session_id(),
             credential_id: &credential.credential_id,
-            bound: credential.bound,
-            auth_method: credential.method,
+            bound,
+            auth_method,
             method: self.attributes.method.as_str(),
             path: &self.attributes.path,
             status: self.status.map(|status| status.as_u16()),
@@ -237,17 +246,20 @@ impl OpenRequest {
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         let app = &self.gateway.app;
-        self.gateway.streams.remove(&self.stream);
+        self.registration.remove();
         app.metrics.add_in_flight(-1);
-        let credential = &self.stream.credential;
-        // Under sudo, reads are audited too, because the role may allow reading Secrets.
-        let is_audited =
-            self.is_forwarded && (self.attributes.is_audited() || credential.elevation().is_some());
-        // Every break-glass request is audited, even one that the gateway refused or handled itself.
-        if !is_audited && credential.emergency.is_none() {
-            return;
+        let credential = &self.registration.credential;
+        let is_audited = match credential.origin {
+            // Under sudo, reads are audited too, because the role may allow reading Secrets.
+            Origin::Login(_) => {
+                self.is_forwarded && (self.attributes.is_audited() || credential.elevation().is_some())
+            }
+            // Even if the gateway refused the request or handled it itself.
+            Origin::Emergency(_) => true,
+        };
+        if is_audited {
+            self.audit(Event::GatewayRequest, GatewayDetails::Passed(self.describe()));
         }
-        self.audit(Event::GatewayRequest, GatewayDetails::Passed(self.describe()));
     }
 }
 

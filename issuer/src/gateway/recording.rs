@@ -25,15 +25,15 @@ use axum::extract::Request;
 use axum::http::header::UPGRADE;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::Response;
-use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::shell::target::{Shell, Target};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_util::io::InspectReader;
 
 use super::open_request::OpenRequest;
+use super::registry::Registration;
 use super::rejection::Rejection;
-use super::streams::Stream;
 use super::{Gateway, stream_response, with_review_timeout};
 use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::recordings::cast::{Header, Metadata, Sudo};
@@ -83,10 +83,16 @@ pub(super) async fn start(
     let Some(shell) = shell else {
         return Err(reporter.refuse(Failure::IndirectShell));
     };
-    let stream = Arc::clone(open_request.stream());
+    let registration = Arc::clone(open_request.registration());
     // Box this future, because it would otherwise increase the size of every request's future.
     let session = Box::pin(Session::start(
-        gateway, settings, reporter, &caller, shell, stream, request,
+        gateway,
+        settings,
+        reporter,
+        &caller,
+        shell,
+        registration,
+        request,
     ))
     .await?;
     if let Some(session) = &session {
@@ -102,7 +108,7 @@ impl Session {
         reporter: Reporter,
         caller: &Caller<'_>,
         shell: &Shell,
-        stream: Arc<Stream>,
+        registration: Arc<Registration>,
         request: &mut Request,
     ) -> Result<Option<Self>, Rejection> {
         let (api_server, app) = (&gateway.api_server, &gateway.app);
@@ -118,8 +124,11 @@ impl Session {
         // shells to avoid being recorded. Check them before the protocol, so that kubectl's retry with SPDY fails with the same
         // error.
         let credential = caller.credential;
-        let reservation = (credential.emergency.is_none())
-            .then(|| gateway.recording_budget.reserve(&credential.username))
+        let reservation = match credential.origin {
+            Origin::Login(_) => Some(gateway.recording_budget.reserve(&credential.identity.username)),
+            Origin::Emergency(_) => None,
+        };
+        let reservation = reservation
             .transpose()
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
         let (mode, now) = (settings.mode(credential), (app.clock)());
@@ -155,7 +164,8 @@ impl Session {
         let header = Header::new(now, metadata);
         let notice = format!("Gatepass: this session is recorded ({id}).\r\n");
         Ok(Some(Self {
-            recorder: Recorder::start(settings, mode, reporter, id, &header, reservation, stream).await?,
+            recorder: Recorder::start(settings, mode, reporter, id, &header, reservation, registration)
+                .await?,
             notice: (shell.tty && shell.stdout).then_some(notice),
             accept_key: handshake::accept_key(request.headers()),
         }))
@@ -209,7 +219,7 @@ fn shell_metadata(caller: &Caller<'_>, shell: &Shell) -> Metadata {
     let credential = caller.credential;
     Metadata {
         remote: caller.remote.to_string(),
-        username: credential.username.clone(),
+        username: credential.identity.username.clone(),
         acting_as: caller.acting_as.map(str::to_owned),
         sudo: credential.elevation().map(|elevation| Sudo {
             role: elevation.role.clone(),
@@ -217,7 +227,7 @@ fn shell_metadata(caller: &Caller<'_>, shell: &Shell) -> Metadata {
             request: elevation.request.clone(),
             approved_by: elevation.approved_by.clone(),
         }),
-        break_glass: credential.emergency.is_some(),
+        break_glass: matches!(credential.origin, Origin::Emergency(_)),
         session: credential.session_id().to_owned(),
         credential_id: credential.credential_id.clone(),
         namespace: shell.pod.namespace.clone(),

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use gatepass_core::policy::authorize::DenyReason;
+use gatepass_core::flows::credential::AccessDenied;
 use serde_json::json;
 
 /// An error that the gateway returns instead of a response from the API server.
@@ -18,6 +18,31 @@ pub(crate) struct Rejection {
     is_retryable: bool,
     /// Whether an authenticated user was denied. `kubectl gatepass who` lists such requests.
     pub(super) is_denial: bool,
+}
+
+impl From<AccessDenied> for Rejection {
+    fn from(denied: AccessDenied) -> Self {
+        match denied {
+            AccessDenied::RevocationsUnknown(_) => Self::unavailable(&denied.to_string()).retryable(),
+            // client-go reruns the plugin only after a 401.
+            AccessDenied::Revoked {
+                is_replaceable: true, ..
+            } => Self {
+                status: StatusCode::UNAUTHORIZED,
+                reason: "Unauthorized",
+                ..Self::forbidden(denied)
+            },
+            AccessDenied::Revoked { .. } => Self::forbidden(denied),
+            AccessDenied::Credential(_)
+            | AccessDenied::BearerTokensDisabled
+            | AccessDenied::BrowsersDisabled
+            | AccessDenied::RoleUnavailable
+            | AccessDenied::ProviderRemoved
+            | AccessDenied::SessionExpired
+            | AccessDenied::LostPermissions
+            | AccessDenied::OpenTooLong => Self::unauthorized(denied),
+        }
+    }
 }
 
 impl Rejection {
@@ -46,19 +71,6 @@ impl Rejection {
         }
     }
 
-    /// The credential is revoked. The status is 401 if the plugin could obtain a working credential, because client-go reruns the plugin
-    /// only after a 401. Otherwise the status is 403.
-    pub(super) fn revoked(detail: &DenyReason, is_replaceable: bool) -> Self {
-        match is_replaceable {
-            true => Self {
-                status: StatusCode::UNAUTHORIZED,
-                reason: "Unauthorized",
-                ..Self::forbidden(detail)
-            },
-            false => Self::forbidden(detail),
-        }
-    }
-
     /// Names with this prefix cannot be impersonated.
     pub(super) fn reserved_name(prefix: &str) -> Self {
         let message = format!(
@@ -81,12 +93,6 @@ impl Rejection {
     pub(super) fn user_limit() -> Self {
         let detail = "you have reached the limit of 1000 open requests or connections; close some of them";
         Self::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail)
-    }
-
-    /// The issuer's cache of revocations is missing or stale.
-    pub(super) fn revocations_unknown(detail: &str) -> Self {
-        let detail = format!("the issuer cannot read revocations, so it rejects all requests: {detail}");
-        Self::unavailable(&detail).retryable()
     }
 
     /// The API server did not respond.

@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gatepass_api::people::{People, Present, Refused};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::encoding::timestamp::rfc3339;
-use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::delegation;
+use gatepass_core::policy::scope::ScopeKind;
 
 /// Seconds without a request after which a session is forgotten.
 const IDLE_TIMEOUT: i64 = 600;
@@ -91,7 +92,7 @@ impl ActivityTracker {
             .iter()
             .filter(|(_, activity)| is_authorized(&activity.credential))
             .map(|(session, activity)| Present {
-                user: activity.credential.username.clone(),
+                user: activity.credential.identity.username.clone(),
                 session: session.clone(),
                 by: client_description(&activity.credential),
                 since: rfc3339(session_start(&activity.credential)),
@@ -108,20 +109,24 @@ impl ActivityTracker {
 }
 
 fn session_start(credential: &GatewayCredential) -> i64 {
-    match &credential.emergency {
-        Some(session) => session.not_before,
-        None => credential.parsed_marker().map_or(0, |marker| marker.login_time),
+    match &credential.origin {
+        Origin::Login(login) => login.login_time,
+        Origin::Emergency(session) => session.not_before,
     }
 }
 
 fn client_description(credential: &GatewayCredential) -> String {
-    match (credential.delegation(), credential.elevation()) {
-        (Some(delegation), _) => format!("lent to {}", delegation::describe(delegation)),
-        (_, Some(elevation)) => format!("sudo {}: {}", elevation.role, elevation.reason),
-        _ if credential.emergency.is_some() => "break-glass".into(),
-        _ if credential.is_for_browser() => "browser".into(),
-        _ if credential.is_workload => "workload".into(),
-        _ => "kubectl".into(),
+    match &credential.origin {
+        Origin::Login(login) => match login.scope.as_ref().map(|scope| &scope.kind) {
+            Some(ScopeKind::Delegation(delegation)) => {
+                format!("lent to {}", delegation::describe(delegation))
+            }
+            Some(ScopeKind::Sudo(elevation)) => format!("sudo {}: {}", elevation.role, elevation.reason),
+            Some(ScopeKind::Browser { .. }) => "browser".into(),
+            None if login.is_workload => "workload".into(),
+            None => "kubectl".into(),
+        },
+        Origin::Emergency(_) => "break-glass".into(),
     }
 }
 

@@ -9,7 +9,7 @@ use gatepass_api::Code;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::encoding::timestamp::rfc3339;
-use gatepass_core::flows::credential::AuthMethod;
+use gatepass_core::flows::credential::Proof;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::policy::scope::Elevation;
 use serde::Serialize;
@@ -193,6 +193,14 @@ pub struct GatewayRequest<'a> {
     pub seconds: u64,
     #[serde(flatten)]
     pub pod: Option<PodAccess>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AuthMethod {
+    BreakGlass,
+    #[serde(untagged)]
+    Login(Proof),
 }
 
 /// The details of `exec`, `attach` and `port-forward`.

@@ -62,10 +62,8 @@ pub(crate) const TOKENS: Target = Target {
         let gateway_credential = FIXTURE
             .cluster
             .authenticate_token(&FIXTURE.cluster.issue_token(&approved, "id"));
-        assert!(
-            gateway_credential.is_ok_and(|gateway_credential| gateway_credential.username == user
-                && gateway_credential.groups == groups)
-        );
+        let identity = gateway_credential.expect("a genuine token").identity;
+        assert!(identity.username == user && identity.groups == groups);
     },
 };
 

@@ -73,20 +73,14 @@ impl BrowserAuth {
         // Keep the previous cookie's session ID across hourly renewals, so that a logout also closes shells that were opened earlier. Do
         // not keep it if that cookie is revoked, because an attacker with a copy of the cookie could then log out the new session.
         let is_unrevoked = |credential: &&GatewayCredential| {
-            matches!(
-                revocations.query(now, |view| credential.deny_reason(view, now)),
-                Ok(None)
-            )
+            revocations.query(now, |view| credential.check_revocations(view, now)) == Ok(Ok(()))
         };
-        let previous_marker = login
-            .previous
-            .filter(is_unrevoked)
-            .and_then(GatewayCredential::parsed_marker)
-            .filter(|marker| {
-                marker.subject_id() == user.subject_id()
-                    && check_not_revoked(&user, marker.session, revocations, now).is_ok()
-            });
-        let session = previous_marker.map_or(user.session, |marker| marker.session.to_owned());
+        let previous = login.previous.filter(is_unrevoked);
+        let previous = previous.and_then(GatewayCredential::login).filter(|previous| {
+            previous.subject_id == user.subject_id()
+                && check_not_revoked(&user, &previous.session, revocations, now).is_ok()
+        });
+        let session = previous.map_or(user.session, |previous| previous.session.clone());
         let kind = ScopeKind::Browser {
             browser: self.client().id.clone(),
         };

@@ -1,4 +1,4 @@
-//! A [`GatewayCredential`] is a user's authenticated identity at the gateway. Every [`AuthMethod`] yields one.
+//! Authenticates tokens and certificates at the gateway. Each kind yields a [`GatewayCredential`].
 //!
 //! client-go closes its connections when its certificate changes. The plugin therefore gives it the session's first certificate for the
 //! whole session, only to prove possession of the key, and a new *gateway token* at each renewal. That token is JSON with a MAC. If the
@@ -8,6 +8,7 @@
 //! Other clients present their current certificate alone, or a bearer token if the operator allows that. In an emergency, a break-glass
 //! certificate is used instead.
 
+mod access;
 mod bearer;
 mod break_glass;
 mod certificate;
@@ -21,75 +22,101 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
-use crate::policy::authorize::DenyReason;
-use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationView};
 use crate::policy::scope::{Elevation, Scope, ScopeKind};
 use crate::token::ids::key_id;
 use crate::token::marker::MacDomain;
 
+pub use access::AccessDenied;
 pub use bearer::UnsignedBearerToken;
 pub use break_glass::{BreakGlassError, EmergencySession};
 pub use certificate::{ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 
-/// An authenticated identity. Only [`Cluster::authenticate_token`] and [`Cluster::authenticate_certificate`] create one from client input.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
+/// A verified credential. Only [`Cluster::authenticate_token`] and [`Cluster::authenticate_certificate`] create one.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayCredential {
-    /// The URL of the identity provider that authenticated the user.
-    pub provider: String,
+    pub identity: Identity,
+    pub proof: Proof,
+    pub origin: Origin,
+    /// The credential ID of the certificate. The tokens that were issued with it share this ID.
+    pub credential_id: String,
+    /// The credential ID that the certificate would have if its ECDSA signature (r, s) were replaced with the equally valid (r, -s).
+    /// Revocations are checked against both IDs.
+    alternate_id: Option<String>,
+    /// The [`key_id`] of the certificate's key.
+    key: String,
+}
+
+/// The user that the gateway impersonates.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Identity {
     pub username: String,
     pub uid: String,
     /// The groups, without the session marker.
     pub groups: Vec<String>,
-    /// The user's `extra` attributes for the API server.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extra: BTreeMap<String, Vec<String>>,
-    /// The session marker of the certificate that was issued with the token. It contains the session ID and the expiry.
-    pub marker: String,
-    /// The credential ID of that certificate.
-    pub credential_id: String,
-    /// Whether the ID tokens were bound to the session key.
-    pub bound: bool,
-    /// Whether the subject is a workload rather than a user.
-    #[serde(default)]
-    pub is_workload: bool,
-    /// When the token was issued, in Unix seconds. Absent for break-glass and in tokens from earlier versions.
-    pub issued: Option<i64>,
-    /// The scope, if this is a scoped credential.
-    #[serde(skip)]
-    pub scope: Option<Scope>,
-    /// How the client authenticated.
-    #[serde(skip)]
-    pub method: AuthMethod,
-    /// Set for a break-glass certificate, which has no identity provider, marker or login session.
-    #[serde(skip)]
-    pub emergency: Option<EmergencySession>,
-    /// The [`key_id`] of the key that the credential is bound to.
-    key: String,
-    /// The credential ID that the certificate would have if its ECDSA signature (r, s) were replaced with the equally valid (r, -s).
-    /// Revocations are checked against both IDs.
-    #[serde(skip)]
-    alternate_id: Option<String>,
-    /// The time until which the key that signed the credential is trusted, in Unix seconds.
-    #[serde(skip)]
-    trusted_until: i64,
 }
 
-/// A client's authentication method. The variant names appear in audit records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// How the client proves that the credential is its own. The variant names appear in audit records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum AuthMethod {
+pub enum Proof {
     /// A gateway token, together with any client certificate for the key that the token is bound to.
-    #[default]
     BoundToken,
     /// An unexpired certificate alone.
     Certificate,
     /// A token that needs no key.
     BearerToken,
-    /// A browser's cookie.
+    /// A browser's cookie. Its key was discarded, so it is valid nowhere else.
     Cookie,
-    /// An emergency certificate that a quorum of break-glass key holders signed.
-    BreakGlass,
+}
+
+/// Where a credential comes from. Authorization, auditing and recording match this without a wildcard, so that a new origin inherits
+/// no defaults.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Login(Box<Login>),
+    /// A certificate that a quorum of break-glass key holders signed.
+    Emergency(EmergencySession),
+}
+
+/// A login at an identity provider. Times are in Unix seconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Login {
+    /// The OIDC issuer URL.
+    pub provider: String,
+    /// Identifies the account at that provider: see [`crate::token::ids::subject_id`].
+    pub subject_id: String,
+    pub session: String,
+    pub login_time: i64,
+    /// When the credential was issued. Absent in tokens from earlier versions.
+    pub issued: Option<i64>,
+    /// When the credential expires.
+    pub not_after: i64,
+    /// The session marker, as the API server receives it.
+    pub marker: String,
+    /// Whether the ID tokens were bound to the session key.
+    pub bound: bool,
+    pub is_workload: bool,
+    pub scope: Option<Scope>,
+    /// The time until which the key that signed the credential is trusted.
+    trusted_until: i64,
+}
+
+/// The JSON in a gateway token or bearer token. Replicas of other versions read and write it too.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Claims {
+    provider: String,
+    #[serde(flatten)]
+    identity: Identity,
+    marker: String,
+    credential_id: String,
+    bound: bool,
+    #[serde(default)]
+    is_workload: bool,
+    issued: Option<i64>,
+    key: String,
 }
 
 /// Why a credential is rejected.
@@ -148,10 +175,7 @@ pub enum CredentialError {
 impl Cluster {
     /// Issues the gateway token for a certificate, as JSON with a MAC. Not for a certificate that is itself the gateway token.
     pub fn issue_token(&self, approved: &ApprovedCertificate, credential_id: &str) -> String {
-        self.encode_with_mac(
-            MacDomain::GatewayToken,
-            &GatewayCredential::from_approved(approved, credential_id),
-        )
+        self.encode_with_mac(MacDomain::GatewayToken, &Claims::new(approved, credential_id))
     }
 
     /// Authenticates a token or a cookie. This verifies a signature or a MAC, so cache the result for later requests with the same token,
@@ -161,161 +185,130 @@ impl Cluster {
             self.verify_bearer_token(token)
         } else if let Ok(der) = BASE64URL_NOPAD.decode(token.as_bytes()) {
             // A token with a MAC contains a dot, so only a certificate decodes as base64url.
-            self.verify_certificate(&der, AuthMethod::BoundToken)
+            self.verify_certificate(&der, Proof::BoundToken)
         } else {
-            self.decode_with_mac(MacDomain::GatewayToken, token)
-                .map(|credential| GatewayCredential {
-                    trusted_until: self.trust.mac_tokens_until,
-                    ..credential
-                })
+            let claims = self.decode_with_mac::<Claims>(MacDomain::GatewayToken, token);
+            claims.and_then(|claims| {
+                claims.into_credential(Proof::BoundToken, None, self.trust.mac_tokens_until)
+            })
         };
-        let mut credential = credential.ok_or(CredentialError::Forged)?;
-        if credential.is_for_browser() {
-            credential.method = AuthMethod::Cookie;
-        }
-        Ok(credential)
+        credential.ok_or(CredentialError::Forged)
     }
 }
 
-impl GatewayCredential {
-    /// Builds the claims of a token. Fields that are not serialized get placeholder values, and are set when the token is verified.
-    fn from_approved(approved: &ApprovedCertificate, credential_id: &str) -> Self {
+impl Claims {
+    fn new(approved: &ApprovedCertificate, credential_id: &str) -> Self {
         let identity = approved.identity();
         Self {
             provider: approved.provider().to_owned(),
-            username: identity.username().to_owned(),
-            uid: identity.uid().to_owned(),
-            groups: identity.groups().to_vec(),
-            extra: identity.extra().clone(),
+            identity: Identity {
+                username: identity.username().to_owned(),
+                uid: identity.uid().to_owned(),
+                groups: identity.groups().to_vec(),
+                extra: identity.extra().clone(),
+            },
             marker: approved.marker().to_owned(),
             credential_id: credential_id.to_owned(),
             bound: approved.is_bound(),
             is_workload: approved.is_workload(),
             issued: Some(approved.issued_at),
             key: key_id(approved.csr().key().subject_public_key.raw_bytes()),
-            scope: None,
-            method: AuthMethod::default(),
-            emergency: None,
-            alternate_id: None,
-            trusted_until: 0,
         }
     }
 
+    /// Parses claims that have been verified. `None` if the session marker is malformed.
+    fn into_credential(
+        self,
+        proof: Proof,
+        scope: Option<Scope>,
+        trusted_until: i64,
+    ) -> Option<GatewayCredential> {
+        let marker = Marker::parse(&self.marker)?;
+        let proof = match scope.as_ref().map(|scope| &scope.kind) {
+            Some(ScopeKind::Browser { .. }) => Proof::Cookie,
+            Some(ScopeKind::Delegation(_) | ScopeKind::Sudo(_)) | None => proof,
+        };
+        let login = Login {
+            provider: self.provider,
+            subject_id: marker.subject_id().to_owned(),
+            session: marker.session.to_owned(),
+            login_time: marker.login_time,
+            issued: self.issued,
+            not_after: marker.not_after,
+            marker: self.marker,
+            bound: self.bound,
+            is_workload: self.is_workload,
+            scope,
+            trusted_until,
+        };
+        Some(GatewayCredential {
+            identity: self.identity,
+            proof,
+            origin: Origin::Login(Box::new(login)),
+            credential_id: self.credential_id,
+            alternate_id: None,
+            key: self.key,
+        })
+    }
+}
+
+impl GatewayCredential {
     /// Checks that the credential is valid now, for a client that has proven possession of the key with this [`key_id`]. The expiry has
     /// no leeway for clock skew: the issuer's replicas both set and check it, so the client's clock does not matter.
     pub fn check(&self, key: Option<&str>, now: i64) -> Result<(), CredentialError> {
-        if self.method != AuthMethod::BearerToken && key != Some(&self.key) {
-            return Err(CredentialError::KeyMismatch);
+        match self.proof {
+            Proof::BearerToken => self.check_expiry(now),
+            Proof::BoundToken | Proof::Certificate if key == Some(&self.key) => self.check_expiry(now),
+            Proof::BoundToken | Proof::Certificate | Proof::Cookie => Err(CredentialError::KeyMismatch),
         }
-        self.check_expiry(now)
-    }
-
-    /// Whether this is a browser's credential. Its key was discarded, so it is valid only in a cookie.
-    pub fn is_for_browser(&self) -> bool {
-        self.scope
-            .as_ref()
-            .is_some_and(|scope| matches!(scope.kind, ScopeKind::Browser { .. }))
     }
 
     /// Checks that the credential and its scope have not expired, and that the key that signed it is still trusted.
     pub fn check_expiry(&self, now: i64) -> Result<(), CredentialError> {
-        if let Some(session) = &self.emergency {
-            return Ok(session.check_validity(now)?);
-        }
-        if now >= self.trusted_until {
+        let login = match &self.origin {
+            Origin::Login(login) => login,
+            Origin::Emergency(session) => return Ok(session.check_validity(now)?),
+        };
+        if now >= login.trusted_until {
             return Err(CredentialError::RetiredSigner);
         }
-        self.check_scope(now)?;
-        match (self.parsed_marker(), self.method) {
-            (Some(marker), _) if now < marker.not_after => Ok(()),
-            (_, AuthMethod::Certificate) => Err(CredentialError::NotRenewed("client certificate")),
-            (_, AuthMethod::BearerToken) => Err(CredentialError::NotRenewed("bearer token")),
-            _ => Err(CredentialError::Expired),
+        login.check_scope(now)?;
+        match self.proof {
+            _ if now < login.not_after => Ok(()),
+            Proof::Certificate => Err(CredentialError::NotRenewed("client certificate")),
+            Proof::BearerToken => Err(CredentialError::NotRenewed("bearer token")),
+            Proof::BoundToken | Proof::Cookie => Err(CredentialError::Expired),
         }
     }
 
-    /// Checks that the scope has not expired. An open watch or shell continues after its token expires, but is closed when the `lend` or
-    /// `sudo` period is over.
-    pub fn check_scope(&self, now: i64) -> Result<(), CredentialError> {
-        match &self.scope {
-            Some(scope) if scope.until().is_some_and(|until| now >= until) => {
-                Err(CredentialError::ScopeExpired)
-            }
-            _ => Ok(()),
+    pub fn login(&self) -> Option<&Login> {
+        match &self.origin {
+            Origin::Login(login) => Some(login),
+            Origin::Emergency(_) => None,
         }
     }
 
     /// The delegation, if this credential comes from `lend`.
     pub fn delegation(&self) -> Option<&Loan> {
-        self.scope.as_ref()?.delegation()
+        self.login()?.scope.as_ref()?.delegation()
     }
 
     /// The granted role, if this credential comes from `sudo`.
     pub fn elevation(&self) -> Option<&Elevation> {
-        self.scope.as_ref()?.elevation()
-    }
-
-    pub fn parsed_marker(&self) -> Option<Marker<'_>> {
-        Marker::parse(&self.marker)
+        self.login()?.scope.as_ref()?.elevation()
     }
 
     /// The session ID. An emergency session is identified by its credential ID.
     pub fn session_id(&self) -> &str {
-        if self.emergency.is_some() {
-            return &self.credential_id;
-        }
-        self.parsed_marker().map_or("", |marker| marker.session)
+        self.login().map_or(&self.credential_id, |login| &login.session)
     }
+}
 
-    /// Whether both credentials are bound to the same key.
-    pub fn has_same_key(&self, other: &Self) -> bool {
-        self.key == other.key
-    }
-
-    /// The revocation that denies this credential, if any.
-    pub fn deny_reason(&self, view: &RevocationView, now: i64) -> Option<DenyReason> {
-        let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
-        let principal = self.principal(&groups);
-        let mut ids = std::iter::once(&self.credential_id).chain(&self.alternate_id);
-        let denial = ids.find_map(|id| view.denies_credential(id, now));
-        let denial = match self.emergency {
-            // Break-glass is the access of last resort, so revoking a user or a group must not block it.
-            Some(_) => denial,
-            None => denial.or_else(|| view.denies(&principal, now)),
-        };
-        // A scoped credential is also denied if the login session that it came from is revoked.
-        let Denial { kind, reason } = denial.or_else(|| {
-            let parent = LoginSession {
-                session: &self.scope.as_ref()?.session,
-                ..principal.login?
-            };
-            let login = Some(parent);
-            view.denies(&Principal { login, ..principal }, now)
-        })?;
-        Some(DenyReason::Revoked { target: kind, reason })
-    }
-
-    /// Whether the credential plugin could replace this credential with an unrevoked one, after a new login if necessary. This is false in
-    /// three cases: the user's new logins are blocked; the credential is scoped, so the client does not run the plugin; or it is a
-    /// break-glass certificate, which the plugin would return again.
-    pub fn is_replaceable(&self, view: &RevocationView, now: i64) -> bool {
-        let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
-        let denial = view.denies_issuance(&self.principal(&groups), now);
-        self.scope.is_none()
-            && self.emergency.is_none()
-            && denial.is_none_or(|denial| denial.login_after.is_some())
-    }
-
-    fn principal<'a>(&'a self, groups: &'a [&'a str]) -> Principal<'a> {
-        Principal {
-            user: &self.username,
-            uid: &self.uid,
-            groups,
-            login: self.parsed_marker().map(|marker| LoginSession {
-                session: marker.session,
-                subject_id: marker.subject_id(),
-                time: marker.login_time,
-            }),
+impl Login {
+    fn check_scope(&self, now: i64) -> Result<(), CredentialError> {
+        match self.scope.as_ref().and_then(Scope::until) {
+            Some(until) if now >= until => Err(CredentialError::ScopeExpired),
+            _ => Ok(()),
         }
     }
 }

@@ -97,17 +97,17 @@ impl Cluster {
         now: i64,
         audit: &mut AuditContext,
     ) -> Result<Participant<'a>, Refusal> {
-        let (browser_auth, marker) = self
+        let (browser_auth, login) = self
             .browser_auth
             .as_ref()
-            .zip(credential.parsed_marker())
+            .zip(credential.login())
             .ok_or(Error::NotAnApprover)?;
         let user = UserSession {
-            user: credential.username.clone(),
-            uid: credential.uid.clone(),
-            groups: credential.groups.clone(),
-            session: marker.session.to_owned(),
-            login_time: marker.login_time,
+            user: credential.identity.username.clone(),
+            uid: credential.identity.uid.clone(),
+            groups: credential.identity.groups.clone(),
+            session: login.session.clone(),
+            login_time: login.login_time,
         };
         let participant = Participant {
             cluster: self,

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use serde::Deserialize;
 
 use crate::config::{InvalidSetting, at_key};
@@ -70,18 +70,20 @@ impl Recording {
     /// namespace.
     pub(crate) fn applies_to(&self, credential: &GatewayCredential, namespace: Option<&str>) -> bool {
         self.only.as_ref().is_none_or(|only| {
-            only.sudo && credential.elevation().is_some()
-                || only.break_glass && credential.emergency.is_some()
-                || (only.namespaces.iter()).any(|listed| namespace.is_none_or(|name| name == listed))
+            let is_selected = match credential.origin {
+                Origin::Login(_) => only.sudo && credential.elevation().is_some(),
+                Origin::Emergency(_) => only.break_glass,
+            };
+            is_selected || (only.namespaces.iter()).any(|listed| namespace.is_none_or(|name| name == listed))
         })
     }
 
     /// Returns the failure policy for this credential's shells. Break-glass always gets `BestEffort`, because the outage that it is used
     /// for may also affect the storage.
     pub(crate) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
-        match credential.emergency {
-            Some(_) => RecordingMode::BestEffort,
-            None => self.mode,
+        match credential.origin {
+            Origin::Login(_) => self.mode,
+            Origin::Emergency(_) => RecordingMode::BestEffort,
         }
     }
 }

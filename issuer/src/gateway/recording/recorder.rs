@@ -21,8 +21,8 @@ use super::budget::Reservation;
 use super::report::{Failure, Outcome, Reporter};
 use super::transcript::Transcript;
 use crate::config::sections::recording::{Recording, RecordingMode};
+use crate::gateway::registry::Registration;
 use crate::gateway::rejection::Rejection;
-use crate::gateway::streams::Stream;
 use crate::recordings::cast::{Header, write_line};
 use crate::recordings::keys::{encrypt, hash};
 use crate::recordings::storage::RecordingId;
@@ -61,7 +61,7 @@ pub(super) struct Recorder {
     records_input: bool,
     /// The status message of `attach` has no exit code.
     is_exec: bool,
-    stream: Arc<Stream>,
+    registration: Arc<Registration>,
     phase: Phase,
 }
 
@@ -123,7 +123,7 @@ impl Recorder {
         id: RecordingId,
         header: &Header,
         reservation: Option<Reservation>,
-        stream: Arc<Stream>,
+        registration: Arc<Registration>,
     ) -> Result<Self, Rejection> {
         reporter.recording = Some(id.clone());
         let shared = Arc::new(Shared {
@@ -152,7 +152,7 @@ impl Recorder {
             header_len,
             records_input: header.metadata.input_recorded,
             is_exec: header.metadata.command.is_some(),
-            stream,
+            registration,
             phase: Phase::Opening,
         })
     }
@@ -274,8 +274,9 @@ impl Recorder {
         if state.status.code().is_some() {
             return None;
         }
-        if let Some(rejection) = self.stream.close_reason() {
-            let reason = rejection.message.trim_start_matches("Gatepass: ");
+        if let Some(denied) = self.registration.close_reason() {
+            let message = denied.to_string();
+            let reason = message.trim_start_matches("Gatepass: ");
             return Some(format!("the gateway closed the shell: {reason}"));
         }
         if let Some(message) = state.status.failure() {

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use age::secrecy::ExposeSecret as _;
+use gatepass_core::flows::credential::AccessDenied;
+use gatepass_core::policy::authorize::DenyReason;
 use gatepass_core::shell::frames::{CLOSE_FRAME, Channel, Decoder};
 use object_store::memory::InMemory;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
@@ -19,7 +21,7 @@ use super::recorder::SEGMENT_LEN;
 use super::*;
 use crate::app::App;
 use crate::config::sections::recording::RecordingSection;
-use crate::gateway::streams::Streams;
+use crate::gateway::registry::Registry;
 use crate::recordings::cast::{End, Event, Kind};
 use crate::recordings::keys::Identities;
 use crate::recordings::storage::Storage;
@@ -38,7 +40,7 @@ struct Fixture {
     identities: Identities,
     id: RecordingId,
     app: App,
-    streams: Streams,
+    registry: Registry,
 }
 
 impl Fixture {
@@ -70,12 +72,10 @@ impl Fixture {
         Arc::get_mut(&mut settings).unwrap().storage =
             storage.unwrap_or_else(|| Storage::new(Arc::clone(&store) as _));
 
-        let credential = json!({
-            "provider": "", "username": "alice", "uid": "", "groups": [], "marker": "", "credentialId": "", "bound": true, "key": "",
-        });
-        let credential = Arc::new(serde_json::from_value(credential).unwrap());
-        let streams = Streams::new(None);
-        let (stream, _) = streams
+        let (app, id) = (TestIssuer::new().app, RecordingId::new(NOW));
+        let credential = Arc::new(crate::gateway::tests::credential(&app, NOW));
+        let registry = Registry::new(None);
+        let (registration, _) = registry
             .add(Arc::clone(&credential), CancelHandle::default(), None, NOW)
             .unwrap();
         let caller = Caller {
@@ -84,17 +84,23 @@ impl Fixture {
             acting_as: None,
             remote: ([192, 0, 2, 1], 1234).into(),
         };
-        let (app, id) = (TestIssuer::new().app, RecordingId::new(NOW));
         let (reporter, mut header) = (
             Reporter::new(app.clone(), &caller, "/"),
             Header::new(NOW, Metadata::default()),
         );
         header.metadata.input_recorded = !is_terminal;
         header.metadata.command = Some(vec!["sh".into()]);
-        let mut recorder =
-            Recorder::start(settings, mode, reporter, id.clone(), &header, reservation, stream)
-                .await
-                .unwrap();
+        let mut recorder = Recorder::start(
+            settings,
+            mode,
+            reporter,
+            id.clone(),
+            &header,
+            reservation,
+            registration,
+        )
+        .await
+        .unwrap();
         // With this buffer size, reads end in the middle of frames.
         let ((client, client_io), (server, server_io)) = (duplex(10_007), duplex(10_007));
         let relay = tokio::spawn(async move {
@@ -116,7 +122,7 @@ impl Fixture {
             identities,
             id,
             app,
-            streams,
+            registry,
         }
     }
 
@@ -256,9 +262,14 @@ async fn records_input_without_terminal_until_revoked() {
     let mut shell = Fixture::new(RecordingMode::Required, "1Mi", false).await;
     shell.client_sends(Channel::Stdin, b"ls /x\n").await;
     shell.server_sends(Channel::Stderr, b"not found\n").await;
-    shell.streams.reauthorize(NOW, |_| {
-        Err(Rejection::forbidden("Gatepass: access was revoked: stolen"))
-    });
+    let revoked = AccessDenied::Revoked {
+        reason: DenyReason::Revoked {
+            target: "user",
+            reason: Some("stolen".into()),
+        },
+        is_replaceable: false,
+    };
+    shell.registry.reauthorize(NOW, |_| Err(revoked.clone()));
     // Cancelling the connection drops the relay.
     shell.relay.abort();
     let events = shell.stored_events(Duration::from_millis(10)).await;

@@ -66,7 +66,7 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     } else {
         &user
     };
-    if let Some(reason) = revocation_error(user, &operator.username) {
+    if let Some(reason) = revocation_error(user, &operator.identity.username) {
         return Err(EarlyResponse::with_links(
             StatusCode::BAD_REQUEST,
             NOT_REVOKED_TITLE,
@@ -77,7 +77,7 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     let revocation = json!({
         "apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"},
         "spec": {
-            "target": {"user": user}, "blockIssuance": block_issuance, "reason": format!("ended by {}", operator.username),
+            "target": {"user": user}, "blockIssuance": block_issuance, "reason": format!("ended by {}", operator.identity.username),
             "expiresAt": rfc3339(browser.now() + REVOCATION_TTL),
         },
     });
@@ -182,10 +182,10 @@ async fn render_page(
     let body = format!(
         include_str!("active_users.html"),
         cluster = text(&browser.cluster().name),
-        viewer = text(&viewer.username),
+        viewer = text(&viewer.identity.username),
         notices = notices,
         filter = text(filter),
-        sessions = tables::sessions(&activity.sessions, &viewer.username, filter),
+        sessions = tables::sessions(&activity.sessions, &viewer.identity.username, filter),
         refusals = tables::refusals(&activity.refused, filter),
     );
     Ok(html_page("Active users", &body))

@@ -54,14 +54,14 @@ async fn render_page(
     }
     let request = sudo.to_api(&stored_request)?;
     let notice = |message: &str| format!(r#"<p class="notice" role="status">{message}</p>"#);
-    let has_valid_approval = request.approved_by.contains(&credential.username);
-    let invalidated_notice = (stored_request.was_approved_by(&credential.username) && !has_valid_approval).then(|| {
+    let has_valid_approval = request.approved_by.contains(&credential.identity.username);
+    let invalidated_notice = (stored_request.was_approved_by(&credential.identity.username) && !has_valid_approval).then(|| {
         notice(
             "Your earlier approval is no longer valid because you logged out, your access was revoked, or the role's rules changed.",
         )
     });
     let next_step = match request.state {
-        State::Waiting if request.terms.user == credential.username => {
+        State::Waiting if request.terms.user == credential.identity.username => {
             notice("This is your own request. Send the link to this page to an approver.")
         }
         // A waiting request can already have enough approvals, if a configuration change lowered the required number. In that case, fall
@@ -93,7 +93,7 @@ async fn render_page(
     let body = format!(
         include_str!("approval.html"),
         cluster = text(&cluster.name),
-        viewer = text(&credential.username),
+        viewer = text(&credential.identity.username),
         user = text(&request.terms.user),
         role = text(&request.terms.role),
         time = request.terms.duration().replace('m', "&nbsp;min"),

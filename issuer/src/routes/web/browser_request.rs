@@ -105,7 +105,7 @@ impl BrowserRequest {
         let credential = CredentialSource::Cookie
             .credential(&head.headers, head.extensions.get()?, &config.cluster, now)
             .ok()?;
-        let is_recent = credential.parsed_marker()?.login_time.abs_diff(now) < max_age;
+        let is_recent = credential.login()?.login_time.abs_diff(now) < max_age;
         (is_recent && credential.check_expiry(now) != Err(CredentialError::RetiredSigner))
             .then_some(credential)
     }

@@ -10,16 +10,16 @@ use gatepass_api::Token;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use serde::{Deserialize, Serialize};
 
-use super::{AuthMethod, GatewayCredential};
+use super::{Claims, GatewayCredential, Proof};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
 use crate::token::marker::MacDomain;
 
 #[derive(Deserialize, Serialize)]
-struct Claims {
+struct BearerClaims {
     #[serde(flatten)]
-    credential: GatewayCredential,
+    claims: Claims,
     scope: Option<Scope>,
 }
 
@@ -48,8 +48,8 @@ impl Cluster {
         credential_id: &str,
     ) -> Option<UnsignedBearerToken> {
         approved.has_bearer_token().then(|| {
-            let claims = Claims {
-                credential: GatewayCredential::from_approved(approved, credential_id),
+            let claims = BearerClaims {
+                claims: Claims::new(approved, credential_id),
                 scope: approved.scope.clone(),
             };
             let encoded = self.encode_with_mac(MacDomain::BearerToken, &claims);
@@ -59,18 +59,13 @@ impl Cluster {
 
     pub(super) fn verify_bearer_token(&self, token: &str) -> Option<GatewayCredential> {
         let (message, signature) = token.rsplit_once('.')?;
-        let Claims { credential, scope } =
+        let BearerClaims { claims, scope } =
             self.decode_with_mac(MacDomain::BearerToken, message.strip_prefix(BEARER_TOKEN_PREFIX)?)?;
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?;
         let trusted_until = self.trust.trusted_until(|key| {
             ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
                 .is_ok_and(|key| key.verify_sig(message.as_bytes(), &signature).is_ok())
         })?;
-        Some(GatewayCredential {
-            scope,
-            method: AuthMethod::BearerToken,
-            trusted_until,
-            ..credential
-        })
+        claims.into_credential(Proof::BearerToken, scope, trusted_until)
     }
 }

@@ -4,16 +4,14 @@
 //! `break-glass:` username, the break-glass group and a validity of at most an hour. Verification does not depend on an identity provider
 //! or on the issuer's own keys.
 
-use std::collections::BTreeMap;
-
 use gatepass_break_glass::certificate::{GROUP, LeafError, USER_PREFIX, VerifiedLeaf};
 use gatepass_break_glass::kit::{Hash, Kit};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 use super::certificate::credential_id;
-use super::{AuthMethod, CredentialError, GatewayCredential};
-use crate::cluster::{Cluster, TrustedKeys};
+use super::{CredentialError, GatewayCredential, Identity, Origin, Proof};
+use crate::cluster::Cluster;
 use crate::token::ids::key_id;
 
 /// The kit and validity period of a break-glass certificate. It takes the place of a login session.
@@ -69,26 +67,20 @@ impl Cluster {
 impl GatewayCredential {
     fn for_emergency(kit: &Kit, leaf: &VerifiedLeaf, der: &[u8]) -> Self {
         Self {
-            username: format!("{USER_PREFIX}{}", leaf.user),
-            groups: vec![GROUP.to_owned()],
-            credential_id: credential_id(der),
-            key: key_id(&leaf.key),
-            method: AuthMethod::BreakGlass,
-            emergency: Some(EmergencySession {
+            identity: Identity {
+                username: format!("{USER_PREFIX}{}", leaf.user),
+                groups: vec![GROUP.to_owned()],
+                ..Identity::default()
+            },
+            proof: Proof::Certificate,
+            origin: Origin::Emergency(EmergencySession {
                 kit_hash: kit.hash(),
                 not_before: leaf.not_before,
                 not_after: leaf.not_after.min(kit.not_after()),
             }),
-            provider: String::new(),
-            uid: String::new(),
-            extra: BTreeMap::new(),
-            marker: String::new(),
-            bound: true,
-            is_workload: false,
-            issued: None,
-            scope: None,
+            credential_id: credential_id(der),
             alternate_id: None,
-            trusted_until: TrustedKeys::ALWAYS,
+            key: key_id(&leaf.key),
         }
     }
 }
@@ -96,7 +88,7 @@ impl GatewayCredential {
 impl EmergencySession {
     /// Checks that the session is valid now. The gateway also runs this check on open requests, so they are closed when the certificate
     /// expires or its kit is removed.
-    pub fn check(&self, cluster: &Cluster, now: i64) -> Result<(), BreakGlassError> {
+    pub(super) fn check(&self, cluster: &Cluster, now: i64) -> Result<(), BreakGlassError> {
         if cluster.break_glass.iter().all(|kit| kit.hash() != self.kit_hash) {
             return Err(BreakGlassError::UnknownKit);
         }

@@ -16,7 +16,7 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::{AuthMethod, CredentialError, GatewayCredential};
+use super::{Claims, CredentialError, GatewayCredential, Identity, Proof};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -52,15 +52,17 @@ impl Cluster {
         if let Some(credential) = self.authenticate_break_glass(der) {
             return credential;
         }
-        match self.verify_certificate(der, AuthMethod::Certificate) {
-            Some(credential) if credential.scope.is_none() => Ok(credential),
+        match self.verify_certificate(der, Proof::Certificate) {
+            Some(credential) if credential.login().is_some_and(|login| login.scope.is_none()) => {
+                Ok(credential)
+            }
             Some(_) => Err(CredentialError::NeedsToken),
             None if has_placeholder_name(der) => Err(CredentialError::NeedsToken),
             None => Err(CredentialError::UnknownCertificate),
         }
     }
 
-    pub(super) fn verify_certificate(&self, der: &[u8], method: AuthMethod) -> Option<GatewayCredential> {
+    pub(super) fn verify_certificate(&self, der: &[u8], proof: Proof) -> Option<GatewayCredential> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let context = read_issuance_context(&certificate)?;
         let (mut username, mut uid, mut groups, mut markers) = ("", "", Vec::new(), Vec::new());
@@ -90,23 +92,24 @@ impl Cluster {
             SubjectPublicKeyInfo::from_der(key)
                 .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
         })?;
-        Some(GatewayCredential {
+        let claims = Claims {
             provider: context.provider,
-            username: username.to_owned(),
-            uid: uid.to_owned(),
-            groups: groups.into_iter().map(str::to_owned).collect(),
-            extra: context.extra,
+            identity: Identity {
+                username: username.to_owned(),
+                uid: uid.to_owned(),
+                groups: groups.into_iter().map(str::to_owned).collect(),
+                extra: context.extra,
+            },
             marker: marker.to_owned(),
             credential_id: credential_id(der),
-            alternate_id: Some(credential_id(&with_negated_signature(der)?)),
             bound: context.bound,
             is_workload: context.is_workload,
             issued: context.issued,
-            scope: context.scope,
-            method,
-            emergency: None,
-            trusted_until,
             key: key_id(&certificate.public_key().subject_public_key.data),
+        };
+        Some(GatewayCredential {
+            alternate_id: Some(credential_id(&with_negated_signature(der)?)),
+            ..claims.into_credential(proof, context.scope, trusted_until)?
         })
     }
 }

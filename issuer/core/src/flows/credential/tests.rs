@@ -10,7 +10,7 @@ use x509_cert::spki::AlgorithmIdentifierOwned;
 
 use super::*;
 use crate::cluster::{Lifetimes, TrustedKeys};
-use crate::policy::revocation::ValidRevocation;
+use crate::policy::revocation::{RevocationView, ValidRevocation};
 use crate::token::marker::{MarkerKey, MarkerKeys};
 
 const NOW: i64 = 1_790_000_000;
@@ -106,14 +106,9 @@ fn authenticates_certificate_as_token() {
         &[(CONTEXT_OID, &unscoped_context, false)],
     ));
     let credential = credential.expect("a credential");
-    assert_eq!(
-        (
-            credential.username.as_str(),
-            credential.provider.as_str(),
-            &credential.scope
-        ),
-        ("alice", "https://idp.test", &None)
-    );
+    let login = credential.login().expect("a login");
+    assert_eq!(credential.identity.username, "alice");
+    assert_eq!((&*login.provider, &login.scope), ("https://idp.test", &None));
     assert_eq!(credential.check(Some(&credential.key), NOW + 599), Ok(()));
     assert_eq!(
         credential.check(Some(&credential.key), NOW + 600),
@@ -273,7 +268,95 @@ fn revocation_matches_both_forms_of_a_signature() {
             &ValidRevocation::new(&spec, Some(NOW)).expect("a valid revocation"),
         );
         for credential in forms.as_flattened() {
-            assert!(credential.deny_reason(&view, NOW).is_some(), "{credential:?}");
+            assert!(
+                credential.check_revocations(&view, NOW).is_err(),
+                "{credential:?}"
+            );
         }
     }
+}
+
+/// A credential of `deploy`, who is in the group `dev`, after `change` has been applied to it.
+fn changed(change: impl FnOnce(&mut Identity, &mut Login)) -> GatewayCredential {
+    let marker = format!(
+        "gatepass:session:{SESSION}:{NOW}:{}:{}",
+        NOW + 600,
+        "a".repeat(26)
+    );
+    let claims = json!({
+        "provider": "", "username": "deploy", "uid": "", "groups": ["dev"], "marker": marker, "credentialId": "", "bound": true, "key": "old",
+    });
+    let claims: Claims = serde_json::from_value(claims).expect("claims");
+    let mut credential = claims
+        .into_credential(Proof::BoundToken, None, 0)
+        .expect("a marker");
+    if let Origin::Login(login) = &mut credential.origin {
+        change(&mut credential.identity, login);
+    }
+    credential
+}
+
+#[test]
+fn orders_credentials_by_issue_time() {
+    let long_lived = changed(|_, login| (login.issued, login.not_after) = (Some(NOW - 60), NOW + 3600));
+    let reduced = changed(|user, login| (user.groups, login.issued) = (Vec::new(), Some(NOW)));
+    let extended = changed(|user, login| {
+        user.groups.push("new".into());
+        login.issued = Some(NOW);
+    });
+    assert!(long_lived.has_lost_permissions(&reduced));
+    assert!(!extended.has_lost_permissions(&long_lived));
+    assert!(
+        !extended.has_lost_permissions(&reduced),
+        "neither is known to be newer"
+    );
+}
+
+#[test]
+fn lost_group_affects_only_the_same_user_or_job() {
+    for (is_workload, key, has_lost) in [
+        (false, "old", true),
+        (false, "new", true),
+        (true, "old", true),
+        (true, "new", false),
+    ] {
+        let old = changed(|_, login| login.is_workload = is_workload);
+        let mut new = changed(|user, login| {
+            user.groups.clear();
+            login.is_workload = is_workload;
+            login.not_after += 100;
+            // Each workload certificate has its own session.
+            login.session = "another".into();
+        });
+        new.key = key.into();
+        assert_eq!(old.has_lost_permissions(&new), has_lost, "{is_workload} {key}");
+    }
+}
+
+#[test]
+fn only_newer_reduced_credential_closes_streams() {
+    for (session, seconds_later, name, groups, has_lost) in [
+        (SESSION, 100, "renamed", &["dev"][..], true),
+        ("another", 100, "other-account", &[], false),
+        (SESSION, 100, "deploy", &["dev", "new"], false),
+        (SESSION, 0, "deploy", &[], false),
+    ] {
+        let new = changed(|user, login| {
+            user.username = name.into();
+            user.groups = groups.iter().map(|&group| group.into()).collect();
+            login.session = session.into();
+            login.not_after += seconds_later;
+        });
+        assert_eq!(changed(|_, _| ()).has_lost_permissions(&new), has_lost, "{new:?}");
+    }
+}
+
+#[test]
+fn compares_browser_credentials_only_with_each_other() {
+    let mut old = changed(|_, _| ());
+    let mut new = changed(|user, login| (user.groups, login.not_after) = (Vec::new(), NOW + 700));
+    old.proof = Proof::Cookie;
+    assert!(!old.has_lost_permissions(&new));
+    new.proof = Proof::Cookie;
+    assert!(old.has_lost_permissions(&new));
 }

@@ -177,14 +177,6 @@ async fn marks_gateway_token_as_workload() {
     let issuer = workload_issuer_with("required", "\ngateway: {}\n");
     let response = issuer.exchange(&bound_request()).await;
     let gateway_token = response.assert_issued()["pass"].as_str().unwrap();
-    assert!(
-        issuer
-            .app
-            .config
-            .load()
-            .cluster
-            .authenticate_token(gateway_token)
-            .unwrap()
-            .is_workload
-    );
+    let credential = issuer.app.config.load().cluster.authenticate_token(gateway_token);
+    assert!(credential.unwrap().login().unwrap().is_workload);
 }

@@ -1,0 +1,183 @@
+//! Decides whether an authenticated user still has access. The gateway asks for every request, and repeatedly while a request is open.
+
+use std::collections::HashSet;
+
+use super::{CredentialError, GatewayCredential, Login, Origin, Proof};
+use crate::cluster::Cluster;
+use crate::policy::authorize::DenyReason;
+use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache, RevocationView};
+
+/// Maximum age of the revocation cache, in seconds. If the cache is older, the gateway closes open requests and rejects new ones.
+const MAX_CACHE_AGE: i64 = 30;
+
+/// Why an authenticated user's request is rejected or closed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AccessDenied {
+    #[error("the issuer cannot read revocations, so it rejects all requests: {0}")]
+    RevocationsUnknown(&'static str),
+    /// `is_replaceable` is true if the plugin could obtain an unrevoked credential, after a new login if necessary.
+    #[error("{reason}")]
+    Revoked {
+        reason: DenyReason,
+        is_replaceable: bool,
+    },
+    #[error(transparent)]
+    Credential(#[from] CredentialError),
+    #[error(
+        "the issuer's gateway.bearerTokens setting no longer allows this bearer token; run `kubectl gatepass login`, then restart the \
+         program"
+    )]
+    BearerTokensDisabled,
+    #[error("browser access has been disabled; use kubectl instead")]
+    BrowsersDisabled,
+    #[error("your groups are no longer eligible for this sudo role; run the command without sudo")]
+    RoleUnavailable,
+    #[error("the identity provider that you logged in with is no longer trusted; log in again")]
+    ProviderRemoved,
+    #[error("your session has expired; log in again")]
+    SessionExpired,
+    /// See [`GatewayCredential::has_lost_permissions`].
+    #[error("your groups or username have changed; retry the request")]
+    LostPermissions,
+    #[error("the request was open for longer than gateway.streams.maxAge allows; retry it")]
+    OpenTooLong,
+}
+
+impl Cluster {
+    /// Decides whether the credential may start a request.
+    pub fn authorize_new_request(
+        &self,
+        credential: &GatewayCredential,
+        revocations: &RevocationCache,
+        now: i64,
+    ) -> Result<(), AccessDenied> {
+        // While the watch is disconnected, a revocation could be missing from the cache: an API server that has just started may store
+        // revocations and serve users before it can list revocations.
+        if let Some(reason) = revocations.disconnect_reason(now) {
+            return Err(AccessDenied::RevocationsUnknown(reason));
+        }
+        self.authorize(credential, revocations, now)?;
+        // Check expiry last, so that a revoked user's browser shows the reason instead of starting another login.
+        Ok(credential.check_expiry(now)?)
+    }
+
+    /// Decides whether the credential's requests may stay open. Except under break-glass, this ignores the expiry of the certificate or
+    /// token, so that watches and shells can outlive it.
+    pub fn authorize(
+        &self,
+        credential: &GatewayCredential,
+        revocations: &RevocationCache,
+        now: i64,
+    ) -> Result<(), AccessDenied> {
+        let stale = AccessDenied::RevocationsUnknown("no recent updates from the API server");
+        // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would use a stale cache indefinitely.
+        if revocations.age(now).is_none_or(|age| age > MAX_CACHE_AGE) {
+            return Err(stale);
+        }
+        let outcome = revocations.query(now, |view| credential.check_revocations(view, now));
+        outcome.unwrap_or(Err(stale))?;
+        match &credential.origin {
+            Origin::Login(login) => self.authorize_login(credential, login, now),
+            Origin::Emergency(session) => Ok(session.check(self, now).map_err(CredentialError::from)?),
+        }
+    }
+
+    /// Checks that the current configuration still allows a login's credential, and that its scope and session have not expired.
+    fn authorize_login(
+        &self,
+        credential: &GatewayCredential,
+        login: &Login,
+        now: i64,
+    ) -> Result<(), AccessDenied> {
+        match credential.proof {
+            Proof::BearerToken if !self.bearer_tokens.allows(login.scope.is_some()) => {
+                return Err(AccessDenied::BearerTokensDisabled);
+            }
+            Proof::Cookie if self.browser_auth.is_none() => return Err(AccessDenied::BrowsersDisabled),
+            Proof::BoundToken | Proof::Certificate | Proof::BearerToken | Proof::Cookie => {}
+        }
+        login.check_scope(now)?;
+        if let Some(elevation) = credential.elevation() {
+            let mut roles = self.roles.available_to(&credential.identity.groups);
+            if roles.all(|role| role.name != elevation.role) {
+                return Err(AccessDenied::RoleUnavailable);
+            }
+        }
+        if self.idps().all(|idp| idp.issuer != login.provider) {
+            return Err(AccessDenied::ProviderRemoved);
+        }
+        if now
+            >= login
+                .login_time
+                .saturating_add_unsigned(self.lifetimes.session.as_secs())
+        {
+            return Err(AccessDenied::SessionExpired);
+        }
+        Ok(())
+    }
+}
+
+impl GatewayCredential {
+    pub(crate) fn check_revocations(&self, view: &RevocationView, now: i64) -> Result<(), AccessDenied> {
+        let revoked = |Denial { kind, reason }, is_replaceable| AccessDenied::Revoked {
+            reason: DenyReason::Revoked { target: kind, reason },
+            is_replaceable,
+        };
+        let mut ids = std::iter::once(&self.credential_id).chain(&self.alternate_id);
+        let by_id = ids.find_map(|id| view.denies_credential(id, now));
+        let login = match &self.origin {
+            Origin::Login(login) => login,
+            // Break-glass is the access of last resort, so revoking a user or a group must not block it. The plugin has no replacement.
+            Origin::Emergency(_) => return by_id.map_or(Ok(()), |denial| Err(revoked(denial, false))),
+        };
+        let groups: Vec<&str> = self.identity.groups.iter().map(String::as_str).collect();
+        let principal = |session| Principal {
+            user: &self.identity.username,
+            uid: &self.identity.uid,
+            groups: &groups,
+            login: Some(LoginSession {
+                session,
+                subject_id: &login.subject_id,
+                time: login.login_time,
+            }),
+        };
+        let denial = by_id.or_else(|| view.denies(&principal(&login.session), now));
+        // A scoped credential is also denied if the login session that it came from is revoked.
+        let denial = denial.or_else(|| view.denies(&principal(&login.scope.as_ref()?.session), now));
+        let Some(denial) = denial else { return Ok(()) };
+        let issuance = view.denies_issuance(&principal(&login.session), now);
+        let may_log_in = issuance.is_none_or(|denial| denial.login_after.is_some());
+        // The client of a scoped credential does not run the plugin.
+        Err(revoked(denial, may_log_in && login.scope.is_none()))
+    }
+
+    /// Whether `newer` was issued after this credential to the same user or CI job, and has lost a group or changed its username. Both
+    /// must have the same subject ID. CI jobs can share a subject and username but have different groups, so two workload credentials belong
+    /// to the same job only if they have the same key.
+    pub fn has_lost_permissions(&self, newer: &Self) -> bool {
+        let (Some(old), Some(new)) = (self.login(), newer.login()) else {
+            return false;
+        };
+        let is_same_name = self.identity.username == newer.identity.username;
+        let lacks_a_group = || {
+            let groups: HashSet<_> = newer.identity.groups.iter().collect();
+            self.identity.groups.iter().any(|group| !groups.contains(group))
+        };
+        let is_same_user_or_job = if new.is_workload {
+            self.key == newer.key
+        } else {
+            old.session == new.session || is_same_name
+        };
+        // Lifetimes vary, so the credential that expires later is not necessarily the newer one.
+        let is_newer = match (old.issued, new.issued) {
+            (Some(old), Some(new)) => old < new,
+            _ => old.not_after < new.not_after,
+        };
+        is_same_user_or_job
+            && is_newer
+            // Compare browser credentials only with each other, because the identity provider may report different groups for the browser's
+            // OIDC client.
+            && (self.proof == Proof::Cookie) == (newer.proof == Proof::Cookie)
+            && (!is_same_name || self.identity.groups != newer.identity.groups && lacks_a_group())
+    }
+}

@@ -1,0 +1,308 @@
+//! Tracks open requests and closes them when their user loses access. The API server authorizes a request only when it starts.
+
+use std::collections::HashMap;
+use std::future::pending;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin, Proof};
+use tokio::sync::oneshot;
+
+use super::rejection::Rejection;
+use crate::server::CancelHandle;
+use crate::telemetry::activity::OpenPaths;
+
+/// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE keeps about a hundred requests open.
+const MAX_OPEN_PER_USER: usize = 1000;
+
+/// All open requests, by user.
+pub(super) struct Registry {
+    /// The maximum time that a request may stay open, in seconds.
+    max_age: i64,
+    users: Mutex<HashMap<String, Arc<User>>>,
+}
+
+#[derive(Default)]
+struct User {
+    /// Sorted by credential. A request is closed only under this lock, because once it is removed, its connection may serve another user.
+    requests: Mutex<Vec<Arc<Registration>>>,
+    direct_connections: Counter,
+    /// The connections of TLS-terminating proxies have a separate limit, so that idle ones never lock a user out.
+    shared_connections: Counter,
+}
+
+/// Counts the clones of its `Arc`, each of which is a slot that a connection holds.
+#[derive(Default)]
+struct Counter(Arc<()>);
+
+/// An open request of any kind, not only a long-running one.
+pub(super) struct Registration {
+    pub(super) credential: Arc<GatewayCredential>,
+    user: Arc<User>,
+    connection: CancelHandle,
+    /// The path of a watch, log or shell.
+    stream_path: Option<String>,
+    /// When the request started, in Unix seconds.
+    opened_at: i64,
+    /// Notifies the request's handler. `None` once the API server has responded or a denial has been sent.
+    denial_sender: Mutex<Option<oneshot::Sender<AccessDenied>>>,
+    close_reason: OnceLock<AccessDenied>,
+}
+
+/// Receives the denial of a request to which the API server has not yet responded.
+pub(super) struct PendingDenial(oneshot::Receiver<AccessDenied>);
+
+impl Registry {
+    pub(super) fn new(max_age: Option<Duration>) -> Self {
+        let max_age = max_age.and_then(|age| age.as_secs().try_into().ok());
+        Self {
+            max_age: max_age.unwrap_or(i64::MAX),
+            users: Mutex::default(),
+        }
+    }
+
+    /// Counts a connection against the user's limit until the returned value is dropped. Idle connections count too.
+    pub(super) fn count_connection(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
+        let slot = self.user(credential).direct_connections.take_slot();
+        slot.ok_or_else(Rejection::user_limit)
+    }
+
+    pub(super) fn count_shared_connection(&self, credential: &GatewayCredential) -> Option<Arc<()>> {
+        self.user(credential).shared_connections.take_slot()
+    }
+
+    /// Registers a request, and closes the user's requests whose older credential has another username or a group that this one lacks.
+    pub(super) fn add(
+        &self,
+        credential: Arc<GatewayCredential>,
+        connection: CancelHandle,
+        stream_path: Option<String>,
+        now: i64,
+    ) -> Result<(Arc<Registration>, PendingDenial), Rejection> {
+        let (sender, receiver) = oneshot::channel();
+        let user = self.user(&credential);
+        let mut requests = lock(&user.requests);
+        if requests.len() >= MAX_OPEN_PER_USER {
+            return Err(Rejection::user_limit());
+        }
+        let outdated =
+            by_credential(&requests).filter(|chunk| chunk[0].credential.has_lost_permissions(&credential));
+        for request in outdated.flatten() {
+            request.close(AccessDenied::LostPermissions);
+        }
+        let index = requests.partition_point(|other| sort_key(&other.credential) <= sort_key(&credential));
+        let registration = Arc::new(Registration {
+            credential,
+            user: Arc::clone(&user),
+            connection,
+            stream_path,
+            opened_at: now,
+            denial_sender: Mutex::new(Some(sender)),
+            close_reason: OnceLock::new(),
+        });
+        requests.insert(index, Arc::clone(&registration));
+        Ok((registration, PendingDenial(receiver)))
+    }
+
+    pub(super) fn open_paths(&self) -> OpenPaths {
+        let mut paths = OpenPaths::new();
+        for user in self.active_users() {
+            for request in lock(&user.requests).iter() {
+                let session = request.credential.session_id().to_owned();
+                paths
+                    .entry(session)
+                    .or_default()
+                    .extend(request.stream_path.clone());
+            }
+        }
+        paths
+    }
+
+    /// Closes requests whose credential `authorize` denies, and those that exceed the maximum age.
+    pub(super) fn reauthorize(
+        &self,
+        now: i64,
+        authorize: impl Fn(&GatewayCredential) -> Result<(), AccessDenied>,
+    ) {
+        for user in self.active_users() {
+            for requests in by_credential(&lock(&user.requests)) {
+                let outcome = authorize(&requests[0].credential);
+                for request in requests {
+                    match &outcome {
+                        Err(denied) => request.close(denied.clone()),
+                        Ok(()) if now - request.opened_at >= self.max_age => {
+                            request.close(AccessDenied::OpenTooLong)
+                        }
+                        Ok(()) => request.connection.mark_used(),
+                    }
+                }
+            }
+        }
+    }
+
+    /// A user is the same across logins. Each break-glass certificate counts as a separate user.
+    fn user(&self, credential: &GatewayCredential) -> Arc<User> {
+        let id = match &credential.origin {
+            Origin::Login(login) => &login.subject_id,
+            Origin::Emergency(_) => &credential.credential_id,
+        };
+        let mut users = lock(&self.users);
+        match users.get(id) {
+            Some(user) => Arc::clone(user),
+            None => Arc::clone(users.entry(id.clone()).or_default()),
+        }
+    }
+
+    /// Forgets the users who have no request or connection, and returns the others.
+    fn active_users(&self) -> Vec<Arc<User>> {
+        let mut users = lock(&self.users);
+        users.retain(|_, user| {
+            Arc::strong_count(user) > 1
+                || user.direct_connections.count() + user.shared_connections.count() > 0
+        });
+        users.values().cloned().collect()
+    }
+}
+
+impl Counter {
+    fn count(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
+
+    fn take_slot(&self) -> Option<Arc<()>> {
+        let slot = Arc::clone(&self.0);
+        (self.count() <= MAX_OPEN_PER_USER).then_some(slot)
+    }
+}
+
+impl Registration {
+    /// Records that the API server has responded. From now on, the request can be stopped only by closing its connection.
+    pub(super) fn mark_responded(&self) {
+        // If a denial was sent just as the response arrived, the handler will not receive it, so close the connection instead.
+        if lock(&self.denial_sender).take().is_none() {
+            self.connection.cancel();
+        }
+    }
+
+    pub(super) fn remove(self: &Arc<Self>) {
+        lock(&self.user.requests).retain(|other| !Arc::ptr_eq(other, self));
+    }
+
+    /// Why the gateway has closed the request, if it has. The reason is set before the request is cancelled.
+    pub(super) fn close_reason(&self) -> Option<&AccessDenied> {
+        self.close_reason.get()
+    }
+
+    fn close(&self, denied: AccessDenied) {
+        self.close_reason.get_or_init(|| denied.clone());
+        let sender = lock(&self.denial_sender).take();
+        if sender.is_none_or(|sender| sender.send(denied).is_err()) {
+            self.connection.cancel();
+        }
+    }
+}
+
+impl PendingDenial {
+    pub(super) async fn wait(self) -> AccessDenied {
+        match self.0.await {
+            Ok(denied) => denied,
+            Err(_) => pending().await,
+        }
+    }
+}
+
+/// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
+/// slow, and an IDE opens many watches with the same credential.
+fn by_credential(requests: &[Arc<Registration>]) -> impl Iterator<Item = &[Arc<Registration>]> {
+    requests.chunk_by(|previous, next| sort_key(&previous.credential) == sort_key(&next.credential))
+}
+
+/// Identifies a credential by its ID and proof. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow the
+/// bearer token while the certificate and the gateway token remain valid.
+fn sort_key(credential: &GatewayCredential) -> (&str, Proof) {
+    (&credential.credential_id, credential.proof)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::gateway::tests::credential;
+    use crate::routes::tests::{NOW, TestIssuer};
+
+    fn alice() -> GatewayCredential {
+        credential(&TestIssuer::new().app, NOW)
+    }
+
+    fn add(
+        registry: &Registry,
+        credential: &GatewayCredential,
+    ) -> Result<(Arc<Registration>, PendingDenial), Rejection> {
+        registry.add(Arc::new(credential.clone()), CancelHandle::default(), None, NOW)
+    }
+
+    #[tokio::test]
+    async fn reauthorizes_each_credential_once() {
+        let registry = Registry::new(Some(Duration::from_secs(60)));
+        let mut credential = alice();
+        let pending_denials = ["a", "b", "a", "b"].map(|id| {
+            credential.credential_id = id.into();
+            add(&registry, &credential).unwrap().1
+        });
+        let checked_ids = Mutex::new(Vec::new());
+        registry.reauthorize(NOW + 59, |credential| {
+            lock(&checked_ids).push(credential.credential_id.clone());
+            (credential.credential_id == "a")
+                .then_some(())
+                .ok_or(AccessDenied::SessionExpired)
+        });
+        assert_eq!(*lock(&checked_ids), ["a", "b"]);
+        let is_closed = pending_denials.map(|denial| denial.wait().now_or_never().is_some());
+        assert_eq!(is_closed, [false, true, false, true]);
+    }
+
+    #[tokio::test]
+    async fn enforces_stream_age_and_per_user_limits() {
+        let registry = Registry::new(Some(Duration::from_secs(60)));
+        let alice = alice();
+        let (_, denial) = add(&registry, &alice).unwrap();
+        registry.reauthorize(NOW + 60, |_| Ok(()));
+        assert_eq!(denial.wait().now_or_never(), Some(AccessDenied::OpenTooLong));
+        assert!((1..1000).all(|_| add(&registry, &alice).is_ok()));
+        assert_eq!(add(&registry, &alice).err(), Some(Rejection::user_limit()));
+    }
+
+    #[tokio::test]
+    async fn limits_open_connections_per_user() {
+        let registry = Registry::new(None);
+        let alice = alice();
+        let mut bob = alice.clone();
+        if let Origin::Login(login) = &mut bob.origin {
+            login.subject_id = "bob".into();
+        }
+        let connections: Vec<_> = (0..1000)
+            .map(|_| registry.count_connection(&alice).unwrap())
+            .collect();
+        registry.reauthorize(NOW, |_| Ok(()));
+        assert_eq!(registry.count_connection(&alice), Err(Rejection::user_limit()));
+        assert!(registry.count_connection(&bob).is_ok());
+        drop(connections);
+        assert!(registry.count_connection(&alice).is_ok());
+        add(&registry, &alice).unwrap().0.remove();
+        assert!(registry.active_users().is_empty());
+    }
+
+    #[tokio::test]
+    async fn sends_no_rejection_after_response() {
+        let registry = Registry::new(None);
+        let (registration, denial) = add(&registry, &alice()).unwrap();
+        registration.mark_responded();
+        registry.reauthorize(NOW, |_| Err(AccessDenied::SessionExpired));
+        assert_eq!(denial.wait().now_or_never(), None);
+    }
+}
