@@ -6,6 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `credential_source`, `cookie` | reads the credential from a request |
+//! | `pipeline` | the steps from an authenticated request to its response |
 //! | `delegation`, `impersonation` | enforces the limits of `lend`; handles `kubectl --as` |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `registry` | tracks, limits and closes open requests |
@@ -20,6 +21,7 @@ mod delegation;
 mod headers;
 mod impersonation;
 mod open_request;
+mod pipeline;
 mod recording;
 mod registry;
 mod rejection;
@@ -33,27 +35,23 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::header::COOKIE;
-use axum::http::{Extensions, HeaderMap, StatusCode, Version};
+use axum::http::{Extensions, HeaderMap};
 use axum::response::Response;
 use gatepass_api::people::People;
+use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
-use gatepass_core::policy::request_info::RequestInfo;
+use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
 use http_body_util::BodyExt as _;
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
-use tokio::io::copy_bidirectional;
 use tokio::sync::Semaphore;
 use tokio::time::{interval, timeout};
-use tokio_util::io::InspectReader;
 
 use crate::app::App;
 use crate::https::error_chain;
-use crate::kubernetes::api_server::{AllowMultiplexing, ApiServer, was_not_sent};
+use crate::kubernetes::api_server::{ApiServer, was_not_sent};
 use crate::server::{Connection, RemoteAddr};
 pub(crate) use credential_source::CredentialSource;
-use impersonation::Impersonation;
-use open_request::{OpenRequest, RequestAttributes};
+use open_request::{MAX_PATH_LEN, OpenRequest, RequestAttributes};
+use pipeline::Pipeline;
 use registry::Registry;
 pub(crate) use rejection::Rejection;
 
@@ -129,132 +127,36 @@ impl Gateway {
         request: Request,
         source: CredentialSource,
     ) -> Result<Response, Rejection> {
-        let ((connection, remote), now) = (peer(request.extensions())?, (self.app.clock)());
         let credential = self.authenticate(request.headers(), request.extensions(), source)?;
+        let (connection, remote) = peer(request.extensions())?;
+        let method = request.method().clone();
+        let url = request.uri().clone();
+        let path = DecodedPath::new(url.path());
+        let info = RequestInfo::parse(method.as_str(), &path, url.query().unwrap_or_default());
         // Register the request before anything reaches the API server, so that access reviews also count against the user's limit and are
         // cancelled by a revocation.
-        let attributes = RequestAttributes::new(&request, remote);
+        let attributes = RequestAttributes::new(&request, &info, remote);
+        let stream_path = attributes
+            .is_long_running
+            .then(|| sanitize(info.path, MAX_PATH_LEN).into_owned());
         let cancel_handle = connection.cancel_handle().clone();
-        let (registration, denial) = self.registry.add(
-            Arc::clone(&credential),
-            cancel_handle,
-            attributes.stream_path(),
-            now,
-        )?;
+        let now = (self.app.clock)();
+        let (registration, denial) =
+            self.registry
+                .add(Arc::clone(&credential), cancel_handle, stream_path, now)?;
         let open_request = OpenRequest::new(Arc::clone(&self), registration, attributes);
+        let pipeline = Pipeline {
+            gateway: &self,
+            credential: &credential,
+            source,
+            info,
+            connection,
+            remote: remote.0,
+        };
         tokio::select! {
             biased;
             denied = denial.wait() => Err(denied.into()),
-            response = self.serve(request, source, &credential, open_request) => response,
-        }
-    }
-
-    /// Applies the credential's scope and `--as`, and forwards the request.
-    async fn serve(
-        &self,
-        mut request: Request,
-        source: CredentialSource,
-        credential: &GatewayCredential,
-        mut open_request: OpenRequest,
-    ) -> Result<Response, Rejection> {
-        let (connection, remote) = peer(request.extensions())?;
-        if let Some(delegation) = credential.delegation() {
-            delegation::authorize(delegation, &request)
-                .inspect_err(|rejection| self.record_denial(credential, remote.0, rejection))?;
-            if delegation::is_access_review(&request) {
-                self.app.metrics.gateway_response(None);
-                return with_review_timeout(delegation::review_access(
-                    delegation,
-                    &self.api_server,
-                    credential,
-                    request,
-                ))
-                .await;
-            }
-        }
-        headers::check_upgrade(request.headers())?;
-        let (identity, acting_as) = match Impersonation::from_headers(request.headers())? {
-            None => (headers::for_user(credential)?, None),
-            Some(impersonation) => {
-                let (method, url) = (request.method().as_str(), request.uri());
-                let request_info = RequestInfo::parse(method, url.path(), url.query().unwrap_or_default());
-                let is_review = impersonation.is_service_account_review(&request)?;
-                let identity = match is_review || impersonation.is_service_account_discovery(&request_info) {
-                    true => headers::for_user(credential)?,
-                    false => headers::for_impersonation(
-                        &impersonation.user,
-                        &impersonation.uid,
-                        &impersonation.groups,
-                        credential,
-                    )?,
-                };
-                with_review_timeout(impersonation.authorize(&self.api_server, credential, &request_info))
-                    .await?;
-                // The access reviews, one for each impersonated name, take time. Authenticate again in case the user was revoked during
-                // them.
-                self.authenticate(request.headers(), request.extensions(), source)?;
-                if is_review {
-                    self.app.metrics.gateway_response(None);
-                    return with_review_timeout(impersonation.review_service_account(
-                        &self.api_server,
-                        credential,
-                        request,
-                    ))
-                    .await;
-                }
-                (identity, Some(impersonation.user))
-            }
-        };
-        let caller = recording::Caller {
-            credential,
-            identity: &identity,
-            acting_as: acting_as.as_deref(),
-            remote: remote.0,
-        };
-        let recording = recording::start(self, caller, &mut open_request, &mut request).await?;
-        let acts_as_self = acting_as.is_none();
-        open_request.mark_forwarded(acting_as);
-        let permit = Arc::clone(&self.dedicated_slots).try_acquire_owned().ok();
-        let permit = permit.filter(|_| !open_request.is_long_running());
-        if permit.is_none() {
-            request.extensions_mut().insert(AllowMultiplexing);
-        }
-
-        let client_io = hyper::upgrade::on(&mut request);
-        let is_safe = request.method().is_safe();
-        let path = request.uri().path().to_owned();
-        if source == CredentialSource::Cookie {
-            // The cookie contains the gateway token. The API server's `proxy` subresources would pass it on to a pod.
-            request.headers_mut().remove(COOKIE);
-        }
-        headers::rewrite(request.headers_mut(), &path, identity, remote.0);
-        open_request.set_audit_id(request.headers_mut());
-        *request.version_mut() = Version::HTTP_11;
-        let result = self.api_server.send(request).await;
-        let mut response = result.map_err(|error| upstream_failure(&*error, is_safe))?;
-        // If the API server rejected the issuer's own token, forwarding the 401 would make client-go rerun the plugin repeatedly. Any other
-        // 401 comes from a pod, a kubelet or an aggregated API, and is forwarded to the client.
-        if response.status() == StatusCode::UNAUTHORIZED && self.api_server.rejects_credentials().await {
-            tracing::error!(
-                "the API server rejected the issuer's own credentials, so all gateway requests fail; check its service account or \
-                 kubeconfig"
-            );
-            return Err(Rejection::issuer_unauthorized());
-        }
-        if response.status() == StatusCode::FORBIDDEN && acts_as_self {
-            headers::add_sudo_hint(
-                response.headers_mut(),
-                credential,
-                &self.app.config.load().cluster.roles,
-            );
-        }
-        open_request.record_response(&response);
-        if let Some(recording) = recording {
-            recording.respond(response, client_io, &connection, open_request)
-        } else if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            Ok(tunnel_upgrade(response, client_io, &connection, open_request))
-        } else {
-            Ok(stream_response(response, (open_request, permit)))
+            response = pipeline.serve(request, open_request) => response,
         }
     }
 
@@ -356,26 +258,6 @@ fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
     } else {
         rejection
     }
-}
-
-/// Completes a protocol upgrade by copying bytes in both directions, which works for both WebSocket and SPDY.
-fn tunnel_upgrade(
-    mut response: Response,
-    client_io: OnUpgrade,
-    connection: &Connection,
-    mut open_request: OpenRequest,
-) -> Response {
-    let upstream_io = hyper::upgrade::on(&mut response);
-    connection.set_tunnel(Box::pin(async move {
-        if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
-            let mut client_io = TokioIo::new(client_io);
-            let mut upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
-                open_request.inspect_output(bytes)
-            });
-            let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
-        }
-    }));
-    response.map(|_| Body::empty())
 }
 
 /// Streams the response to the client without buffering it. `guard` is dropped when the body ends.

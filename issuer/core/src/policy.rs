@@ -3,7 +3,7 @@
 //! - [`mapping`] maps claims to a username, groups and a UID. [`user`] combines the result with a login session.
 //! - [`revocation`] indexes the revocations, and [`authorize`] applies them to an API server's SubjectAccessReview.
 //! - [`scope`] describes scoped credentials: read-only [`delegation`] (`lend`), [`sudo`] roles and browser sessions.
-//! - [`request_info`] derives the verb and resource of a request, to authorize impersonation.
+//! - [`request_info`] parses a request as the API server does.
 //! - [`detection`] finds unexpected certificates in audit events. [`pattern`] matches configured regular expressions.
 
 pub mod authorize;

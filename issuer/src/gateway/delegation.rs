@@ -3,29 +3,24 @@
 use axum::Json;
 use axum::extract::Request;
 use axum::http::header::UPGRADE;
-use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_api::Loan;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::delegation;
+use gatepass_core::policy::request_info::RequestInfo;
 use serde_json::json;
 
-use super::headers::IMPERSONATE_PREFIX;
+use super::headers::has_impersonation;
 use super::impersonation::{SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS, forward_review};
 use super::rejection::Rejection;
 use crate::kubernetes::api_server::ApiServer;
 
 /// Rejects requests that the delegation does not allow.
 pub(super) fn authorize(delegation: &Loan, request: &Request) -> Result<(), Rejection> {
-    let is_impersonating = |headers: &HeaderMap| {
-        headers
-            .keys()
-            .any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX))
-    };
-    // A GET can also open a shell, by upgrading to WebSocket or SPDY.
+    // The allowlist reads the path as it was sent, to refuse ambiguous spellings. A GET can also open a shell, by upgrading to WebSocket or SPDY.
     let is_allowed = delegation::allows(delegation, request.method().as_str(), request.uri().path())
         && !request.headers().contains_key(UPGRADE)
-        && !is_impersonating(request.headers());
+        && !has_impersonation(request.headers());
     is_allowed.then_some(()).ok_or_else(|| {
         Rejection::forbidden(format!(
             "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make changes",
@@ -36,9 +31,8 @@ pub(super) fn authorize(delegation: &Loan, request: &Request) -> Result<(), Reje
 
 /// Whether the client is querying its own permissions. The response must reflect the delegation's limits, or the client would attempt
 /// requests that the gateway then denies.
-pub(super) fn is_access_review(request: &Request) -> bool {
-    request.method() == Method::POST
-        && [SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS].contains(&request.uri().path())
+pub(super) fn is_access_review(info: &RequestInfo<'_>) -> bool {
+    info.method == "POST" && [SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS].contains(&info.path)
 }
 
 /// Forwards an access review, and overrides the result where the delegation is more restrictive.

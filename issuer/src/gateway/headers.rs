@@ -55,14 +55,18 @@ const DROPPED_PREFIXES: [&str; 4] = [IMPERSONATE_PREFIX, "proxy-", "x-forwarded-
 const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Removes the headers that must not be forwarded, and adds the impersonation headers and the client's address.
-pub(super) fn rewrite(headers: &mut HeaderMap, path: &str, identity: HeaderMap, remote: SocketAddr) {
-    let cookies = join_cookies(headers).filter(|_| is_pod_or_service_proxy(path));
+pub(super) fn rewrite(headers: &mut HeaderMap, identity: HeaderMap, remote: SocketAddr) {
     filter_request(headers);
-    headers.extend(cookies.map(|cookies| (COOKIE, cookies)));
     // For the API server's audit log.
     let address = HeaderValue::from_str(&remote.ip().to_string());
     headers.insert("x-forwarded-for", address.expect("an IP address is ASCII"));
     headers.extend(identity);
+}
+
+pub(super) fn has_impersonation(headers: &HeaderMap) -> bool {
+    headers
+        .keys()
+        .any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX))
 }
 
 /// Rejects a WebSocket or SPDY handshake whose `Upgrade` header a proxy has removed. The API server would reject it too, but with an error
@@ -86,21 +90,8 @@ pub(crate) fn websocket_accept(request: &HeaderMap) -> Option<HeaderValue> {
     Some(BASE64.encode(hash.as_ref()).try_into().expect("base64 is ASCII"))
 }
 
-/// Whether the path is proxied to a pod or Service, as for a web page that a user opens through `kubectl proxy`. Cookies are forwarded only
-/// for these paths.
-fn is_pod_or_service_proxy(path: &str) -> bool {
-    let parts = path
-        .strip_prefix("/api/v1/namespaces/")
-        .unwrap_or_default()
-        .split('/');
-    matches!(
-        parts.collect::<Vec<_>>()[..],
-        [_, "pods" | "services", _, "proxy", ..]
-    )
-}
-
 /// Joins all cookies into one header. HTTP/2 may split them, but HTTP/1.1 does not allow that.
-fn join_cookies(headers: &HeaderMap) -> Option<HeaderValue> {
+pub(super) fn join_cookies(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookies: Vec<_> = headers
         .get_all(COOKIE)
         .iter()

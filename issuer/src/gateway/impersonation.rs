@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::request_info::RequestInfo;
@@ -22,18 +22,15 @@ const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 /// The identity that a client requests in its impersonation headers.
 pub(super) struct Impersonation {
     pub(super) user: String,
-    pub(super) groups: Vec<String>,
+    groups: Vec<String>,
     /// Empty if the request has no UID.
-    pub(super) uid: String,
+    uid: String,
 }
 
 impl Impersonation {
     /// Returns `None` if the request has no impersonation headers.
     pub(super) fn from_headers(headers: &HeaderMap) -> Result<Option<Self>, Rejection> {
-        if !headers
-            .keys()
-            .any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX))
-        {
+        if !headers::has_impersonation(headers) {
             return Ok(None);
         }
         let supported = [USER, GROUP, UID];
@@ -72,9 +69,9 @@ impl Impersonation {
 
     /// Whether the request is `kubectl auth can-i --as` for a service account. [`Impersonation::review_service_account`] handles such a
     /// request without impersonating the account. Rejects `can-i --list`, which cannot be answered that way.
-    pub(super) fn is_service_account_review(&self, request: &Request) -> Result<bool, Rejection> {
-        let is_service_account_post = self.service_account().is_some() && request.method() == Method::POST;
-        match request.uri().path() {
+    pub(super) fn is_service_account_review(&self, info: &RequestInfo<'_>) -> Result<bool, Rejection> {
+        let is_service_account_post = self.service_account().is_some() && info.method == "POST";
+        match info.path {
             SELF_RULES_REVIEWS if is_service_account_post => Err(Rejection::bad_request(
                 "the gateway does not support `can-i --list` for service accounts; check a single permission, as in `kubectl auth can-i \
                  list pods`, or use the API server's own address",
@@ -83,9 +80,17 @@ impl Impersonation {
         }
     }
 
-    /// Whether the request is API discovery as a service account, which kubectl runs before it checks that account's permissions.
-    pub(super) fn is_service_account_discovery(&self, request_info: &RequestInfo) -> bool {
-        self.service_account().is_some() && request_info.is_discovery()
+    /// Returns the impersonation headers for the request. kubectl runs API discovery before it checks a service account's permissions, so
+    /// both are sent as the user.
+    pub(super) fn identity(
+        &self,
+        credential: &GatewayCredential,
+        info: &RequestInfo<'_>,
+    ) -> Result<HeaderMap, Rejection> {
+        if self.is_service_account_review(info)? || self.service_account().is_some() && info.is_discovery() {
+            return headers::for_user(credential);
+        }
+        headers::for_impersonation(&self.user, &self.uid, &self.groups, credential)
     }
 
     /// Checks with the API server that the user may impersonate each name, either with the `impersonate` verb or with the constrained verbs
@@ -94,7 +99,7 @@ impl Impersonation {
         &self,
         api_server: &ApiServer,
         credential: &GatewayCredential,
-        request_info: &RequestInfo,
+        request_info: &RequestInfo<'_>,
     ) -> Result<(), Rejection> {
         let identity = headers::for_user(credential)?;
         let first_denied = async |specs: Vec<Value>| {

@@ -1,6 +1,5 @@
 //! Audit records and metrics for gateway requests.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,8 +14,6 @@ use gatepass_core::flows::credential::Origin;
 use gatepass_core::policy::request_info::RequestInfo;
 use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
-use percent_encoding::percent_decode_str;
-use url::form_urlencoded;
 
 use super::Gateway;
 use super::registry::Registration;
@@ -30,8 +27,6 @@ pub(super) const MAX_PATH_LEN: usize = 1024;
 /// Maximum recorded length of a command, in bytes. Container runtimes split log lines at 16 KiB.
 const MAX_COMMAND_LEN: usize = 8 * 1024;
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
-/// Requests to these API groups change nothing, whatever their method.
-const REVIEW_API_PREFIXES: [&str; 2] = ["/apis/authorization.k8s.io/", "/apis/authentication.k8s.io/"];
 
 /// The request attributes that go into the audit record.
 pub(super) struct RequestAttributes {
@@ -40,43 +35,22 @@ pub(super) struct RequestAttributes {
     path: String,
     remote: RemoteAddr,
     /// Whether the request is a watch, a followed log, a shell or a forwarded port.
-    is_long_running: bool,
+    pub(super) is_long_running: bool,
+    is_mutating: bool,
     target: Option<Box<Target>>,
 }
 
 impl RequestAttributes {
-    pub(super) fn new(request: &Request, remote: RemoteAddr) -> Self {
-        let query = request.uri().query().unwrap_or_default();
-        let enables_streaming = |(name, value): (Cow<'_, str>, Cow<'_, str>)| {
-            ["watch", "follow"].contains(&&*name) && !["0", "false"].contains(&&*value)
-        };
-        // Parse only paths that can be legacy watches, because this runs for every request.
-        let path = request.uri().path();
-        let is_legacy_watch = path.contains("/watch/") && RequestInfo::parse("GET", path, "").is_watch();
+    pub(super) fn new(request: &Request, info: &RequestInfo<'_>, remote: RemoteAddr) -> Self {
         Self {
             started: Instant::now(),
             method: request.method().clone(),
-            path: sanitize(path, MAX_PATH_LEN).into_owned(),
+            path: sanitize(request.uri().path(), MAX_PATH_LEN).into_owned(),
             remote,
-            is_long_running: request.headers().contains_key(UPGRADE)
-                || is_legacy_watch
-                || form_urlencoded::parse(query.as_bytes()).any(enables_streaming),
-            target: Target::parse(path, query).map(Box::new),
+            is_long_running: request.headers().contains_key(UPGRADE) || info.is_stream(),
+            is_mutating: !request.method().is_safe() && !info.is_review(),
+            target: Target::of(info).map(Box::new),
         }
-    }
-
-    /// Returns the percent-decoded path, as the API server sees it, if the request is long-running.
-    pub(super) fn stream_path(&self) -> Option<String> {
-        self.is_long_running
-            .then(|| sanitize(&percent_decode_str(&self.path).decode_utf8_lossy(), MAX_PATH_LEN).into_owned())
-    }
-
-    fn is_audited(&self) -> bool {
-        let is_mutating = !self.method.is_safe()
-            && !REVIEW_API_PREFIXES
-                .iter()
-                .any(|prefix| self.path.starts_with(prefix));
-        self.is_long_running || is_mutating
     }
 }
 
@@ -252,7 +226,10 @@ impl Drop for OpenRequest {
         let is_audited = match credential.origin {
             // Under sudo, reads are audited too, because the role may allow reading Secrets.
             Origin::Login(_) => {
-                self.is_forwarded && (self.attributes.is_audited() || credential.elevation().is_some())
+                self.is_forwarded
+                    && (self.is_long_running()
+                        || self.attributes.is_mutating
+                        || credential.elevation().is_some())
             }
             // Even if the gateway refused the request or handled it itself.
             Origin::Emergency(_) => true,
@@ -307,26 +284,4 @@ pub(super) fn new_audit_id() -> String {
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
     let groups = [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| HEXLOWER.encode(&bytes[group]));
     groups.join("-")
-}
-
-#[cfg(test)]
-mod tests {
-    use axum::body::Body;
-
-    use super::*;
-
-    #[test]
-    fn recognizes_watches_in_every_api_group() {
-        for (url, expected) in [
-            ("/api/v1/pods?watch=true", true),
-            ("/api/v1/watch/pods", true),
-            ("/apis/apps/v1/watch/deployments", true),
-            ("/apis/apps/v1/deployments", false),
-            ("/api/v1/namespaces/watch/pods", false),
-        ] {
-            let request = Request::get(url).body(Body::empty()).unwrap();
-            let attributes = RequestAttributes::new(&request, RemoteAddr(([127, 0, 0, 1], 1).into()));
-            assert_eq!(attributes.is_long_running, expected, "{url}");
-        }
-    }
 }

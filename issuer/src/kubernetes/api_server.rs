@@ -37,6 +37,7 @@ use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
 
 use crate::https;
+pub(crate) use batch::batched;
 pub(crate) use multiplex::AllowMultiplexing;
 use multiplex::Http2Pool;
 use read_ahead::ReadAhead;
@@ -100,14 +101,8 @@ impl ApiServer {
         )))
     }
 
-    /// Sends a request. A response that contains one object or list is read in [batches](batch). Any other is passed on as it arrives.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        let is_batched = batch::should_batch(&request);
-        let response = self.0.clone().oneshot(request).await?;
-        Ok(match is_batched {
-            true => response.map(batch::batched),
-            false => response,
-        })
+        self.0.clone().oneshot(request).await
     }
 
     /// Whether the API server rejects the issuer's credentials. If it does, even public endpoints return 401.

@@ -6,7 +6,7 @@ use fakes::{CsrKey, b64};
 use gatepass_api::Loan;
 use gatepass_core::flows::credential::{self, GatewayCredential};
 use gatepass_core::policy::delegation;
-use gatepass_core::policy::request_info::RequestInfo;
+use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
 use rcgen::{CertificateParams, CustomExtension, DnType, Issuer};
 use serde_json::json;
 use x509_cert::der::Encode as _;
@@ -99,7 +99,7 @@ pub(crate) const URLS: Target = Target {
         let line = String::from_utf8_lossy(input);
         let (method, url) = line.split_once(' ').unwrap_or(("GET", &line));
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
-        let review = RequestInfo::parse(method, path, query).impersonation_review("");
+        let review = RequestInfo::parse(method, &DecodedPath::new(path), query).impersonation_review("");
         let attributes = &review["resourceAttributes"];
         let attribute = |key| attributes[key].as_str().expect("a string");
         for namespaces in [vec![], vec!["shop".to_owned()]] {

@@ -4,33 +4,114 @@
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
+use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The verb of a request, and its resource or path.
-pub struct RequestInfo {
-    verb: String,
-    /// The resource attributes, such as group and name; `None` for a non-resource path.
-    resource: Option<Value>,
-    path: String,
+/// A path after percent-decoding, which the API server does before it splits the path.
+pub struct DecodedPath<'a>(Cow<'a, str>);
+
+/// A parsed request. The gateway builds one for each request, and every step reads it instead of the URL.
+pub struct RequestInfo<'a> {
+    pub method: &'a str,
+    /// Percent-decoded.
+    pub path: &'a str,
+    /// As the client sent it.
+    pub(crate) query: &'a str,
+    /// `None` for a non-resource path.
+    resource: Option<ResourceAttributes<'a>>,
 }
 
-impl RequestInfo {
-    /// Parses a request. `path` and `query` must be exactly as the client sent them.
-    pub fn parse(method: &str, path: &str, query: &str) -> Self {
-        let path = percent_decode_str(path).decode_utf8_lossy();
+/// An attribute that the path does not have is empty.
+#[derive(Serialize)]
+struct ResourceAttributes<'a> {
+    verb: &'static str,
+    group: &'a str,
+    version: &'a str,
+    namespace: &'a str,
+    resource: &'a str,
+    name: &'a str,
+    subresource: &'a str,
+}
+
+impl<'a> DecodedPath<'a> {
+    /// `path` must be exactly as the client sent it.
+    pub fn new(path: &'a str) -> Self {
+        Self(percent_decode_str(path).decode_utf8_lossy())
+    }
+}
+
+impl<'a> RequestInfo<'a> {
+    pub fn parse(method: &'a str, path: &'a DecodedPath<'_>, query: &'a str) -> Self {
+        Self {
+            method,
+            path: &path.0,
+            query,
+            resource: ResourceAttributes::parse(method, &path.0, query),
+        }
+    }
+
+    /// The `spec` of an access review that checks whether a user may make this request while impersonating. `mode` is a constrained
+    /// impersonation mode (KEP-5284), such as `user-info`.
+    pub fn impersonation_review(&self, mode: &str) -> Value {
+        let verb = |verb: &str| format!("impersonate-on:{mode}:{verb}");
+        let Some(resource) = &self.resource else {
+            return json!({"nonResourceAttributes": {"path": self.path, "verb": verb(&self.method.to_lowercase())}});
+        };
+        let mut review = json!({"resourceAttributes": resource});
+        review["resourceAttributes"]["verb"] = verb(resource.verb).into();
+        review
+    }
+
+    /// Whether this is API discovery, whose response is the same for every authenticated user.
+    pub fn is_discovery(&self) -> bool {
+        let root = self.path.split('/').nth(1).unwrap_or_default();
+        self.resource.is_none()
+            && self.method == "GET"
+            && ["api", "apis", "openapi", "version"].contains(&root)
+    }
+
+    /// Whether the request is for an API group whose requests change nothing, whatever their method.
+    pub fn is_review(&self) -> bool {
+        let groups = ["authorization.k8s.io", "authentication.k8s.io"];
+        self.resource
+            .as_ref()
+            .is_some_and(|resource| groups.contains(&resource.group))
+    }
+
+    /// Whether the API server passes the request on to a pod or Service, as for a web page that a user opens through `kubectl proxy`.
+    pub fn is_pod_or_service_proxy(&self) -> bool {
+        let is_proxy = |to: &ResourceAttributes<'_>| {
+            matches!((to.resource, to.subresource), ("pods" | "services", "proxy"))
+        };
+        self.path.starts_with("/api/v1/namespaces/") && self.resource.as_ref().is_some_and(is_proxy)
+    }
+
+    /// Whether the response is a single object or list. Watches, subresources and non-resource paths may stream.
+    pub fn returns_one_document(&self) -> bool {
+        self.resource
+            .as_ref()
+            .is_some_and(|resource| resource.verb != "watch" && resource.subresource.is_empty())
+    }
+
+    /// Whether this is a watch or a followed log, including one that the API server passes on to a kubelet or another server.
+    pub fn is_stream(&self) -> bool {
+        let is_watch = self
+            .resource
+            .as_ref()
+            .is_some_and(|resource| resource.verb == "watch");
+        is_watch || !self.returns_one_document() && (flag(self.query, "watch") || flag(self.query, "follow"))
+    }
+}
+
+impl<'a> ResourceAttributes<'a> {
+    fn parse(method: &str, path: &'a str, query: &str) -> Option<Self> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         let (group, version, mut parts) = match &parts[..] {
-            ["api", version, parts @ ..] if !parts.is_empty() => ("", *version, parts),
-            ["apis", group, version, parts @ ..] if !parts.is_empty() => (*group, *version, parts),
-            _ => {
-                return Self {
-                    verb: method.to_lowercase(),
-                    resource: None,
-                    path: path.into_owned(),
-                };
-            }
+            ["api", version, parts @ ..] => ("", *version, parts),
+            ["apis", group, version, parts @ ..] => (*group, *version, parts),
+            _ => return None,
         };
-        let is_legacy_watch = parts[0] == "watch";
+        let is_legacy_watch = *parts.first()? == "watch";
         if is_legacy_watch {
             parts = &parts[1..];
         }
@@ -42,60 +123,28 @@ impl RequestInfo {
                 parts = rest;
             }
         }
-        let part = |position: usize| parts.get(position).copied().unwrap_or_default();
-        let watch = query_pairs(query).find(|(name, _)| name == "watch");
-        let is_watch = watch.is_some_and(|(_, value)| is_true(&value));
-        let verb = match (method, part(1)) {
+        let [resource, name, subresource] =
+            [0, 1, 2].map(|index| parts.get(index).copied().unwrap_or_default());
+        let verb = match (method, name) {
             _ if is_legacy_watch => "watch",
             ("POST", _) => "create",
             ("PUT", _) => "update",
             ("PATCH", _) => "patch",
             ("DELETE", "") => "deletecollection",
             ("DELETE", _) => "delete",
-            (_, "") if is_watch => "watch",
+            (_, "") if flag(query, "watch") => "watch",
             (_, "") => "list",
             _ => "get",
         };
-        let resource = json!({
-            "group": group, "version": version, "namespace": namespace,
-            "resource": part(0), "name": part(1), "subresource": part(2),
-        });
-        Self {
-            verb: verb.to_owned(),
-            resource: Some(resource),
-            path: path.into_owned(),
-        }
-    }
-
-    /// The `spec` of an access review that checks whether a user may make this request while impersonating. `mode` is a constrained
-    /// impersonation mode (KEP-5284), such as `user-info`.
-    pub fn impersonation_review(&self, mode: &str) -> Value {
-        let verb = format!("impersonate-on:{mode}:{}", self.verb);
-        match &self.resource {
-            Some(resource) => {
-                let mut attributes = resource.clone();
-                attributes["verb"] = verb.into();
-                json!({"resourceAttributes": attributes})
-            }
-            None => json!({"nonResourceAttributes": {"path": self.path, "verb": verb}}),
-        }
-    }
-
-    /// Whether this is API discovery, whose response is the same for every authenticated user.
-    pub fn is_discovery(&self) -> bool {
-        let root = self.path.split('/').nth(1).unwrap_or_default();
-        self.resource.is_none() && self.verb == "get" && ["api", "apis", "openapi", "version"].contains(&root)
-    }
-
-    /// Whether this is a watch, including one with a legacy path such as `/apis/apps/v1/watch/deployments`.
-    pub fn is_watch(&self) -> bool {
-        self.verb == "watch"
-    }
-
-    /// Whether the response is a single object or list. Watches, subresources and non-resource paths may stream.
-    pub fn returns_one_document(&self) -> bool {
-        let has_no_subresource = |resource: &Value| resource["subresource"] == "";
-        !self.is_watch() && self.resource.as_ref().is_some_and(has_no_subresource)
+        Some(Self {
+            verb,
+            group,
+            version,
+            namespace,
+            resource,
+            name,
+            subresource,
+        })
     }
 }
 
@@ -112,100 +161,68 @@ pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Co
 
 /// Reads a boolean query parameter as the API server does. Go's case folding treats `falſe` (with U+017F) as `false`. Uppercasing has the
 /// same effect, but lowercasing does not.
-pub(crate) fn is_true(value: &str) -> bool {
-    value != "0" && value.to_uppercase() != "FALSE"
+pub(crate) fn flag(query: &str, name: &str) -> bool {
+    let first = query_pairs(query).find(|(key, _)| key == name);
+    first.is_some_and(|(_, value)| value != "0" && value.to_uppercase() != "FALSE")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn parse<T>(request: &str, read: impl FnOnce(RequestInfo<'_>) -> T) -> T {
+        let (method, url) = request.split_once(' ').unwrap();
+        let (path, query) = url.split_once('?').unwrap_or((url, ""));
+        read(RequestInfo::parse(method, &DecodedPath::new(path), query))
+    }
+
     #[test]
     fn parses_requests_like_apiserver() {
-        for (method, path, verb, expected) in [
-            ("GET", "/api/v1/pods", "list", ["", "v1", "", "pods", "", ""]),
+        for (request, expected) in [
+            ("GET /api/v1/pods", "list,,v1,,pods,,"),
+            ("GET /api/v1/pods?watch=1", "watch,,v1,,pods,,"),
             (
-                "GET",
-                "/api/v1/pods?watch=1",
-                "watch",
-                ["", "v1", "", "pods", "", ""],
+                "GET /api/v1/pods?watch=1;&watch=1%zz&watch=1%2",
+                "list,,v1,,pods,,",
+            ),
+            ("GET /api/v1/pods?watch=False&watch=1", "list,,v1,,pods,,"),
+            ("GET /api/v1/watch/namespaces/a/pods", "watch,,v1,a,pods,,"),
+            ("GET /api/v1/namespaces/a/pods/b?watch=1", "get,,v1,a,pods,b,"),
+            ("GET /api/v1/namespaces/a/secrets%2Fb", "get,,v1,a,secrets,b,"),
+            (
+                "POST /api/v1/namespaces/a/pods/b/exec?x",
+                "create,,v1,a,pods,b,exec",
             ),
             (
-                "GET",
-                "/api/v1/pods?watch=1;&watch=1%zz&watch=1%2",
-                "list",
-                ["", "v1", "", "pods", "", ""],
+                "PUT /api/v1/namespaces/a/finalize",
+                "update,,v1,a,namespaces,a,finalize",
+            ),
+            ("PATCH /api/v1/namespaces/a", "patch,,v1,a,namespaces,a,"),
+            ("GET /api/v1/namespaces", "list,,v1,,namespaces,,"),
+            (
+                "DELETE /apis/apps/v1/namespaces/a/deployments",
+                "deletecollection,apps,v1,a,deployments,,",
             ),
             (
-                "GET",
-                "/api/v1/pods?watch=False&watch=1",
-                "list",
-                ["", "v1", "", "pods", "", ""],
-            ),
-            (
-                "GET",
-                "/api/v1/watch/namespaces/a/pods",
-                "watch",
-                ["", "v1", "a", "pods", "", ""],
-            ),
-            (
-                "GET",
-                "/api/v1/namespaces/a/pods/b?watch=1",
-                "get",
-                ["", "v1", "a", "pods", "b", ""],
-            ),
-            (
-                "GET",
-                "/api/v1/namespaces/a/secrets%2Fb",
-                "get",
-                ["", "v1", "a", "secrets", "b", ""],
-            ),
-            (
-                "POST",
-                "/api/v1/namespaces/a/pods/b/exec?x",
-                "create",
-                ["", "v1", "a", "pods", "b", "exec"],
-            ),
-            (
-                "PUT",
-                "/api/v1/namespaces/a/finalize",
-                "update",
-                ["", "v1", "a", "namespaces", "a", "finalize"],
-            ),
-            (
-                "PATCH",
-                "/api/v1/namespaces/a",
-                "patch",
-                ["", "v1", "a", "namespaces", "a", ""],
-            ),
-            (
-                "GET",
-                "/api/v1/namespaces",
-                "list",
-                ["", "v1", "", "namespaces", "", ""],
-            ),
-            (
-                "DELETE",
-                "/apis/apps/v1/namespaces/a/deployments",
-                "deletecollection",
-                ["apps", "v1", "a", "deployments", "", ""],
-            ),
-            (
-                "DELETE",
-                "/apis/apps/v1/namespaces/a/deployments/b/",
-                "delete",
-                ["apps", "v1", "a", "deployments", "b", ""],
+                "DELETE /apis/apps/v1/namespaces/a/deployments/b/",
+                "delete,apps,v1,a,deployments,b,",
             ),
         ] {
-            let (path, query) = path.split_once('?').unwrap_or((path, ""));
-            let info = RequestInfo::parse(method, path, query);
-            assert_eq!(info.verb, verb, "{method} {path}");
-            let resource = info.resource.unwrap();
-            let attributes = ["group", "version", "namespace", "resource", "name", "subresource"];
+            let review = parse(request, |info| info.impersonation_review("mode"));
+            let attributes = [
+                "verb",
+                "group",
+                "version",
+                "namespace",
+                "resource",
+                "name",
+                "subresource",
+            ];
+            let attributes = attributes.map(|name| review["resourceAttributes"][name].as_str().unwrap());
             assert_eq!(
-                attributes.map(|name| resource[name].as_str().unwrap()),
-                expected,
-                "{method} {path}"
+                attributes.join(","),
+                format!("impersonate-on:mode:{expected}"),
+                "{request}"
             );
         }
         for path in [
@@ -216,12 +233,74 @@ mod tests {
             "/version",
             "/openapi/v3/apis/apps/v1",
         ] {
-            let info = RequestInfo::parse("GET", path, "");
-            assert_eq!(info.is_discovery(), path != "/", "{path}");
-            assert!(!RequestInfo::parse("POST", path, "").is_discovery(), "{path}");
-            let expected =
-                json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:user-info:get"}});
-            assert_eq!(info.impersonation_review("user-info"), expected);
+            assert!(
+                !parse(&format!("POST {path}"), |info| info.is_discovery()),
+                "{path}"
+            );
+            parse(&format!("GET {path}"), |info| {
+                assert_eq!(info.is_discovery(), path != "/", "{path}");
+                let expected =
+                    json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:user-info:get"}});
+                assert_eq!(info.impersonation_review("user-info"), expected);
+            });
+        }
+    }
+
+    #[test]
+    fn request_is_a_stream_or_one_document_but_never_both() {
+        let streams = [
+            "GET /api/v1/pods?watch=true",
+            "GET /api/v1/pods?limit=1&w%61tch",
+            "GET /api/v1/watch/pods",
+            "GET /api/v1/%77atch/pods",
+            "GET /api/v1%2Fwatch%2Fpods",
+            "GET /apis/apps/v1/watch/deployments",
+            "GET /api/v1/namespaces/a/pods/b/log?follow=true",
+            "GET /api/v1/nodes/a/proxy/containerLogs/a/b/c?follow=1",
+            "GET /api/v1/namespaces/a/services/b/proxy/api/v1/pods?watch=1",
+        ];
+        let documents = [
+            "GET /api/v1/pods",
+            "GET /api/v1/pods?watch=false",
+            "GET /api/v1/pods?watch=False",
+            "GET /api/v1/pods?watch=fal%C5%BFe",
+            "GET /api/v1/pods?watch=0&watch=1",
+            "GET /api/v1/pods?watch=1;",
+            "GET /api/v1/pods?watch=1%zz",
+            "GET /api/v1/pods?follow=1",
+            "GET /api/v1/namespaces/watch/pods",
+            "GET /apis/apps/v1/namespaces/a/deployments/b?watch=1",
+            "POST /api/v1/namespaces/a/pods?watch=1",
+        ];
+        let neither = [
+            "GET /api/v1/namespaces/a/pods/b/log?follow=FALSE",
+            "GET /api/v1/namespaces/a/services/b/proxy/events",
+            "GET /logs/kube-apiserver.log",
+        ];
+        for request in [&streams[..], &documents, &neither].concat() {
+            let kind = parse(request, |info| (info.is_stream(), info.returns_one_document()));
+            assert_eq!(
+                kind,
+                (streams.contains(&request), documents.contains(&request)),
+                "{request}"
+            );
+        }
+    }
+
+    #[test]
+    fn recognizes_proxies_and_reviews_after_decoding() {
+        for (request, expected) in [
+            ("GET /api/v1/namespaces/a/pods/b/%70roxy/", (true, false)),
+            ("GET /api/v1/namespaces/a%2Fsecrets/pods/b/proxy", (false, false)),
+            ("GET /api/v1/nodes/a/proxy", (false, false)),
+            (
+                "POST /apis/%61uthorization.k8s.io/v1/subjectaccessreviews",
+                (false, true),
+            ),
+            ("POST /apis/authorization.k8s.io/v1", (false, false)),
+        ] {
+            let kind = parse(request, |info| (info.is_pod_or_service_proxy(), info.is_review()));
+            assert_eq!(kind, expected, "{request}");
         }
     }
 }

@@ -1,9 +1,7 @@
 //! Recognizes the URLs of `exec`, `attach` and `port-forward` requests. This module must interpret a URL as the API server does, or a
 //! client could open a shell that is not recorded.
 
-use percent_encoding::percent_decode_str;
-
-use crate::policy::request_info::{is_true, query_pairs};
+use crate::policy::request_info::{RequestInfo, flag, query_pairs};
 
 /// The kubelet's endpoints that reach a container's processes.
 const KUBELET_SHELL_ENDPOINTS: [&str; 3] = ["exec", "attach", "run"];
@@ -38,11 +36,9 @@ pub struct Shell {
 }
 
 impl Target {
-    /// `path` and `query` must be exactly as the client sent them. Returns `None` for any other request.
-    pub fn parse(path: &str, query: &str) -> Option<Self> {
-        // The API server decodes a path before it splits it.
-        let path = percent_decode_str(path).decode_utf8_lossy();
-        let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    /// Returns `None` for any other request. Unlike the API server's authorizer, this skips empty segments, which a proxy may remove.
+    pub fn of(request: &RequestInfo<'_>) -> Option<Self> {
+        let parts: Vec<&str> = request.path.split('/').filter(|part| !part.is_empty()).collect();
         let has_shell_endpoint =
             |parts: &[&str]| parts.iter().any(|part| KUBELET_SHELL_ENDPOINTS.contains(part));
         if parts.contains(&"..") || parts.contains(&".") {
@@ -58,8 +54,8 @@ impl Target {
                     name: name.to_owned(),
                 };
                 match subresource {
-                    "exec" => Some(Self::Shell(Shell::new(pod(), query, true))),
-                    "attach" => Some(Self::Shell(Shell::new(pod(), query, false))),
+                    "exec" => Some(Self::Shell(Shell::new(pod(), request.query, true))),
+                    "attach" => Some(Self::Shell(Shell::new(pod(), request.query, false))),
                     "portforward" => Some(Self::PortForward(pod())),
                     _ => None,
                 }
@@ -74,14 +70,13 @@ impl Shell {
         let values = |key: &'static str| {
             query_pairs(query).filter_map(move |(name, value)| (name == key).then(|| value.into_owned()))
         };
-        let flag = |name| values(name).next().is_some_and(|value| is_true(&value));
         Self {
             pod,
             container: values("container").next().filter(|name| !name.is_empty()),
             command: is_exec.then(|| values("command").collect()),
-            stdin: flag("stdin"),
-            stdout: flag("stdout"),
-            tty: flag("tty"),
+            stdin: flag(query, "stdin"),
+            stdout: flag(query, "stdout"),
+            tty: flag(query, "tty"),
         }
     }
 }

@@ -74,12 +74,7 @@ async fn send_as_caller(
     caller: &Caller<'_>,
 ) -> Result<Response, Rejection> {
     let mut request = Request::new(Body::empty());
-    headers::rewrite(
-        request.headers_mut(),
-        uri.path(),
-        caller.identity.clone(),
-        caller.remote,
-    );
+    headers::rewrite(request.headers_mut(), caller.identity.clone(), caller.remote);
     (*request.method_mut(), *request.uri_mut()) = (method, uri);
     let response = api_server.send(request).await;
     response.map_err(|error| upstream_failure(&*error, true))

@@ -9,8 +9,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::Request;
-use gatepass_core::policy::request_info::RequestInfo;
 use hyper::body::Frame;
 use tokio::time::{Sleep, sleep};
 
@@ -21,13 +19,7 @@ const MAX_DELAY: Duration = Duration::from_millis(250);
 
 type Item = Option<Result<Frame<Bytes>, axum::Error>>;
 
-/// Whether the response to a request is a single object or list.
-pub(super) fn should_batch(request: &Request) -> bool {
-    let (method, url) = (request.method().as_str(), request.uri());
-    RequestInfo::parse(method, url.path(), url.query().unwrap_or_default()).returns_one_document()
-}
-
-pub(super) fn batched(body: Body) -> Body {
+pub(crate) fn batched(body: Body) -> Body {
     // A body of known length needs no batching, because the API server sets `Content-Length` only if it writes the body all at once.
     if body.size_hint().exact().is_some() {
         return body;
@@ -104,24 +96,6 @@ mod tests {
 
     async fn next_data(body: &mut Body) -> Bytes {
         body.frame().await.unwrap().unwrap().into_data().unwrap()
-    }
-
-    #[test]
-    fn never_batches_streams() {
-        for (url, expected) in [
-            ("/api/v1/pods", true),
-            ("/api/v1/pods?watch=false", true),
-            ("/apis/apps/v1/namespaces/a/deployments/b", true),
-            ("/api/v1/pods?watch=true", false),
-            ("/api/v1/pods?limit=1&w%61tch", false),
-            ("/apis/apps/v1/watch/deployments", false),
-            ("/api/v1/namespaces/a/pods/b/log?follow=true", false),
-            ("/api/v1/namespaces/a/services/b/proxy/events", false),
-            ("/logs/kube-apiserver.log", false),
-        ] {
-            let request = Request::get(url).body(Body::empty()).unwrap();
-            assert_eq!(should_batch(&request), expected, "{url}");
-        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,10 +1,15 @@
 use super::*;
+use crate::policy::request_info::DecodedPath;
 
 const EXEC: &str = "/api/v1/namespaces/shop/pods/web/exec";
 
+fn parse(path: &str, query: &str) -> Option<Target> {
+    Target::of(&RequestInfo::parse("GET", &DecodedPath::new(path), query))
+}
+
 #[track_caller]
 fn shell(path: &str, query: &str) -> Shell {
-    match Target::parse(path, query) {
+    match parse(path, query) {
         Some(Target::Shell(shell)) => shell,
         other => panic!("{path}: {other:?}"),
     }
@@ -64,7 +69,7 @@ fn recognizes_indirect_shells() {
         "/api/v1/namespaces/dev/pods/a/exec/../../../../shop/pods/web/exec",
         "/api/v1/./namespaces/shop/pods/web/exec",
     ] {
-        assert_eq!(Target::parse(path, ""), Some(Target::IndirectShell), "{path}");
+        assert_eq!(parse(path, ""), Some(Target::IndirectShell), "{path}");
     }
 }
 
@@ -76,6 +81,6 @@ fn ignores_other_requests() {
         "/api/v1/namespaces/shop/pods/exec/log",
         "/api/v1/namespaces/shop/pods/web/proxy/exec",
     ] {
-        assert_eq!(Target::parse(path, ""), None, "{path}");
+        assert_eq!(parse(path, ""), None, "{path}");
     }
 }

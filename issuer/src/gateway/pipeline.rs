@@ -1,0 +1,177 @@
+//! The steps from an authenticated and registered request to its response. docs/architecture.md describes the whole path.
+
+use std::net::SocketAddr;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header::COOKIE;
+use axum::http::{HeaderMap, StatusCode, Version};
+use axum::response::Response;
+use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::policy::request_info::RequestInfo;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::copy_bidirectional;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::io::InspectReader;
+
+use super::impersonation::Impersonation;
+use super::open_request::OpenRequest;
+use super::{
+    CredentialSource, Gateway, Rejection, delegation, headers, recording, stream_response, upstream_failure,
+    with_review_timeout,
+};
+use crate::kubernetes::api_server::{AllowMultiplexing, batched};
+use crate::server::Connection;
+
+pub(super) struct Pipeline<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) credential: &'a GatewayCredential,
+    pub(super) source: CredentialSource,
+    pub(super) info: RequestInfo<'a>,
+    pub(super) connection: Connection,
+    pub(super) remote: SocketAddr,
+}
+
+impl Pipeline<'_> {
+    /// Applies the credential's scope and `--as`, and forwards the request unless the gateway answers it itself.
+    pub(super) async fn serve(
+        &self,
+        request: Request,
+        open_request: OpenRequest,
+    ) -> Result<Response, Rejection> {
+        let Self {
+            gateway, credential, ..
+        } = *self;
+        let api_server = &gateway.api_server;
+        if let Some(delegation) = credential.delegation() {
+            delegation::authorize(delegation, &request)
+                .inspect_err(|rejection| gateway.record_denial(credential, self.remote, rejection))?;
+            if delegation::is_access_review(&self.info) {
+                let review = delegation::review_access(delegation, api_server, credential, request);
+                return self.answer(review).await;
+            }
+        }
+        headers::check_upgrade(request.headers())?;
+        let Some(impersonation) = Impersonation::from_headers(request.headers())? else {
+            let identity = headers::for_user(credential)?;
+            return self.forward(request, open_request, identity, None).await;
+        };
+        let identity = impersonation.identity(credential, &self.info)?;
+        with_review_timeout(impersonation.authorize(api_server, credential, &self.info)).await?;
+        // The access reviews, one for each impersonated name, take time. Authenticate again in case the user was revoked during them.
+        gateway.authenticate(request.headers(), request.extensions(), self.source)?;
+        if impersonation.is_service_account_review(&self.info)? {
+            let review = impersonation.review_service_account(api_server, credential, request);
+            return self.answer(review).await;
+        }
+        self.forward(request, open_request, identity, Some(impersonation.user))
+            .await
+    }
+
+    async fn answer(
+        &self,
+        review: impl Future<Output = Result<Response, Rejection>>,
+    ) -> Result<Response, Rejection> {
+        self.gateway.app.metrics.gateway_response(None);
+        with_review_timeout(review).await
+    }
+
+    /// Starts a recording if one is required, sends the request as `identity`, and relays the response.
+    async fn forward(
+        &self,
+        mut request: Request,
+        mut open_request: OpenRequest,
+        identity: HeaderMap,
+        acting_as: Option<String>,
+    ) -> Result<Response, Rejection> {
+        let caller = recording::Caller {
+            credential: self.credential,
+            identity: &identity,
+            acting_as: acting_as.as_deref(),
+            remote: self.remote,
+        };
+        let recording = recording::start(self.gateway, caller, &mut open_request, &mut request).await?;
+        let acts_as_self = acting_as.is_none();
+        open_request.mark_forwarded(acting_as);
+        self.rewrite_headers(request.headers_mut(), identity);
+        open_request.set_audit_id(request.headers_mut());
+        let permit = self.choose_connection(&mut request, &open_request);
+        let client_io = hyper::upgrade::on(&mut request);
+        let mut response = self.send(request).await?;
+        if response.status() == StatusCode::FORBIDDEN && acts_as_self {
+            let roles = &self.gateway.app.config.load().cluster.roles;
+            headers::add_sudo_hint(response.headers_mut(), self.credential, roles);
+        }
+        open_request.record_response(&response);
+        if let Some(recording) = recording {
+            recording.respond(response, client_io, &self.connection, open_request)
+        } else if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            Ok(self.tunnel(response, client_io, open_request))
+        } else if self.info.returns_one_document() {
+            Ok(stream_response(response.map(batched), (open_request, permit)))
+        } else {
+            Ok(stream_response(response, (open_request, permit)))
+        }
+    }
+
+    /// Forwards cookies only to a pod or Service, and never those of a dashboard, which contain its gateway token.
+    fn rewrite_headers(&self, headers: &mut HeaderMap, identity: HeaderMap) {
+        let keeps_cookies = self.source != CredentialSource::Cookie && self.info.is_pod_or_service_proxy();
+        let cookies = headers::join_cookies(headers).filter(|_| keeps_cookies);
+        headers::rewrite(headers, identity, self.remote);
+        headers.extend(cookies.map(|cookies| (COOKIE, cookies)));
+    }
+
+    /// Returns a permit for a dedicated connection to the API server, or else lets the request share one.
+    fn choose_connection(
+        &self,
+        request: &mut Request,
+        open_request: &OpenRequest,
+    ) -> Option<OwnedSemaphorePermit> {
+        let permit = self.gateway.dedicated_slots.clone().try_acquire_owned().ok();
+        let permit = permit.filter(|_| !open_request.is_long_running());
+        if permit.is_none() {
+            request.extensions_mut().insert(AllowMultiplexing);
+        }
+        permit
+    }
+
+    async fn send(&self, mut request: Request) -> Result<Response, Rejection> {
+        let api_server = &self.gateway.api_server;
+        let is_safe = request.method().is_safe();
+        *request.version_mut() = Version::HTTP_11;
+        let result = api_server.send(request).await;
+        let response = result.map_err(|error| upstream_failure(&*error, is_safe))?;
+        // If the API server rejected the issuer's own token, forwarding the 401 would make client-go rerun the plugin repeatedly. Any other
+        // 401 comes from a pod, a kubelet or an aggregated API, and is forwarded to the client.
+        if response.status() == StatusCode::UNAUTHORIZED && api_server.rejects_credentials().await {
+            tracing::error!(
+                "the API server rejected the issuer's own credentials, so all gateway requests fail; check its service account or \
+                 kubeconfig"
+            );
+            return Err(Rejection::issuer_unauthorized());
+        }
+        Ok(response)
+    }
+
+    /// Completes a protocol upgrade by copying bytes in both directions, which works for both WebSocket and SPDY.
+    fn tunnel(
+        &self,
+        mut response: Response,
+        client_io: OnUpgrade,
+        mut open_request: OpenRequest,
+    ) -> Response {
+        let upstream_io = hyper::upgrade::on(&mut response);
+        self.connection.set_tunnel(Box::pin(async move {
+            if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
+                let mut client_io = TokioIo::new(client_io);
+                let mut upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
+                    open_request.inspect_output(bytes)
+                });
+                let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
+            }
+        }));
+        response.map(|_| Body::empty())
+    }
+}
