@@ -74,12 +74,6 @@ pub struct TrustedKeys {
 impl TrustedKeys {
     /// The trust does not expire.
     pub const ALWAYS: i64 = i64::MAX;
-
-    /// Finds the CA key for which `verifies` returns true, and returns the time until which it is trusted; `None` if no key matches.
-    pub(crate) fn trusted_until(&self, verifies: impl Fn(&[u8]) -> bool) -> Option<i64> {
-        let (_, until) = self.ca_keys.iter().rfind(|(key, _)| verifies(key))?;
-        Some(*until)
-    }
 }
 
 impl Cluster {

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin, Proof};
+use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin, Proof, SigningKeys};
 use tokio::sync::oneshot;
 
 use super::rejection::Rejection;
@@ -217,10 +217,11 @@ fn by_credential(requests: &[Arc<Registration>]) -> impl Iterator<Item = &[Arc<R
     requests.chunk_by(|previous, next| sort_key(&previous.credential) == sort_key(&next.credential))
 }
 
-/// Identifies a credential by its ID and proof. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow the
-/// bearer token while the certificate and the gateway token remain valid.
-fn sort_key(credential: &GatewayCredential) -> (&str, Proof) {
-    (&credential.credential_id, credential.proof)
+/// Identifies a credential. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow the bearer token alone. An
+/// attacker with a stolen key can copy any ID into a token, and that token must still end when the key is removed.
+fn sort_key(credential: &GatewayCredential) -> (&str, Proof, Option<&SigningKeys>) {
+    let signing_keys = credential.login().map(|login| &login.signing_keys);
+    (&credential.credential_id, credential.proof, signing_keys)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -235,6 +236,7 @@ mod tests {
     use crate::gateway::tests::credential;
     use crate::routes::tests::{NOW, TestIssuer};
 
+    /// Each call uses a new marker key.
     fn alice() -> GatewayCredential {
         credential(&TestIssuer::new().app, NOW)
     }
@@ -264,6 +266,22 @@ mod tests {
         assert_eq!(*lock(&checked_ids), ["a", "b"]);
         let is_closed = pending_denials.map(|denial| denial.wait().now_or_never().is_some());
         assert_eq!(is_closed, [false, true, false, true]);
+    }
+
+    #[tokio::test]
+    async fn authorizes_same_id_from_another_key_separately() {
+        let registry = Registry::new(None);
+        let [genuine, forged] = [alice(), alice()];
+        let pending_denials = [&genuine, &forged].map(|credential| add(&registry, credential).unwrap().1);
+        registry.reauthorize(NOW, |credential| {
+            (*credential == genuine)
+                .then_some(())
+                .ok_or(AccessDenied::SessionExpired)
+        });
+        assert_eq!(
+            pending_denials.map(|denial| denial.wait().now_or_never().is_some()),
+            [false, true]
+        );
     }
 
     #[tokio::test]

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
-use crate::token::marker::MacDomain;
+use crate::token::marker::{MacDomain, MarkerKeyId};
 
 impl Cluster {
     /// Encodes a value as JSON in base64url, followed by a dot and a MAC tag.
@@ -17,10 +17,18 @@ impl Cluster {
 
     /// Decodes a value, or returns `None` unless an issuer of this cluster encoded it with the same `domain`.
     pub fn decode_with_mac<T: DeserializeOwned>(&self, domain: MacDomain, encoded: &str) -> Option<T> {
+        self.decode_with_mac_key(domain, encoded).map(|(value, _)| value)
+    }
+
+    /// Like [`Self::decode_with_mac`], and also returns the key that created the MAC.
+    pub(crate) fn decode_with_mac_key<T: DeserializeOwned>(
+        &self,
+        domain: MacDomain,
+        encoded: &str,
+    ) -> Option<(T, MarkerKeyId)> {
         let (payload, tag) = encoded.split_once('.')?;
-        if !self.hmac_keys.verify_mac(domain, &self.id, payload, tag) {
-            return None;
-        }
-        serde_json::from_slice(&BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?).ok()
+        let key = self.hmac_keys.verify_mac(domain, &self.id, payload, tag)?;
+        let value = serde_json::from_slice(&BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?).ok()?;
+        Some((value, key))
     }
 }

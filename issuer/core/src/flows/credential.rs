@@ -12,6 +12,7 @@ mod access;
 mod bearer;
 mod break_glass;
 mod certificate;
+mod signing_keys;
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ pub use access::AccessDenied;
 pub use bearer::UnsignedBearerToken;
 pub use break_glass::{BreakGlassError, EmergencySession};
 pub use certificate::{ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
+pub use signing_keys::SigningKeys;
 
 /// A verified credential. Only [`Cluster::authenticate_token`] and [`Cluster::authenticate_certificate`] create one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,8 +101,7 @@ pub struct Login {
     pub bound: bool,
     pub is_workload: bool,
     pub scope: Option<Scope>,
-    /// The time until which the key that signed the credential is trusted.
-    trusted_until: i64,
+    pub signing_keys: SigningKeys,
 }
 
 /// The JSON in a gateway token or bearer token. Replicas of other versions read and write it too.
@@ -187,9 +188,9 @@ impl Cluster {
             // A token with a MAC contains a dot, so only a certificate decodes as base64url.
             self.verify_certificate(&der, Proof::BoundToken)
         } else {
-            let claims = self.decode_with_mac::<Claims>(MacDomain::GatewayToken, token);
-            claims.and_then(|claims| {
-                claims.into_credential(Proof::BoundToken, None, self.trust.mac_tokens_until)
+            let decoded = self.decode_with_mac_key::<Claims>(MacDomain::GatewayToken, token);
+            decoded.and_then(|(claims, key)| {
+                claims.into_credential(Proof::BoundToken, None, SigningKeys::mac_only(self, key))
             })
         };
         credential.ok_or(CredentialError::Forged)
@@ -221,7 +222,7 @@ impl Claims {
         self,
         proof: Proof,
         scope: Option<Scope>,
-        trusted_until: i64,
+        signing_keys: SigningKeys,
     ) -> Option<GatewayCredential> {
         let marker = Marker::parse(&self.marker)?;
         let proof = match scope.as_ref().map(|scope| &scope.kind) {
@@ -239,7 +240,7 @@ impl Claims {
             bound: self.bound,
             is_workload: self.is_workload,
             scope,
-            trusted_until,
+            signing_keys,
         };
         Some(GatewayCredential {
             identity: self.identity,
@@ -269,7 +270,7 @@ impl GatewayCredential {
             Origin::Login(login) => login,
             Origin::Emergency(session) => return Ok(session.check_validity(now)?),
         };
-        if now >= login.trusted_until {
+        if now >= login.signing_keys.trusted_until {
             return Err(CredentialError::RetiredSigner);
         }
         login.check_scope(now)?;

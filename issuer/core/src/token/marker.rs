@@ -6,7 +6,7 @@
 use std::fmt;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::hmac::{Context, HMAC_SHA256, Key};
+use aws_lc_rs::hmac::{Context, HMAC_SHA256, Key, sign};
 use gatepass_api::Marker;
 
 use crate::token::ids::{base32, length_prefixed};
@@ -51,17 +51,27 @@ impl MacDomain {
 }
 
 /// An HMAC key for session markers and for the values in [`MacDomain`].
-pub struct MarkerKey(Key);
+pub struct MarkerKey {
+    key: Key,
+    id: MarkerKeyId,
+}
+
+/// Identifies a marker key across reloads, without revealing it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MarkerKeyId([u8; 32]);
 
 impl MarkerKey {
     /// A key of at least [`MIN_KEY_BYTES`] bytes; `None` if there are fewer.
     pub fn new(bytes: &[u8]) -> Option<Self> {
-        (bytes.len() >= MIN_KEY_BYTES).then(|| Self(Key::new(HMAC_SHA256, bytes)))
+        let key = Key::new(HMAC_SHA256, bytes);
+        // This is not a valid tag of anything, because tags are computed over length-prefixed fields.
+        let id = MarkerKeyId(sign(&key, b"gatepass/key-id").as_ref().try_into().ok()?);
+        (bytes.len() >= MIN_KEY_BYTES).then_some(Self { key, id })
     }
 
     /// Computes the tag of these fields.
     fn tag<'a>(&self, fields: impl Iterator<Item = &'a str>) -> String {
-        let mut context = Context::with_key(&self.0);
+        let mut context = Context::with_key(&self.key);
         length_prefixed(fields, |bytes| context.update(bytes));
         base32(&context.sign().as_ref()[..16])
     }
@@ -137,7 +147,18 @@ impl MarkerKeys {
         groups: impl Iterator<Item = &'a str> + Clone,
         marker: &Marker<'_>,
     ) -> bool {
-        self.any_key_matches(marker.tag, |key| {
+        self.marker_signer(cluster_id, username, groups, marker).is_some()
+    }
+
+    /// Like [`Self::verify`], and returns the key that created the marker.
+    pub(crate) fn marker_signer<'a>(
+        &self,
+        cluster_id: &str,
+        username: &str,
+        groups: impl Iterator<Item = &'a str> + Clone,
+        marker: &Marker<'_>,
+    ) -> Option<MarkerKeyId> {
+        self.find(marker.tag, |key| {
             key.marker_tag(cluster_id, username, groups.clone(), marker)
         })
     }
@@ -147,14 +168,26 @@ impl MarkerKeys {
         self.primary.tag([domain.label(), cluster_id, text].into_iter())
     }
 
-    /// Whether `tag` is the MAC of `text` under one of the keys.
-    pub(crate) fn verify_mac(&self, domain: MacDomain, cluster_id: &str, text: &str, tag: &str) -> bool {
-        self.any_key_matches(tag, |key| key.tag([domain.label(), cluster_id, text].into_iter()))
+    /// The key under which `tag` is the MAC of `text`, if any.
+    pub(crate) fn verify_mac(
+        &self,
+        domain: MacDomain,
+        cluster_id: &str,
+        text: &str,
+        tag: &str,
+    ) -> Option<MarkerKeyId> {
+        self.find(tag, |key| key.tag([domain.label(), cluster_id, text].into_iter()))
     }
 
-    fn any_key_matches(&self, tag: &str, compute_tag: impl Fn(&MarkerKey) -> String) -> bool {
+    pub(crate) fn contains(&self, id: MarkerKeyId) -> bool {
+        self.primary.id == id || self.others.iter().any(|key| key.id == id)
+    }
+
+    fn find(&self, tag: &str, compute_tag: impl Fn(&MarkerKey) -> String) -> Option<MarkerKeyId> {
         let mut keys = std::iter::once(&self.primary).chain(&self.others);
-        keys.any(|key| verify_slices_are_equal(compute_tag(key).as_bytes(), tag.as_bytes()).is_ok())
+        let key =
+            keys.find(|key| verify_slices_are_equal(compute_tag(key).as_bytes(), tag.as_bytes()).is_ok());
+        key.map(|key| key.id)
     }
 }
 

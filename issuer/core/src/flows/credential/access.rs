@@ -89,6 +89,7 @@ impl Cluster {
         login: &Login,
         now: i64,
     ) -> Result<(), AccessDenied> {
+        login.signing_keys.check_not_removed(self, now)?;
         match credential.proof {
             Proof::BearerToken if !self.bearer_tokens.allows(login.scope.is_some()) => {
                 return Err(AccessDenied::BearerTokensDisabled);

@@ -10,7 +10,7 @@ use gatepass_api::Token;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use serde::{Deserialize, Serialize};
 
-use super::{Claims, GatewayCredential, Proof};
+use super::{Claims, GatewayCredential, Proof, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -59,13 +59,13 @@ impl Cluster {
 
     pub(super) fn verify_bearer_token(&self, token: &str) -> Option<GatewayCredential> {
         let (message, signature) = token.rsplit_once('.')?;
-        let BearerClaims { claims, scope } =
-            self.decode_with_mac(MacDomain::BearerToken, message.strip_prefix(BEARER_TOKEN_PREFIX)?)?;
+        let (BearerClaims { claims, scope }, marker_key) =
+            self.decode_with_mac_key(MacDomain::BearerToken, message.strip_prefix(BEARER_TOKEN_PREFIX)?)?;
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?;
-        let trusted_until = self.trust.trusted_until(|key| {
+        let signing_keys = SigningKeys::with_ca(self, marker_key, |key| {
             ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
                 .is_ok_and(|key| key.verify_sig(message.as_bytes(), &signature).is_ok())
         })?;
-        claims.into_credential(Proof::BearerToken, scope, trusted_until)
+        claims.into_credential(Proof::BearerToken, scope, signing_keys)
     }
 }

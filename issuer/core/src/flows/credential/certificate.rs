@@ -16,7 +16,7 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::{Claims, CredentialError, GatewayCredential, Identity, Proof};
+use super::{Claims, CredentialError, GatewayCredential, Identity, Proof, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -81,14 +81,16 @@ impl Cluster {
         let [marker] = markers[..] else { return None };
         // The same CA may sign for other clusters, but the session marker's MAC is specific to this cluster. The MAC is checked first, so
         // that unauthenticated clients cannot trigger the much slower signature verification.
-        let parsed_marker = Marker::parse(marker)?;
-        let is_own_cluster =
-            self.hmac_keys
-                .verify(&self.id, username, groups.iter().copied(), &parsed_marker);
-        if !is_own_cluster || !is_canonical(der) {
+        let marker_key = self.hmac_keys.marker_signer(
+            &self.id,
+            username,
+            groups.iter().copied(),
+            &Marker::parse(marker)?,
+        )?;
+        if !is_canonical(der) {
             return None;
         }
-        let trusted_until = self.trust.trusted_until(|key| {
+        let signing_keys = SigningKeys::with_ca(self, marker_key, |key| {
             SubjectPublicKeyInfo::from_der(key)
                 .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
         })?;
@@ -109,7 +111,7 @@ impl Cluster {
         };
         Some(GatewayCredential {
             alternate_id: Some(credential_id(&with_negated_signature(der)?)),
-            ..claims.into_credential(proof, context.scope, trusted_until)?
+            ..claims.into_credential(proof, context.scope, signing_keys)?
         })
     }
 }

@@ -244,6 +244,35 @@ fn trusts_previous_signer_until_it_expires() {
 }
 
 #[test]
+fn open_requests_outlive_only_scheduled_end_of_trust() {
+    let mut local = fixture();
+    let context = context_json(json!(null));
+    let certificate = signed_token(&local, &local.cluster, &[(CONTEXT_OID, &context, false)]);
+    let trust_until = |cluster: &mut Cluster, time| {
+        cluster.trust.ca_keys[0].1 = time;
+        cluster.trust.mac_tokens_until = time;
+    };
+    trust_until(&mut local.cluster, NOW + 10);
+    for token in [certificate, mac_token(&local.cluster)] {
+        let credential = local.cluster.authenticate_token(&token).expect("a credential");
+        let keys = &credential.login().expect("a login").signing_keys;
+        for (until, now, is_open) in [
+            (0, NOW, false),
+            (NOW + 5, NOW + 4, true),
+            (NOW + 5, NOW + 5, false),
+            (NOW + 10, NOW + 99, true),
+        ] {
+            trust_until(&mut local.cluster, until);
+            assert_eq!(
+                keys.check_not_removed(&local.cluster, now).is_ok(),
+                is_open,
+                "{until} {now}"
+            );
+        }
+    }
+}
+
+#[test]
 fn revocation_matches_both_forms_of_a_signature() {
     let local = fixture();
     let token = signed_token(
@@ -276,8 +305,8 @@ fn revocation_matches_both_forms_of_a_signature() {
     }
 }
 
-/// A credential of `deploy`, who is in the group `dev`, after `change` has been applied to it.
-fn changed(change: impl FnOnce(&mut Identity, &mut Login)) -> GatewayCredential {
+/// A gateway token of `deploy`, who is in the group `dev`.
+fn mac_token(cluster: &Cluster) -> String {
     let marker = format!(
         "gatepass:session:{SESSION}:{NOW}:{}:{}",
         NOW + 600,
@@ -286,10 +315,14 @@ fn changed(change: impl FnOnce(&mut Identity, &mut Login)) -> GatewayCredential 
     let claims = json!({
         "provider": "", "username": "deploy", "uid": "", "groups": ["dev"], "marker": marker, "credentialId": "", "bound": true, "key": "old",
     });
-    let claims: Claims = serde_json::from_value(claims).expect("claims");
-    let mut credential = claims
-        .into_credential(Proof::BoundToken, None, 0)
-        .expect("a marker");
+    cluster.encode_with_mac(MacDomain::GatewayToken, &claims)
+}
+
+fn changed(change: impl FnOnce(&mut Identity, &mut Login)) -> GatewayCredential {
+    let cluster = fixture().cluster;
+    let mut credential = cluster
+        .authenticate_token(&mac_token(&cluster))
+        .expect("a credential");
     if let Origin::Login(login) = &mut credential.origin {
         change(&mut credential.identity, login);
     }

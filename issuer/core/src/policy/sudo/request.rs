@@ -80,12 +80,14 @@ impl RoleRequest {
     /// Reads the object named `id`; `None` unless an issuer of this cluster wrote it with this name and content.
     pub fn from_object(id: &str, object: &Value, cluster_id: &str, keys: &MarkerKeys) -> Option<Self> {
         let request = Self(Spec::deserialize(&object["spec"]).ok()?);
-        let is_authentic = keys.verify_mac(
-            MacDomain::SudoRequest,
-            cluster_id,
-            &request.spec_json(),
-            object["seal"].as_str()?,
-        );
+        let is_authentic = keys
+            .verify_mac(
+                MacDomain::SudoRequest,
+                cluster_id,
+                &request.spec_json(),
+                object["seal"].as_str()?,
+            )
+            .is_some();
         (is_authentic && request.id() == id).then_some(request)
     }
 

@@ -1,5 +1,8 @@
 //! The ways to authenticate: a certificate alone, a gateway token with its certificate, and a bearer token.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_core::flows::credential::CredentialError;
 use gatepass_core::policy::revocation::ValidRevocation;
@@ -469,6 +472,66 @@ async fn stricter_mode_invalidates_bearer_tokens() {
                 && !mtls_connection.cancel_handle().is_cancelled(),
             "{mode}"
         );
+    }
+}
+
+#[tokio::test]
+async fn removing_a_key_closes_what_it_signed() {
+    // The clients use a certificate, a gateway token and a bearer token. This gateway token has only a MAC.
+    for (files, expected) in [
+        (&["marker.key"][..], [true; 3]),
+        (&["ca.crt", "ca.key"], [true, false, true]),
+    ] {
+        let fixture = fixture_with_mode("always").await;
+        let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
+        let clients = [
+            (credential.mtls_connection(), None),
+            (credential.mtls_connection(), Some(credential.gateway_token())),
+            (connection(None), Some(credential.bearer_token())),
+        ];
+        let mut watches = Vec::new();
+        for (connection, token) in &clients {
+            let watch = Request::get("/api/v1/pods?watch=1");
+            watches.push(fixture.start_request_on(watch, connection, *token).await);
+        }
+        let closed = async || {
+            fixture.reauthorize_streams().await;
+            clients
+                .each_ref()
+                .map(|(connection, _)| connection.cancel_handle().is_cancelled())
+        };
+
+        // A routine rotation: the new keys sign, and the old ones are still listed.
+        let new_keys = TestIssuer::new();
+        let dir = fixture.issuer.dir.path();
+        let new_file = |name: &str| std::fs::read_to_string(new_keys.dir.path().join(name)).unwrap();
+        let old_ca = std::fs::read_to_string(dir.join("ca.crt")).unwrap();
+        std::fs::write(dir.join("both.crt"), new_file("ca.crt") + &old_ca).unwrap();
+        std::fs::write(dir.join("new-ca.key"), new_file("ca.key")).unwrap();
+        std::fs::write(dir.join("new-marker.key"), new_file("marker.key")).unwrap();
+        std::fs::set_permissions(dir.join("new-ca.key"), Permissions::from_mode(0o600)).unwrap();
+        std::fs::set_permissions(dir.join("new-marker.key"), Permissions::from_mode(0o600)).unwrap();
+        fixture.issuer.reload(|yaml| {
+            let changes = [
+                (" ca.crt", " both.crt"),
+                (" ca.key", " new-ca.key"),
+                ("[marker.key]", "[new-marker.key, marker.key]"),
+            ];
+            changes.into_iter().fold(yaml, |yaml, (old, new)| {
+                assert!(yaml.contains(old), "{yaml}");
+                yaml.replace(old, new)
+            })
+        });
+        assert_eq!(closed().await, [false; 3]);
+
+        for name in files {
+            std::fs::write(dir.join(name), new_file(name)).unwrap();
+        }
+        fixture.issuer.reload(|yaml| yaml);
+        assert_eq!(closed().await, expected, "{files:?}");
+        for ((connection, token), is_closed) in clients.iter().zip(expected) {
+            assert_eq!(fixture.list_pods_on(connection, *token).await.0 == 401, is_closed);
+        }
     }
 }
 

@@ -1,0 +1,58 @@
+//! Remembers which keys vouch for a credential, so that removing one of them also closes the credential's open requests.
+
+use super::CredentialError;
+use crate::cluster::Cluster;
+use crate::token::marker::MarkerKeyId;
+
+/// The issuer's keys that a credential was verified with.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SigningKeys {
+    marker_key: MarkerKeyId,
+    /// The CA's public key; `None` for a token that has only a MAC.
+    ca_key: Option<Vec<u8>>,
+    /// The time until which the signature was trusted when it was verified, in Unix seconds.
+    pub(super) trusted_until: i64,
+}
+
+impl SigningKeys {
+    pub(super) fn mac_only(cluster: &Cluster, marker_key: MarkerKeyId) -> Self {
+        Self {
+            marker_key,
+            ca_key: None,
+            trusted_until: cluster.trust.mac_tokens_until,
+        }
+    }
+
+    /// Finds the CA key for which `verifies` returns true.
+    pub(super) fn with_ca(
+        cluster: &Cluster,
+        marker_key: MarkerKeyId,
+        verifies: impl Fn(&[u8]) -> bool,
+    ) -> Option<Self> {
+        let (ca_key, trusted_until) = cluster.trust.ca_keys.iter().rfind(|(key, _)| verifies(key))?;
+        Some(Self {
+            marker_key,
+            ca_key: Some(ca_key.clone()),
+            trusted_until: *trusted_until,
+        })
+    }
+
+    /// Fails if a reload has removed one of the keys, or has ended its trust early. Trust that runs out as scheduled, as it does after a
+    /// routine change of the signer, stops only new requests.
+    pub(super) fn check_not_removed(&self, cluster: &Cluster, now: i64) -> Result<(), CredentialError> {
+        let trusted_until = match &self.ca_key {
+            Some(ca_key) => cluster
+                .trust
+                .ca_keys
+                .iter()
+                .rfind(|(key, _)| key == ca_key)
+                .map(|(_, until)| *until),
+            None => Some(cluster.trust.mac_tokens_until),
+        };
+        let is_trusted = trusted_until.is_some_and(|until| now < until || until >= self.trusted_until);
+        if !is_trusted || !cluster.hmac_keys.contains(self.marker_key) {
+            return Err(CredentialError::RetiredSigner);
+        }
+        Ok(())
+    }
+}
