@@ -16,6 +16,7 @@ use std::sync::Arc;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_core::flows::credential::CredentialIds;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::refusal::Refusal;
 use rustls_pki_types::PrivateKeyDer;
@@ -127,8 +128,7 @@ impl From<SignError> for Refusal {
 pub struct SignedCertificate {
     chain: String,
     der: Vec<u8>,
-    /// `X509SHA256=<hex SHA-256 of the DER>`, as the API server writes it.
-    pub credential_id: String,
+    pub ids: CredentialIds,
     /// The serial number in lowercase hex.
     pub serial: String,
 }

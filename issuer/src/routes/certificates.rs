@@ -75,7 +75,7 @@ async fn exchange(
         .then(|| signer.ca().placeholder_certificate(&approved))
         .transpose()?;
     let leaf = signer.sign(&approved).await?;
-    let bearer_token = match cluster.draft_bearer_token(&approved, &leaf.credential_id) {
+    let bearer_token = match cluster.draft_bearer_token(&approved, &leaf.ids) {
         Some(draft) => {
             let signature = signer.sign_message(draft.message()).await?;
             Some(draft.finish(&signature))
@@ -85,7 +85,7 @@ async fn exchange(
     let receipt = record_issuance(app, context, &approved, &leaf, audit_context).await?;
     let gateway_token = cluster.has_gateway.then(|| match approved.is_gateway_token() {
         true => leaf.to_token(&receipt),
-        false => cluster.issue_token(&approved, &leaf.credential_id),
+        false => cluster.issue_token(&approved, &leaf.ids),
     });
     let tls_certificate = placeholder.unwrap_or(leaf);
     let gateway_auth = cluster
@@ -115,7 +115,7 @@ async fn record_issuance(
     audit_context: &AuditContext,
 ) -> Result<Receipt, Refusal> {
     let record = Record {
-        certificate: Some(Certificate::new(approved, &leaf.serial, &leaf.credential_id)),
+        certificate: Some(Certificate::new(approved, &leaf.serial, &leaf.ids.id)),
         ..context.new_record(app, Event::CertificateIssued, audit_context)
     };
     let receipt = app
@@ -141,7 +141,7 @@ fn build_response(
     CertificateResponse {
         not_before: rfc3339(validity.not_before),
         not_after: rfc3339(validity.not_after),
-        credential_id: tls_certificate.credential_id.clone(),
+        credential_id: tls_certificate.ids.id.clone(),
         certificate: tls_certificate.into_chain(receipt),
         pass: gateway_token,
         username: identity.username().to_owned(),

@@ -7,6 +7,7 @@ use fakes::{CsrKey, b64, sha256};
 use gatepass_api::path;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::request_body;
+use gatepass_core::flows::credential::CredentialIds;
 use gatepass_core::flows::exchange::RawRequest;
 use gatepass_core::policy::mapping::reserved_prefix;
 use gatepass_core::token::csr::VerifiedCsr;
@@ -61,7 +62,7 @@ pub(crate) const TOKENS: Target = Target {
         }
         let gateway_credential = FIXTURE
             .cluster
-            .authenticate_token(&FIXTURE.cluster.issue_token(&approved, "id"));
+            .authenticate_token(&FIXTURE.cluster.issue_token(&approved, &CredentialIds::new(b"")));
         let identity = gateway_credential.expect("a genuine token").identity;
         assert!(identity.username == user && identity.groups == groups);
     },

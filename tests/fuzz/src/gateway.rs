@@ -50,7 +50,9 @@ static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
         .request_certificate(&FIXTURE.body(&FIXTURE.token))
         .expect("a valid request");
     (
-        FIXTURE.cluster.issue_token(&unscoped, "id"),
+        FIXTURE
+            .cluster
+            .issue_token(&unscoped, &credential::CredentialIds::new(b"")),
         certificate.expect("a certificate").der().to_vec(),
     )
 });

@@ -30,7 +30,7 @@ use crate::token::marker::MacDomain;
 pub use access::AccessDenied;
 pub use bearer::UnsignedBearerToken;
 pub use break_glass::{BreakGlassError, EmergencySession};
-pub use certificate::{ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
+pub use certificate::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 pub use signing_keys::SigningKeys;
 
 /// A verified credential. Only [`Cluster::authenticate_token`] and [`Cluster::authenticate_certificate`] create one.
@@ -41,8 +41,7 @@ pub struct GatewayCredential {
     pub origin: Origin,
     /// The credential ID of the certificate. The tokens that were issued with it share this ID.
     pub credential_id: String,
-    /// The credential ID that the certificate would have if its ECDSA signature (r, s) were replaced with the equally valid (r, -s).
-    /// Revocations are checked against both IDs.
+    /// See [`CredentialIds`].
     alternate_id: Option<String>,
     /// The [`key_id`] of the certificate's key.
     key: String,
@@ -113,6 +112,8 @@ struct Claims {
     identity: Identity,
     marker: String,
     credential_id: String,
+    /// Absent in tokens from earlier versions.
+    alternate_id: Option<String>,
     bound: bool,
     #[serde(default)]
     is_workload: bool,
@@ -175,8 +176,8 @@ pub enum CredentialError {
 
 impl Cluster {
     /// Issues the gateway token for a certificate, as JSON with a MAC. Not for a certificate that is itself the gateway token.
-    pub fn issue_token(&self, approved: &ApprovedCertificate, credential_id: &str) -> String {
-        self.encode_with_mac(MacDomain::GatewayToken, &Claims::new(approved, credential_id))
+    pub fn issue_token(&self, approved: &ApprovedCertificate, ids: &CredentialIds) -> String {
+        self.encode_with_mac(MacDomain::GatewayToken, &Claims::new(approved, ids))
     }
 
     /// Authenticates a token or a cookie. This verifies a signature or a MAC, so cache the result for later requests with the same token,
@@ -198,7 +199,7 @@ impl Cluster {
 }
 
 impl Claims {
-    fn new(approved: &ApprovedCertificate, credential_id: &str) -> Self {
+    fn new(approved: &ApprovedCertificate, ids: &CredentialIds) -> Self {
         let identity = approved.identity();
         Self {
             provider: approved.provider().to_owned(),
@@ -209,7 +210,8 @@ impl Claims {
                 extra: identity.extra().clone(),
             },
             marker: approved.marker().to_owned(),
-            credential_id: credential_id.to_owned(),
+            credential_id: ids.id.clone(),
+            alternate_id: ids.alternate.clone(),
             bound: approved.is_bound(),
             is_workload: approved.is_workload(),
             issued: Some(approved.issued_at),
@@ -247,7 +249,7 @@ impl Claims {
             proof,
             origin: Origin::Login(Box::new(login)),
             credential_id: self.credential_id,
-            alternate_id: None,
+            alternate_id: self.alternate_id,
             key: self.key,
         })
     }

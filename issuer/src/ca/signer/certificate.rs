@@ -10,7 +10,7 @@ use der::oid::db::rfc5912::{ECDSA_WITH_SHA_256, ID_KP_CLIENT_AUTH};
 use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::pem::{LineEnding, encode_string};
 use der::{DateTime, Encode, Sequence};
-use gatepass_core::flows::credential::{ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
+use gatepass_core::flows::credential::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::certificate::Version;
@@ -150,7 +150,7 @@ impl Draft<'_> {
             .map_err(|error| SignError(error.to_string()))?;
         Ok(SignedCertificate {
             chain: pem + &self.ca.intermediates,
-            credential_id: format!("X509SHA256={}", HEXLOWER.encode(digest(&SHA256, &der).as_ref())),
+            ids: CredentialIds::new(&der),
             der,
             serial,
         })

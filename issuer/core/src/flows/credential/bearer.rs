@@ -10,7 +10,7 @@ use gatepass_api::Token;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use serde::{Deserialize, Serialize};
 
-use super::{Claims, GatewayCredential, Proof, SigningKeys};
+use super::{Claims, CredentialIds, GatewayCredential, Proof, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -45,11 +45,11 @@ impl Cluster {
     pub fn draft_bearer_token(
         &self,
         approved: &ApprovedCertificate,
-        credential_id: &str,
+        ids: &CredentialIds,
     ) -> Option<UnsignedBearerToken> {
         approved.has_bearer_token().then(|| {
             let claims = BearerClaims {
-                claims: Claims::new(approved, credential_id),
+                claims: Claims::new(approved, ids),
                 scope: approved.scope.clone(),
             };
             let encoded = self.encode_with_mac(MacDomain::BearerToken, &claims);

@@ -44,6 +44,24 @@ struct IssuanceContext {
     scope: Option<Scope>,
 }
 
+/// The credential IDs of a certificate. Its tokens carry both, so that a revocation of either covers them too.
+#[derive(Debug)]
+pub struct CredentialIds {
+    /// `X509SHA256=<hex SHA-256 of the DER>`, as the API server writes it.
+    pub id: String,
+    /// The ID that the certificate has with the other valid form of its ECDSA signature. `None` if the signature is malformed.
+    pub alternate: Option<String>,
+}
+
+impl CredentialIds {
+    pub fn new(der: &[u8]) -> Self {
+        Self {
+            id: credential_id(der),
+            alternate: with_negated_signature(der).map(|der| credential_id(&der)),
+        }
+    }
+}
+
 impl Cluster {
     /// Authenticates a client that sent no token by its TLS certificate. The handshake must have proven possession of the key.
     ///
@@ -94,6 +112,7 @@ impl Cluster {
             SubjectPublicKeyInfo::from_der(key)
                 .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
         })?;
+        let ids = CredentialIds::new(der);
         let claims = Claims {
             provider: context.provider,
             identity: Identity {
@@ -103,16 +122,14 @@ impl Cluster {
                 extra: context.extra,
             },
             marker: marker.to_owned(),
-            credential_id: credential_id(der),
+            credential_id: ids.id,
+            alternate_id: Some(ids.alternate?),
             bound: context.bound,
             is_workload: context.is_workload,
             issued: context.issued,
             key: key_id(&certificate.public_key().subject_public_key.data),
         };
-        Some(GatewayCredential {
-            alternate_id: Some(credential_id(&with_negated_signature(der)?)),
-            ..claims.into_credential(proof, context.scope, signing_keys)?
-        })
+        claims.into_credential(proof, context.scope, signing_keys)
     }
 }
 

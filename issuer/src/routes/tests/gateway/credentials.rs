@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
 use data_encoding::BASE64URL_NOPAD;
-use gatepass_core::flows::credential::CredentialError;
+use gatepass_core::flows::credential::{CredentialError, CredentialIds};
 use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::token::marker::MacDomain;
 
@@ -323,7 +323,11 @@ async fn certificate_alone_can_impersonate_and_list_active_users() {
 
 #[tokio::test]
 async fn revocation_applies_to_every_auth_method() {
-    for member in ["credentialId", "session"] {
+    for (member, is_alternate) in [
+        ("credentialId", false),
+        ("credentialId", true),
+        ("session", false),
+    ] {
         let fixture = fixture_with_mode("always").await;
         let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
         let clients = [
@@ -348,7 +352,13 @@ async fn revocation_applies_to_every_auth_method() {
                 .all(|(connection, _)| !connection.cancel_handle().is_cancelled())
         );
         fixture.issuer.set_clock_offset(0);
-        fixture.revoke(&json!({"target": {member: credential.member(member)}}));
+        let alternate_id = CredentialIds::new(&credential.certificate).alternate.unwrap();
+        let target = if is_alternate {
+            &alternate_id
+        } else {
+            credential.member(member)
+        };
+        fixture.revoke(&json!({"target": {member: target}}));
         fixture.reauthorize_streams().await;
         for (connection, token) in &clients {
             assert!(connection.cancel_handle().is_cancelled(), "{member} {token:?}");
