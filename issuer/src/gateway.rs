@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::header::UPGRADE;
 use axum::http::{Extensions, HeaderMap};
 use axum::response::Response;
 use gatepass_api::people::People;
@@ -50,7 +51,7 @@ use crate::https::error_chain;
 use crate::kubernetes::api_server::{ApiServer, was_not_sent};
 use crate::server::{Connection, RemoteAddr};
 pub(crate) use credential_source::CredentialSource;
-use open_request::{MAX_PATH_LEN, OpenRequest, RequestAttributes};
+use open_request::{MAX_PATH_LEN, OpenRequest};
 use pipeline::Pipeline;
 use registry::Registry;
 pub(crate) use rejection::Rejection;
@@ -133,18 +134,16 @@ impl Gateway {
         let url = request.uri().clone();
         let path = DecodedPath::new(url.path());
         let info = RequestInfo::parse(method.as_str(), &path, url.query().unwrap_or_default());
+        let is_long_running = request.headers().contains_key(UPGRADE) || info.is_stream();
+        let stream_path = is_long_running.then(|| sanitize(info.path, MAX_PATH_LEN).into_owned());
         // Register the request before anything reaches the API server, so that access reviews also count against the user's limit and are
         // cancelled by a revocation.
-        let attributes = RequestAttributes::new(&request, &info, remote);
-        let stream_path = attributes
-            .is_long_running
-            .then(|| sanitize(info.path, MAX_PATH_LEN).into_owned());
         let cancel_handle = connection.cancel_handle().clone();
         let now = (self.app.clock)();
         let (registration, denial) =
             self.registry
                 .add(Arc::clone(&credential), cancel_handle, stream_path, now)?;
-        let open_request = OpenRequest::new(Arc::clone(&self), registration, attributes);
+        let open_request = OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
         let pipeline = Pipeline {
             gateway: &self,
             credential: &credential,
@@ -155,7 +154,7 @@ impl Gateway {
         };
         tokio::select! {
             biased;
-            denied = denial.wait() => Err(denied.into()),
+            Ok(denied) = denial => Err(denied.into()),
             response = pipeline.serve(request, open_request) => response,
         }
     }

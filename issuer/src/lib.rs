@@ -19,7 +19,7 @@
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
 //! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
 //! | [`telemetry`] | audit log, metrics, findings and recent activity |
-//! | `https`, [`clock`] | the outbound HTTPS client; the only place that reads the time |
+//! | `https`, `sync`, [`clock`] | the outbound HTTPS client; locking; the only place that reads the time |
 
 pub mod app;
 pub mod ca;
@@ -35,4 +35,5 @@ pub mod oidc;
 mod recordings;
 pub mod routes;
 pub mod server;
+mod sync;
 pub mod telemetry;

@@ -28,37 +28,16 @@ pub(super) const MAX_PATH_LEN: usize = 1024;
 const MAX_COMMAND_LEN: usize = 8 * 1024;
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
-/// The request attributes that go into the audit record.
-pub(super) struct RequestAttributes {
-    started: Instant,
-    method: Method,
-    path: String,
-    remote: RemoteAddr,
-    /// Whether the request is a watch, a followed log, a shell or a forwarded port.
-    pub(super) is_long_running: bool,
-    is_mutating: bool,
-    target: Option<Box<Target>>,
-}
-
-impl RequestAttributes {
-    pub(super) fn new(request: &Request, info: &RequestInfo<'_>, remote: RemoteAddr) -> Self {
-        Self {
-            started: Instant::now(),
-            method: request.method().clone(),
-            path: sanitize(request.uri().path(), MAX_PATH_LEN).into_owned(),
-            remote,
-            is_long_running: request.headers().contains_key(UPGRADE) || info.is_stream(),
-            is_mutating: !request.method().is_safe() && !info.is_review(),
-            target: Target::of(info).map(Box::new),
-        }
-    }
-}
-
 /// An open request. Dropping it updates the metrics and writes the audit record, however the request ends.
 pub(super) struct OpenRequest {
     gateway: Arc<Gateway>,
     registration: Arc<Registration>,
-    attributes: RequestAttributes,
+    started: Instant,
+    method: Method,
+    path: String,
+    remote: RemoteAddr,
+    is_mutating: bool,
+    target: Option<Box<Target>>,
     /// Whether the request was sent to the API server. If not, it gets no `gateway.passed` record, except under break-glass.
     is_forwarded: bool,
     /// The username from `--as`.
@@ -76,13 +55,20 @@ impl OpenRequest {
     pub(super) fn new(
         gateway: Arc<Gateway>,
         registration: Arc<Registration>,
-        attributes: RequestAttributes,
+        request: &Request,
+        info: &RequestInfo<'_>,
+        remote: RemoteAddr,
     ) -> Self {
         gateway.app.metrics.add_in_flight(1);
         Self {
             gateway,
             registration,
-            attributes,
+            started: Instant::now(),
+            method: request.method().clone(),
+            path: sanitize(request.uri().path(), MAX_PATH_LEN).into_owned(),
+            remote,
+            is_mutating: !request.method().is_safe() && !info.is_review(),
+            target: Target::of(info).map(Box::new),
             is_forwarded: false,
             acting_as: None,
             audit_id: String::new(),
@@ -97,7 +83,7 @@ impl OpenRequest {
     }
 
     pub(super) fn is_long_running(&self) -> bool {
-        self.attributes.is_long_running
+        self.registration.stream_path.is_some()
     }
 
     /// Call this just before the request is sent to the API server.
@@ -129,12 +115,9 @@ impl OpenRequest {
             id.unwrap_or_default().clone_into(&mut self.audit_id);
         }
         let status = *self.status.insert(response.status());
-        let seconds =
-            (!self.attributes.is_long_running).then(|| self.attributes.started.elapsed().as_secs_f64());
+        let seconds = (!self.is_long_running()).then(|| self.started.elapsed().as_secs_f64());
         self.gateway.app.metrics.gateway_response(seconds);
-        if self.attributes.is_long_running
-            && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS)
-        {
+        if self.is_long_running() && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS) {
             let stream = self.describe();
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }
@@ -158,7 +141,7 @@ impl OpenRequest {
 
     /// The target of an `exec`, `attach` or `port-forward` request. `None` for other requests.
     pub(super) fn target(&self) -> Option<&Target> {
-        self.attributes.target.as_deref()
+        self.target.as_deref()
     }
 
     fn describe(&self) -> GatewayRequest<'_> {
@@ -176,10 +159,10 @@ impl OpenRequest {
             credential_id: &credential.credential_id,
             bound,
             auth_method,
-            method: self.attributes.method.as_str(),
-            path: &self.attributes.path,
+            method: self.method.as_str(),
+            path: &self.path,
             status: self.status.map(|status| status.as_u16()),
-            seconds: self.attributes.started.elapsed().as_secs(),
+            seconds: self.started.elapsed().as_secs(),
             pod: self.describe_pod(),
         }
     }
@@ -211,7 +194,7 @@ impl OpenRequest {
             &self.gateway.app,
             event,
             &self.audit_id,
-            &self.attributes.remote.0.to_string(),
+            &self.remote.0.to_string(),
             details,
         );
     }
@@ -227,9 +210,7 @@ impl Drop for OpenRequest {
             // Under sudo, reads are audited too, because the role may allow reading Secrets.
             Origin::Login(_) => {
                 self.is_forwarded
-                    && (self.is_long_running()
-                        || self.attributes.is_mutating
-                        || credential.elevation().is_some())
+                    && (self.is_long_running() || self.is_mutating || credential.elevation().is_some())
             }
             // Even if the gateway refused the request or handled it itself.
             Origin::Emergency(_) => true,

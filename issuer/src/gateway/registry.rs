@@ -1,8 +1,7 @@
 //! Tracks open requests and closes them when their user loses access. The API server authorizes a request only when it starts.
 
 use std::collections::HashMap;
-use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin, Proof, SigningKeys};
@@ -10,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::rejection::Rejection;
 use crate::server::CancelHandle;
+use crate::sync::lock;
 use crate::telemetry::activity::OpenPaths;
 
 /// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE keeps about a hundred requests open.
@@ -40,8 +40,8 @@ pub(super) struct Registration {
     pub(super) credential: Arc<GatewayCredential>,
     user: Arc<User>,
     connection: CancelHandle,
-    /// The path of a watch, log or shell.
-    stream_path: Option<String>,
+    /// The decoded path if the request is long-running: a watch, a followed log, a shell or a forwarded port.
+    pub(super) stream_path: Option<String>,
     /// When the request started, in Unix seconds.
     opened_at: i64,
     /// Notifies the request's handler. `None` once the API server has responded or a denial has been sent.
@@ -49,8 +49,8 @@ pub(super) struct Registration {
     close_reason: OnceLock<AccessDenied>,
 }
 
-/// Receives the denial of a request to which the API server has not yet responded.
-pub(super) struct PendingDenial(oneshot::Receiver<AccessDenied>);
+/// Receives the denial of a request to which the API server has not yet responded. It fails once the API server responds.
+type PendingDenial = oneshot::Receiver<AccessDenied>;
 
 impl Registry {
     pub(super) fn new(max_age: Option<Duration>) -> Self {
@@ -101,7 +101,7 @@ impl Registry {
             close_reason: OnceLock::new(),
         });
         requests.insert(index, Arc::clone(&registration));
-        Ok((registration, PendingDenial(receiver)))
+        Ok((registration, receiver))
     }
 
     pub(super) fn open_paths(&self) -> OpenPaths {
@@ -202,15 +202,6 @@ impl Registration {
     }
 }
 
-impl PendingDenial {
-    pub(super) async fn wait(self) -> AccessDenied {
-        match self.0.await {
-            Ok(denied) => denied,
-            Err(_) => pending().await,
-        }
-    }
-}
-
 /// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
 /// slow, and an IDE opens many watches with the same credential.
 fn by_credential(requests: &[Arc<Registration>]) -> impl Iterator<Item = &[Arc<Registration>]> {
@@ -224,14 +215,8 @@ fn sort_key(credential: &GatewayCredential) -> (&str, Proof, Option<&SigningKeys
     (&credential.credential_id, credential.proof, signing_keys)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-
     use super::*;
     use crate::gateway::tests::credential;
     use crate::routes::tests::{NOW, TestIssuer};
@@ -264,7 +249,7 @@ mod tests {
                 .ok_or(AccessDenied::SessionExpired)
         });
         assert_eq!(*lock(&checked_ids), ["a", "b"]);
-        let is_closed = pending_denials.map(|denial| denial.wait().now_or_never().is_some());
+        let is_closed = pending_denials.map(|mut denial| denial.try_recv().is_ok());
         assert_eq!(is_closed, [false, true, false, true]);
     }
 
@@ -279,7 +264,7 @@ mod tests {
                 .ok_or(AccessDenied::SessionExpired)
         });
         assert_eq!(
-            pending_denials.map(|denial| denial.wait().now_or_never().is_some()),
+            pending_denials.map(|mut denial| denial.try_recv().is_ok()),
             [false, true]
         );
     }
@@ -288,9 +273,9 @@ mod tests {
     async fn enforces_stream_age_and_per_user_limits() {
         let registry = Registry::new(Some(Duration::from_secs(60)));
         let alice = alice();
-        let (_, denial) = add(&registry, &alice).unwrap();
+        let (_, mut denial) = add(&registry, &alice).unwrap();
         registry.reauthorize(NOW + 60, |_| Ok(()));
-        assert_eq!(denial.wait().now_or_never(), Some(AccessDenied::OpenTooLong));
+        assert_eq!(denial.try_recv().ok(), Some(AccessDenied::OpenTooLong));
         assert!((1..1000).all(|_| add(&registry, &alice).is_ok()));
         assert_eq!(add(&registry, &alice).err(), Some(Rejection::user_limit()));
     }
@@ -318,9 +303,9 @@ mod tests {
     #[tokio::test]
     async fn sends_no_rejection_after_response() {
         let registry = Registry::new(None);
-        let (registration, denial) = add(&registry, &alice()).unwrap();
+        let (registration, mut denial) = add(&registry, &alice()).unwrap();
         registration.mark_responded();
         registry.reauthorize(NOW, |_| Err(AccessDenied::SessionExpired));
-        assert_eq!(denial.wait().now_or_never(), None);
+        assert_eq!(denial.try_recv().ok(), None);
     }
 }

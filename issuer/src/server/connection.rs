@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use super::proxies::{BodySlot, BodySlots};
 use super::tls::ClientCertificate;
 use super::{stream_reset, wait_for_stop};
+use crate::sync::lock;
 
 /// Maximum number of requests per connection that may wait for an earlier body to be read.
 const MAX_WAITING_BODIES: usize = 4;
@@ -40,9 +41,10 @@ struct State {
     certificate: Option<ClientCertificate>,
     /// See [`Connection::credential`].
     credential: Mutex<Option<CachedCredential>>,
-    /// The connection's slots in the overall connection limit and in the per-user limit. The latter counts the clones of the user's `Arc`.
-    slots: Mutex<(Option<OwnedSemaphorePermit>, Arc<()>)>,
-    is_reusable: AtomicBool,
+    /// The connection's slot in the listener's or the gateway's connection limit.
+    slot: Mutex<Option<OwnedSemaphorePermit>>,
+    /// A clone of the counter of the user's connections. `None` if the user had no free slot.
+    user_slot: Mutex<Option<Arc<()>>>,
     tunnel: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Held while a request body is read into memory.
     body_lock: tokio::sync::Mutex<()>,
@@ -117,8 +119,8 @@ impl Connection {
         let state = Arc::new(State {
             certificate,
             credential: Mutex::default(),
-            slots: Mutex::new((slot, Arc::default())),
-            is_reusable: AtomicBool::new(true),
+            slot: Mutex::new(slot),
+            user_slot: Mutex::new(Some(Arc::default())),
             tunnel: Mutex::default(),
             body_lock: tokio::sync::Mutex::default(),
             body_queue: Semaphore::new(MAX_WAITING_BODIES),
@@ -163,11 +165,7 @@ impl Connection {
         cluster: &Arc<Cluster>,
         token: Option<&str>,
     ) -> Result<Arc<GatewayCredential>, CredentialError> {
-        let mut cache = self
-            .state
-            .credential
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut cache = lock(&self.state.credential);
         if let Some((cached_cluster, cached_token, credential)) = &*cache
             && cached_cluster.as_ptr() == Arc::as_ptr(cluster)
             && is_same_token(cached_token.as_deref(), token)
@@ -194,27 +192,24 @@ impl Connection {
     /// Exempts the connection from the maximum age, so it stays open while it is [used](CancelHandle::mark_used). Releases its slot in the
     /// listener's connection limit. Instead, it holds `slot` in the gateway's limit and `user_slot` in the user's limit.
     pub fn mark_authenticated(&self, slot: OwnedSemaphorePermit, user_slot: Arc<()>) {
-        *self.state.slots.lock().unwrap_or_else(PoisonError::into_inner) = (Some(slot), user_slot);
+        *lock(&self.state.slot) = Some(slot);
+        *lock(&self.state.user_slot) = Some(user_slot);
         self.cancel_handle.is_authenticated.store(true, Ordering::Release);
     }
 
     /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse an HTTP/1.1 connection
     /// until its client has read the response, so one user could otherwise occupy all of the proxy's connections. Such a connection looks
     /// the same as an idle one, so a user without a free slot is still served, but the connection is closed after the response.
-    pub fn reassign_user_slot(&self, user_slot: impl FnOnce() -> Option<Arc<()>>) {
-        let mut slots = self.state.slots.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn reassign_user_slot(&self, take_slot: impl FnOnce() -> Option<Arc<()>>) {
+        let mut user_slot = lock(&self.state.user_slot);
         // Release the previous slot first. It may belong to the same user.
-        slots.1 = Arc::default();
-        let user_slot = user_slot();
-        self.state
-            .is_reusable
-            .store(user_slot.is_some(), Ordering::Relaxed);
-        slots.1 = user_slot.unwrap_or_default();
+        drop(user_slot.take());
+        *user_slot = take_slot();
     }
 
     /// Whether the connection may stay open after the current response. See [`Self::reassign_user_slot`].
     pub(crate) fn is_reusable(&self) -> bool {
-        self.state.is_reusable.load(Ordering::Relaxed)
+        lock(&self.state.user_slot).is_some()
     }
 
     /// Waits for this request's turn to read a body into memory. Returns `None` if too many are already waiting: HTTP/2 lets a client start
@@ -238,7 +233,7 @@ impl Connection {
     }
 
     pub(super) fn tunnel(&self) -> MutexGuard<'_, Option<BoxFuture<'static, ()>>> {
-        self.state.tunnel.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state.tunnel)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use gatepass_api::people::{People, Present, Refused};
 use gatepass_core::encoding::escape::sanitize;
@@ -11,6 +11,8 @@ use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::delegation;
 use gatepass_core::policy::scope::ScopeKind;
+
+use crate::sync::lock;
 
 /// Seconds without a request after which a session is forgotten.
 const IDLE_TIMEOUT: i64 = 600;
@@ -128,10 +130,6 @@ fn client_description(credential: &GatewayCredential) -> String {
         },
         Origin::Emergency(_) => "break-glass".into(),
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -6,12 +6,14 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use axum::body::{Body, Bytes};
 use futures_util::stream;
 use h2::RecvStream;
+
+use crate::sync::lock;
 
 /// The maximum chunk size passed to a client. This limits the memory that a slow client uses beyond the flow-control window, because a
 /// delivered chunk no longer counts against the window but may still be in memory.
@@ -103,10 +105,6 @@ impl Drop for Backlog {
         // Let the collector exit.
         self.collector_waker.wake_by_ref();
     }
-}
-
-fn lock(backlog: &Mutex<Backlog>) -> MutexGuard<'_, Backlog> {
-    backlog.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
