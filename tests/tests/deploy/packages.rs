@@ -18,7 +18,8 @@ const SCRIPT: &str = r#"
   echo placeholder | tee built/linux-amd64/gatepass-issuer{,.cdx.json}
   strip -o built/$host_platform/kubectl-gatepass "$PLUGIN"
   release=$PWD/site/releases/download/v$VERSION
-  SOURCE_DATE_EPOCH=1700000000 "$ROOT/deploy/release/pack" built "$release"
+  "$ROOT/tests/unprivileged" deploy/release/pack built release
+  mv release "$release"
 
   # Check the issuer's archive and SBOM, and that every file has a checksum.
   tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" gatepass-issuer | cmp - built/linux-amd64/gatepass-issuer

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use e2e::client::client_go::GoClient;
 use e2e::kubernetes::node::ISSUER_IMAGE;
-use e2e::system::paths::{binary, registry, released, root};
+use e2e::system::paths::{binary, node_program, registry, released, root};
 use e2e::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use e2e::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
@@ -110,6 +110,24 @@ fn upgrade_from_previous_chart_has_no_downtime() {
     assert_eq!(uma.opened_urls().len(), 1, "one login is enough");
 }
 
+/// Starts the registry program `server` on a loopback port, with its files in `dir`.
+pub(super) fn start_registry(mut server: Command, dir: &Path, port: u16) -> ManagedProcess {
+    let config = json!({
+        "version": "0.1", "http": {"addr": format!("127.0.0.1:{port}")}, "storage": {"filesystem": {"rootdirectory": dir.join("registry")}},
+    });
+    fs::write(dir.join("registry.yaml"), config.to_string()).expect("the test directory is writable");
+    server.arg("serve").arg(dir.join("registry.yaml"));
+    let log = dir.join("registry.log");
+    let process = ManagedProcess::spawn("the registry", &server, &log, None, StopSignal::Kill);
+    until("the registry listens", || {
+        fs::read_to_string(&log)
+            .ok()?
+            .contains("listening on")
+            .then_some(())
+    });
+    process
+}
+
 /// Publishes the issuer of this build and a placeholder for the other architecture, then copies the image index out of the registry.
 const PUBLISH_SCRIPT: &str = r#"
   mkdir -p built/linux-{amd64,arm64}
@@ -117,7 +135,7 @@ const PUBLISH_SCRIPT: &str = r#"
   strip -o built/linux-$(dpkg --print-architecture)/gatepass-issuer "$ISSUER"
   # Imitate GitHub Actions artifacts, which lose their executable bit.
   chmod 644 built/*/gatepass-issuer
-  "$ROOT/deploy/release/publish" built localhost:5000/Example >outputs
+  "$ROOT/tests/unprivileged" deploy/release/publish built localhost:5000/Example >outputs
   digest=$(sed -n 's/^image-digest=sha256://p' outputs)
   cp registry/docker/registry/v2/blobs/sha256/*/$digest/data index.json
 "#;
@@ -127,27 +145,15 @@ const PUBLISH_SCRIPT: &str = r#"
 fn published_chart_installs_its_image() {
     let (release, dir) = (prepare("published", 30_471), DIRS.dir("published"));
     // The registry listens on the node's loopback address, from which containerd pulls without TLS.
-    let config = json!({
-        "version": "0.1", "http": {"addr": "127.0.0.1:5000"}, "storage": {"filesystem": {"rootdirectory": dir.join("registry")}},
-    });
-    fs::write(dir.join("registry.yaml"), config.to_string()).expect("the test directory is writable");
-    let mut server = release.node.command_in_network(&registry());
-    server.arg("serve").arg(dir.join("registry.yaml"));
-    let log = dir.join("registry.log");
-    let _registry = ManagedProcess::spawn("the registry", &server, &log, None, StopSignal::Kill);
-    until("the registry listens", || {
-        fs::read_to_string(&log)
-            .ok()?
-            .contains("listening on")
-            .then_some(())
-    });
+    let _registry = start_registry(release.node.command_in_network(&registry()), &dir, 5000);
 
     let version = env!("CARGO_PKG_VERSION");
     let run = |script: &str| {
         let mut bash = release.node.command_in_network(Path::new("bash"));
         bash.args(["-euo", "pipefail", "-c", script]).current_dir(&dir);
         bash.envs(release.environment()).env("ROOT", root());
-        bash.env("ISSUER", binary("gatepass-issuer"))
+        bash.env("HELM", node_program("helm"))
+            .env("ISSUER", binary("gatepass-issuer"))
             .env("CA_BUNDLE", &release.idp.ca_file);
         let output = bash
             .env("REPOSITORY", "https://example.com/gatepass")
