@@ -224,5 +224,16 @@ mod tests {
             authenticator.scopes(&client_with_scopes, Some(&[])),
             ["openid", "roles"]
         );
+        let entra = JwtAuthenticator {
+            mapping: Mapping {
+                uid: Some(claim("oid")),
+                ..Mapping::new(claim("sub"))
+            },
+            ..authenticator
+        };
+        assert_eq!(
+            entra.scopes(&client(None), None),
+            ["openid", "offline_access", "profile"]
+        );
     }
 }

@@ -90,6 +90,8 @@ pub fn standard_scope(claim: &str) -> Option<&'static str> {
         "email" => Some("email"),
         "name" | "family_name" | "given_name" | "middle_name" | "nickname" | "preferred_username"
         | "profile" | "website" => Some("profile"),
+        // Not a standard claim, but Entra ID sends it only with this scope.
+        "oid" => Some("profile"),
         "phone_number" => Some("phone"),
         _ => None,
     }

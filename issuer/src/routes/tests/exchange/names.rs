@@ -157,7 +157,7 @@ async fn reports_missing_claim_with_advice() {
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(
             "      groups: {claim",
-            "      uid: {claim: oid}\n      groups: {claim",
+            "      uid: {claim: employee_id}\n      groups: {claim",
         )
     });
     for (claims, expected) in [
@@ -169,7 +169,7 @@ async fn reports_missing_claim_with_advice() {
         ),
         (
             json!({}),
-            "`oid`, which is mapped to the uid: add the scope that provides it to `authentication.jwt[].clients[].scopes` in the \
+            "`employee_id`, which is mapped to the uid: add the scope that provides it to `authentication.jwt[].clients[].scopes` in the \
              issuer's configuration, or add a mapper for ID tokens at the identity provider",
         ),
     ] {
@@ -181,7 +181,7 @@ async fn reports_missing_claim_with_advice() {
         );
     }
     // Some providers omit the claim for a user who has no groups.
-    let request = ExchangeRequest::with_claims(json!({"oid": "0a1b", "groups": null}));
+    let request = ExchangeRequest::with_claims(json!({"employee_id": "0a1b", "groups": null}));
     assert_eq!(
         issuer.exchange(&request).await.assert_issued()["missingGroupsClaim"],
         "groups"
