@@ -18,6 +18,8 @@ idp:
   groupsClaim: groups
   # A prefix to add to each group name.
   groupsPrefix: ""
+  # The ID token claim to use as the UID, which `revoke --uid` matches. Logins without it are refused. Defaults to a hash of `iss` and `sub`.
+  # uidClaim: oid
   # A CEL expression to use instead of usernameClaim and usernamePrefix, as in the API server's AuthenticationConfiguration.
   # usernameExpression: claims.email.split('@')[0]
   # A CEL expression to use instead of groupsClaim and groupsPrefix.
@@ -52,6 +54,16 @@ breakGlass: []
 #   issuer: https://gatepass.example.com  # set it to `url` if the kit has no issuer URL and was created for another server
 # The ClusterRole to grant to break-glass certificates. The chart creates the binding only if `breakGlass` is not empty.
 breakGlassClusterRole: cluster-admin
+# A second load balancer, for break-glass behind a proxy that terminates TLS. See docs/exposing-the-gateway.md#break-glass.
+breakGlassService:
+  # Whether to create the Service RELEASE-break-glass, with port 443.
+  enabled: false
+  # The CIDRs that may connect. The list must not be empty. The NetworkPolicy admits them too.
+  loadBalancerSourceRanges: []
+  # The load balancer implementation, such as service.k8s.aws/nlb.
+  loadBalancerClass: ""
+  # Annotations for the Service. The load balancer must preserve the client's address.
+  annotations: {}
 
 # A webhook that receives notifications of sudo requests and break-glass use. See docs/notifications.md.
 notifications:

@@ -4,6 +4,7 @@ mod chart;
 mod demo;
 mod direct_mode;
 pub(crate) mod helm;
+mod manual;
 mod packages;
 mod playground;
 mod recording;

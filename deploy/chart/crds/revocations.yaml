@@ -1,3 +1,4 @@
+---
 # A Revocation denies access before credentials expire. The issuer creates one when a user logs out. Operators create the
 # others with `kubectl gatepass revoke`, or with `kubectl apply` and a file like
 #

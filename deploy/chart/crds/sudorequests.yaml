@@ -1,3 +1,4 @@
+---
 # A SudoRequest records a `kubectl gatepass sudo` request and its outcome. Only the issuer writes these objects, and it deletes them after
 # 30 days.
 apiVersion: apiextensions.k8s.io/v1

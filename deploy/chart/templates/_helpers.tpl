@@ -119,9 +119,11 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- if or (not .recipients) (eq (empty .storage) (empty .existingClaim)) }}
 {{- fail "recording requires recipients, and either storage or existingClaim (not both). See docs/session-recording.md" }}
 {{- end }}
-{{- range .recipients }}
-{{- if not (regexMatch "^(age1|ssh-ed25519 |ssh-rsa )" .) }}
-{{- fail "recording.recipients must be public keys that begin with age1, ssh-ed25519 or ssh-rsa. Keep private keys out of the cluster" }}
+{{- /* In base64, an RSA key of 2048 to 4096 bits has 372 to 716 characters. The error must not quote the value, which may be a secret. */}}
+{{- $sshKey := "ssh-ed25519 [A-Za-z0-9+/]{68}|ssh-rsa [A-Za-z0-9+/=]{372,716}" }}
+{{- range $position, $key := .recipients }}
+{{- if not (trim $key | regexMatch (printf "^(age1[02-9ac-hj-np-z]{58}|(%s)( .*)?)$" $sshKey)) }}
+{{- fail (printf "recording.recipients[%d] must be a complete public key: age1… (X25519), ssh-ed25519, or ssh-rsa with 2048 to 4096 bits. Post-quantum (age1pq1…) and plugin recipients are not supported. Keep private keys out of the cluster" $position) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -164,7 +166,16 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- include "gatepass.check" . -}}
 {{- $config := mergeOverwrite (include "gatepass.defaults" . | fromYaml) .Values.config }}
 {{- include "gatepass.checkRoutes" (list . $config) }}
-{{- toYaml $config }}
+{{- include "gatepass.issuerYaml" $config }}
+{{- end }}
+
+{{/*
+Like toYaml, but also quotes the strings that only the issuer's parser reads as another type: numbers that overflow in Go, such as 83e4721,
+and booleans in mixed case. A temporary prefix forces the quotes.
+*/}}
+{{- define "gatepass.issuerYaml" -}}
+{{- $ambiguous := `(?i)([\[{:,]")([-+]?[0-9.]+e[-+]?[0-9]+|[-+]?0[box][0-9a-f_]+|true|false|yes|no|on|off)"` }}
+{{- regexReplaceAll $ambiguous (toJson .) `${1}@quote@${2}"` | fromJson | toYaml | replace "'@quote@" "'" }}
 {{- end }}
 
 {{- define "gatepass.defaults" -}}
@@ -196,8 +207,8 @@ listen:
     authority: /run/gatepass/serving-ca.crt
     key: /run/gatepass/serving-ca.key
     {{- end }}
-    {{- /* An ALB uses TLS 1.3 toward its targets only if its listener's security policy includes TLS 1.3. */}}
-    {{- if eq (toString (include "gatepass.routes" . | fromYaml).controller) "alb" }}
+    {{- /* Toward backends, an ALB with an older security policy and Envoy Gateway before 1.8.3 offer at most TLS 1.2. */}}
+    {{- if or (.Values.httpRoute).enabled (eq (toString (include "gatepass.routes" . | fromYaml).controller) "alb") }}
     minVersion: "1.2"
     {{- end }}
   {{- with (.Values.proxyProtocol).trustedProxies }}
@@ -238,6 +249,9 @@ authentication:
       groups: {expression: {{ $idp.groupsExpression | quote }}}
       {{- else if $idp.groupsClaim }}
       groups: {claim: {{ $idp.groupsClaim | quote }}, prefix: {{ $idp.groupsPrefix | quote }}}
+      {{- end }}
+      {{- with $idp.uidClaim }}
+      uid: {claim: {{ . | quote }}}
       {{- end }}
     clients:
     - {{ pick $idp "clientId" "publicClientSecret" "scopes" "redirectPort" "parameters" "flows" | toJson }}

@@ -60,14 +60,18 @@ alb.ingress.kubernetes.io/load-balancer-attributes: idle_timeout.timeout_seconds
 {{- end }}
 {{- end }}
 
-{{/* Not empty if an AWS load balancer sends traffic directly to the pods. */}}
-{{- define "gatepass.awsIpTargets" -}}
-{{- $service := .Values.service.annotations | default dict }}
+{{/* Takes a Service's annotations. Not empty if they select an NLB that sends traffic directly to the pods. */}}
+{{- define "gatepass.nlbIpTargets" -}}
 {{- $prefix := "service.beta.kubernetes.io/aws-load-balancer-" }}
-{{- $types := list (get $service (print $prefix "nlb-target-type")) (get $service (print $prefix "type")) }}
+{{- $types := list (get . (print $prefix "nlb-target-type")) (get . (print $prefix "type")) }}
+{{- if or (has "ip" $types) (has "nlb-ip" $types) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if an AWS load balancer sends users' traffic directly to the pods. */}}
+{{- define "gatepass.awsIpTargets" -}}
+{{- include "gatepass.nlbIpTargets" (.Values.service.annotations | default dict) }}
 {{- if (.Values.ingress).enabled }}
 {{- $ingress := include "gatepass.stringMap" (list (include "gatepass.ingressAnnotations" . | fromYaml) .Values.ingress.annotations) | fromYaml }}
-{{- $types = get $ingress "alb.ingress.kubernetes.io/target-type" | append $types }}
+{{- if eq (get $ingress "alb.ingress.kubernetes.io/target-type") "ip" }}true{{ end }}
 {{- end }}
-{{- if or (has "ip" $types) (has "nlb-ip" $types) }}true{{ end }}
 {{- end }}

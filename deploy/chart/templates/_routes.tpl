@@ -39,7 +39,7 @@ Describes how traffic reaches the issuer, as YAML with these keys:
 {{/* Takes the root context and maps of annotations. */}}
 {{- define "gatepass.routeMetadata" -}}
 {{- $ := first . -}}
-name: {{ $.Release.Name }}
+name: {{ $.Release.Name | quote }}
 namespace: {{ $.Release.Namespace | quote }}
 labels: {{- include "gatepass.labels" $ | nindent 2 }}
 {{- with compact (rest .) }}
@@ -87,6 +87,18 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{- $breakGlassService := $.Values.breakGlassService | default dict }}
+{{- if $breakGlassService.enabled }}
+{{- if not $breakGlassService.loadBalancerSourceRanges }}
+{{- fail "breakGlassService.loadBalancerSourceRanges is empty: list the networks from which users connect in an emergency" }}
+{{- end }}
+{{- $annotations := $breakGlassService.annotations | default dict }}
+{{- $attributes := get $annotations "service.beta.kubernetes.io/aws-load-balancer-target-group-attributes" | toString }}
+{{- if and (include "gatepass.nlbIpTargets" $annotations) (not (contains "preserve_client_ip.enabled=true" $attributes)) }}
+{{- fail "breakGlassService needs the client's address, which an NLB with ip targets replaces: use instance targets, or set the target group attribute preserve_client_ip.enabled=true" }}
+{{- end }}
+{{- end }}
+
 {{- $proxy := $.Values.terminatingProxy | default dict }}
 {{- if and (not $listen.terminatingProxy) (or $routes.terminating $proxy.publicCA $proxy.backendName) }}
 {{- fail "these values put a proxy that terminates TLS in front of the issuer, but terminatingProxy.trustedProxies is empty: list the proxy's addresses there. See docs/exposing-the-gateway.md" }}
@@ -100,8 +112,9 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- if and $routes.passthrough (not $sendsProxyHeader) }}
 {{- fail (printf "%s passes TLS through without a PROXY header, so its clients could forge X-Forwarded-For: remove terminatingProxy, or use a Traefik or HAProxy ingress with proxyProtocol" $routes.passthrough) }}
 {{- end }}
-{{- if and $config.breakGlass (not $routes.passthrough) (eq $routes.serviceType "ClusterIP") }}
-{{- fail "breakGlass needs client certificates, but the Service is reachable only through a proxy that terminates TLS: use passthrough, or also expose the Service with service.type. See docs/exposing-the-gateway.md#break-glass" }}
+{{- $keepsClientAddress := eq (toString $.Values.service.externalTrafficPolicy) "Local" }}
+{{- if and $config.breakGlass (not (or $routes.passthrough $breakGlassService.enabled $keepsClientAddress)) }}
+{{- fail "breakGlass needs client certificates, which cannot cross a proxy that terminates TLS: use passthrough, or enable breakGlassService. If the main Service is also exposed directly, set service.externalTrafficPolicy=Local instead. See docs/exposing-the-gateway.md#break-glass" }}
 {{- end }}
 {{- if and $proxy.backendName (not $listen.tls.certificate) }}
 {{- fail "terminatingProxy.backendName needs tls.secret or tls.issuerRef, because the issuer's default certificate is valid only for the host of `url`: set one of them, or remove backendName" }}
@@ -119,8 +132,10 @@ annotations: {{- include "gatepass.stringMap" . | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- $sendsHeader := "service.beta.kubernetes.io/aws-load-balancer-proxy-protocol" }}
-{{- if and (eq (toString (get ($.Values.service.annotations | default dict) $sendsHeader)) "*") (not $listen.proxyProtocol) }}
-{{- fail "service.annotations enables the PROXY protocol on the load balancer, but the issuer is not configured to accept it: list the load balancer's subnets in proxyProtocol.trustedProxies" }}
+{{- range $name, $service := dict "service" $.Values.service "breakGlassService" $breakGlassService }}
+{{- if and (eq (toString (get ($service.annotations | default dict) $sendsHeader)) "*") (not $listen.proxyProtocol) }}
+{{- fail (printf "%s.annotations enables the PROXY protocol on the load balancer, but the issuer is not configured to accept it: list the load balancer's subnets in proxyProtocol.trustedProxies" $name) }}
+{{- end }}
 {{- end }}
 {{- range list "loadBalancerClass" "loadBalancerSourceRanges" }}
 {{- if and (get $.Values.service .) (ne $routes.serviceType "LoadBalancer") }}

@@ -8,7 +8,7 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ .Release.Name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "gatepass.labels" . | nindent 4 }}
 spec:
@@ -42,7 +42,7 @@ spec:
       labels: {{- include "gatepass.labelsWith" (list . $noIstio .Values.podLabels) | nindent 8 }}
       annotations: {{- include "gatepass.stringMap" (list $noLinkerd .Values.podAnnotations $required) | nindent 8 }}
     spec:
-      serviceAccountName: {{ .Release.Name }}
+      serviceAccountName: {{ .Release.Name | quote }}
       automountServiceAccountToken: true
       enableServiceLinks: false
       securityContext:
@@ -103,7 +103,7 @@ spec:
       {{- with $signer.agent }}
       - name: agent
         restartPolicy: Always
-        image: {{ .image }}
+        image: {{ .image | quote }}
         command: [/etc/gatepass/agent.sh]
         env:
         - {name: SSH_AUTH_SOCK, value: /run/signer/socket}
@@ -137,7 +137,7 @@ spec:
       {{- end }}
       {{- if $web.enabled }}
       - name: headlamp
-        image: {{ $web.image }}
+        image: {{ $web.image | quote }}
         command: [cp, -R, /headlamp/frontend/., /run/headlamp]
         securityContext:
           allowPrivilegeEscalation: false
@@ -261,7 +261,7 @@ spec:
       {{- if $signer.agent }}
       - {name: signer, emptyDir: {medium: Memory}}
       - {name: agent-tmp, emptyDir: {medium: Memory}}
-      - {name: pin, secret: {secretName: {{ $signer.agent.pinSecret }}, defaultMode: 0440}}
+      - {name: pin, secret: {secretName: {{ $signer.agent.pinSecret | quote }}, defaultMode: 0440}}
       {{- range $signer.agent.volumes }}
       - {{ toJson . }}
       {{- end }}
@@ -282,11 +282,11 @@ spec:
       {{- end }}
       {{- with $web.clientSecret }}
       - name: web
-        secret: {secretName: {{ . }}, defaultMode: 0440}
+        secret: {secretName: {{ . | quote }}, defaultMode: 0440}
       {{- end }}
       - name: config
         configMap:
-          name: {{ .Release.Name }}
+          name: {{ .Release.Name | quote }}
           defaultMode: 0555
       # The issuer copies its keys from the Secret into this in-memory volume, so that they are never written to disk.
       - name: keys
@@ -294,7 +294,7 @@ spec:
       {{- with include "gatepass.tls" . }}
       - name: tls
         secret:
-          secretName: {{ . }}
+          secretName: {{ . | quote }}
           # Root owns the files, so the issuer needs group read access. The issuer rejects a key that is world-readable.
           defaultMode: 0440
       {{- end }}

@@ -9,7 +9,7 @@ spec:
   hostnames: [{{ $routes.host | quote }}]
   rules:
   - backendRefs:
-    - {group: "", kind: Service, name: {{ .Release.Name }}, port: {{ $routes.port }}, weight: 1}
+    - {group: "", kind: Service, name: {{ .Release.Name | quote }}, port: {{ $routes.port }}, weight: 1}
 {{- end }}
 {{- if (.Values.httpRoute).enabled }}
 apiVersion: gateway.networking.k8s.io/v1
@@ -22,7 +22,7 @@ spec:
   - matches:
     - path: {type: PathPrefix, value: /}
     backendRefs:
-    - {group: "", kind: Service, name: {{ .Release.Name }}, port: {{ $routes.port }}, weight: 1}
+    - {group: "", kind: Service, name: {{ .Release.Name | quote }}, port: {{ $routes.port }}, weight: 1}
     # Disable the timeout. By default, Envoy Gateway aborts every request, including a watch, after 15 seconds.
     timeouts: {request: 0s}
 ---
@@ -31,7 +31,7 @@ kind: BackendTLSPolicy
 metadata: {{- include "gatepass.routeMetadata" (list .) | nindent 2 }}
 spec:
   targetRefs:
-  - {group: "", kind: Service, name: {{ .Release.Name }}}
+  - {group: "", kind: Service, name: {{ .Release.Name | quote }}}
   validation:
     hostname: {{ $routes.backendName | quote }}
     {{- with include "gatepass.backendCA" . }}

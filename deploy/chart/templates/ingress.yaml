@@ -17,7 +17,7 @@ spec:
   routes:
   - match: HostSNI(`{{ $routes.host }}`)
     services:
-    - name: {{ .Release.Name }}
+    - name: {{ .Release.Name | quote }}
       port: {{ $routes.port }}
       {{- if (include "gatepass.config" . | fromYaml).listen.proxyProtocol }}
       proxyProtocol: {version: 2}
@@ -46,7 +46,7 @@ spec:
         pathType: Prefix
         backend:
           service:
-            name: {{ .Release.Name }}
+            name: {{ .Release.Name | quote }}
             port: {name: https}
 {{- if $isTraefik }}
 ---

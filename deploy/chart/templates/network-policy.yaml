@@ -4,13 +4,13 @@
 {{- $storage := ($config.recording).storage | default "" }}
 {{- $endpoint := regexFind "[?&]endpoint=[^&]+" $storage | replace "%3A" ":" | replace "%2F" "/" | splitList "endpoint=" | last }}
 {{- /* $cloud is the URL scheme of the recording bucket, such as `s3:`, if the issuer accesses it with workload identity. */}}
-{{- $cloud := or $endpoint (.Values.recording).credentialsSecret | empty | ternary (regexFind "^[a-z0-9]+:" $storage) "" }}
+{{- $cloud := (.Values.recording).credentialsSecret | empty | ternary (regexFind "^[a-z0-9]+:" $storage) "" }}
 {{- $podIdentity := or (and $config.signer.aws (not ($config.signer.aws).role)) (eq $cloud "s3:") }}
 # To allow more traffic, add your own NetworkPolicy: policies are additive.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ .Release.Name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "gatepass.labels" . | nindent 4 }}
 spec:
@@ -23,6 +23,24 @@ spec:
   {{- range $policy.ingress }}
   {{- range .ports }}{{ $named = toString .port | append $named }}{{ end }}
   - {{ toJson . }}
+  {{- end }}
+  {{- if and $policy.ingress (.Values.breakGlassService).enabled }}
+  # Clients of the break-glass load balancer. A range of all addresses excludes the trusted proxies' networks, from which a client could
+  # forge its address.
+  - ports:
+    - port: https
+      protocol: TCP
+    from:
+    {{- range $range := .Values.breakGlassService.loadBalancerSourceRanges }}
+    {{- $block := dict "cidr" $range }}
+    {{- range ($config.listen.terminatingProxy).trustedProxies }}
+    {{- if and (hasSuffix "/0" $range) (eq (contains ":" .) (contains ":" $range)) }}
+    {{- $cidr := contains "/" . | ternary . (print . (contains ":" . | ternary "/128" "/32")) }}
+    {{- $_ := append ($block.except | default list) $cidr | set $block "except" }}
+    {{- end }}
+    {{- end }}
+    - ipBlock: {{ toJson $block }}
+    {{- end }}
   {{- end }}
   # Open to all sources by default: users connect from their own machines, and the issuer authenticates each request.
   - ports:
@@ -133,7 +151,7 @@ spec:
 apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ .Release.Name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "gatepass.labels" . | nindent 4 }}
 spec:

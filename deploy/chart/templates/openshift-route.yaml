@@ -6,7 +6,7 @@ kind: Route
 metadata: {{- include "gatepass.routeMetadata" (list . $timeout .Values.openshiftRoute.annotations) | nindent 2 }}
 spec:
   host: {{ (include "gatepass.routes" . | fromYaml).host | quote }}
-  to: {kind: Service, name: {{ .Release.Name }}, weight: 100}
+  to: {kind: Service, name: {{ .Release.Name | quote }}, weight: 100}
   port: {targetPort: https}
   tls: {termination: passthrough, insecureEdgeTerminationPolicy: None}
   wildcardPolicy: None

@@ -10,7 +10,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ .Release.Name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "gatepass.labels" . | nindent 4 }}
   {{- with compact (list $traefik .Values.service.annotations) }}

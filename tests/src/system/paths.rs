@@ -53,6 +53,11 @@ pub fn node_program(program: &str) -> PathBuf {
     extended_dependency("kubernetes/1.36").join(program)
 }
 
+/// The programs of Helm 3 and Helm 4.
+pub fn helm_versions() -> [PathBuf; 2] {
+    [extended_dependency("helm3/bin/helm"), node_program("helm")]
+}
+
 /// One of age's programs.
 pub fn age(program: &str) -> PathBuf {
     extended_dependency("age").join(program)

@@ -8,7 +8,7 @@ use e2e::client::machine::{Machine, kubeconfig};
 use e2e::idp::Idp;
 use e2e::issuer::IssuerSetup;
 use e2e::kubernetes::cluster::Cluster;
-use e2e::system::paths::{binary, code_blocks, node_program, root};
+use e2e::system::paths::{binary, node_program, root};
 use e2e::system::process::{combined_output, until, write_secret};
 use e2e::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
@@ -253,32 +253,6 @@ fn pods_opt_out_of_istio_and_eks_injection() {
             .as_str()
             .expect("Headlamp's container")
     );
-}
-
-#[test]
-#[ignore = "extended: needs Helm"]
-fn documented_upgrade_replaces_one_signer_with_another() {
-    let cluster = Cluster::start(&DIRS.dir("signer"));
-    let admin_kubeconfig = cluster.admin_kubeconfig();
-    let vault =
-        "--set=signer.vault.url=https://vault,signer.vault.key=k,signer.vault.version=1,signer.vault.role=r";
-    helm(
-        &admin_kubeconfig,
-        "install",
-        &format!("--create-namespace {vault}"),
-    );
-    let documented_command = &code_blocks("docs/keys.md", "sh")[1];
-    let reuse_flag = documented_command
-        .split(' ')
-        .find(|word| word.ends_with("reuse-values"));
-    let aws = "--set=signer.vault=null,signer.aws.key=arn";
-    helm(
-        &admin_kubeconfig,
-        "upgrade",
-        &format!("{} {aws}", reuse_flag.expect("a flag")),
-    );
-    let config = cluster.admin_ok(&["get", "configmap", "gatepass", "--namespace=chart", "-oyaml"]);
-    assert!(config.contains("aws:") && !config.contains("vault:"), "{config}");
 }
 
 #[test]

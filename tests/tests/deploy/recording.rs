@@ -1,20 +1,25 @@
 //! The chart's values for session recording.
 
+use std::process::Command;
+
 use e2e::system::paths::code_blocks;
+use e2e::system::process::combined_output;
 use serde_json::{Value, json};
 
 use super::values::{Rendered, expect_rejected};
 
+const RECIPIENT: &str = "age1uxx9p5s2vtt2ychgymxf6n70u2mwcwdpjzy6w4eh5e9t4r4w39zqcxjpwf";
+
 fn chart_values(mut recording: Value) -> Value {
-    recording["recipients"] = json!(["age1example"]);
+    recording["recipients"] = json!([RECIPIENT]);
     json!({"recording": recording})
 }
 
 #[test]
 #[ignore = "extended: needs Helm"]
 fn recording_values_reach_the_issuer() {
-    let example: Value =
-        serde_saphyr::from_str(&code_blocks("docs/session-recording.md", "yaml")[0]).expect("YAML");
+    let example = code_blocks("docs/session-recording.md", "yaml")[0].replace("age1…", RECIPIENT);
+    let example: Value = serde_saphyr::from_str(&example).expect("YAML");
     assert_eq!(
         Rendered::new(&example).config()["recording"],
         example["recording"]
@@ -63,9 +68,43 @@ fn recording_values_reach_the_issuer() {
     }
 
     expect_rejected(&chart_values(json!({})), "either storage or existingClaim");
-    let values_with_private_key =
-        json!({"recording": {"storage": "gs://shells", "recipients": ["AGE-SECRET-KEY-1"]}});
-    expect_rejected(&values_with_private_key, "recording.recipients");
+}
+
+#[test]
+#[ignore = "extended: needs Helm and OpenSSH"]
+fn accepts_only_recipients_that_the_issuer_supports() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let ssh_key = |flags: &str| {
+        let script = format!("ssh-keygen -q -N '' -f key {flags}; cat key.pub; rm key key.pub");
+        let output = Command::new("sh")
+            .args(["-ec", &script])
+            .current_dir(&dir)
+            .output();
+        let output = output.expect("sh runs");
+        assert!(output.status.success(), "{}", combined_output(&output));
+        String::from_utf8(output.stdout).expect("text")
+    };
+    let values = |keys: &[String]| json!({"recording": {"storage": "gs://shells", "recipients": keys}});
+    let supported = [
+        RECIPIENT.to_owned(),
+        ssh_key("-t ed25519"),
+        ssh_key("-t rsa -b 2048"),
+        ssh_key("-t rsa -b 4096"),
+    ];
+    assert_eq!(
+        Rendered::new(&values(&supported)).config()["recording"]["recipients"],
+        json!(supported)
+    );
+    for key in [
+        RECIPIENT.replace("age1", "age1pq1"),
+        RECIPIENT.replace("age1", "age1yubikey1"),
+        RECIPIENT[..40].to_owned(),
+        ssh_key("-t rsa -b 1024"),
+        ssh_key("-t ecdsa"),
+        "AGE-SECRET-KEY-1".to_owned(),
+    ] {
+        expect_rejected(&values(&[supported[0].clone(), key]), "recording.recipients[1]");
+    }
 }
 
 #[test]
@@ -80,12 +119,16 @@ fn network_policy_allows_only_the_storage_in_use() {
     ];
     for (recording, expected) in [
         (
-            json!({"storage": "s3://shells?endpoint=http://minio:9000&region=a"}),
+            json!({"storage": "s3://shells?endpoint=http://minio:9000&region=a", "credentialsSecret": "key"}),
             [true, false, false, false],
         ),
         (
-            json!({"storage": "s3://shells?endpoint=http://minio"}),
+            json!({"storage": "s3://shells?endpoint=http://minio", "credentialsSecret": "key"}),
             [false, true, false, false],
+        ),
+        (
+            json!({"storage": "s3://shells?endpoint=https://s3-fips.us-east-1.amazonaws.com"}),
+            [false, true, true, false],
         ),
         (json!({"storage": "s3://shells"}), [false, true, true, false]),
         (json!({"storage": "gs://shells"}), [false, true, false, true]),

@@ -48,6 +48,7 @@ fn rejects_routes_that_cannot_work() {
         ingress["tlsSecret"] = "tls".into();
         json!({"ingress": ingress})
     };
+    let break_glass_service = |annotations: &Value| json!({"breakGlassService": {"enabled": true, "loadBalancerSourceRanges": ["192.0.2.0/24"], "annotations": annotations}});
     for (values, expected) in [
         (json!({"httpRoute": route}), "terminatingProxy.trustedProxies"),
         (
@@ -77,6 +78,24 @@ fn rejects_routes_that_cannot_work() {
         (
             with_terminating_proxy(json!({"service": {"type": "ClusterIP"}, "breakGlass": kit})),
             "breakGlass",
+        ),
+        (
+            with_terminating_proxy(json!({"service": {"type": "LoadBalancer"}, "breakGlass": kit})),
+            "externalTrafficPolicy=Local",
+        ),
+        (
+            json!({"breakGlassService": {"enabled": true}}),
+            "breakGlassService.loadBalancerSourceRanges",
+        ),
+        (
+            break_glass_service(
+                &json!({"service.beta.kubernetes.io/aws-load-balancer-nlb-target-type": "ip"}),
+            ),
+            "preserve_client_ip",
+        ),
+        (
+            break_glass_service(&proxy_protocol_annotation),
+            "breakGlassService.annotations",
         ),
         (
             json!({"tlsRoute": route, "service": {"nodePort": 30443}}),
@@ -214,6 +233,64 @@ fn ingress_annotations_match_controller() {
     );
     assert_eq!(alb.config()["listen"]["tls"]["minVersion"], "1.2");
     assert_eq!(alb.get("Service")["spec"]["type"], "ClusterIP");
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn only_terminating_routes_allow_tls_1_2() {
+    let min_version = |values: Value| Rendered::new(&values).config()["listen"]["tls"]["minVersion"].take();
+    assert_eq!(
+        min_version(with_terminating_proxy(json!({"httpRoute": gateway_route()}))),
+        "1.2"
+    );
+    assert_eq!(min_version(json!({"tlsRoute": gateway_route()})), Value::Null);
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn break_glass_service_changes_nothing_else() {
+    let mut values = with_terminating_proxy(json!({"ingress": ingress("alb", false)}));
+    let alb_alone = Rendered::new(&values);
+    let example = code_blocks("docs/exposing-the-gateway.md", "yaml")
+        .into_iter()
+        .find(|block| block.contains("breakGlassService:"));
+    let example = example.expect("an example");
+    let example: Value = serde_saphyr::from_str(example.split("```").next().expect("a block")).expect("YAML");
+    let settings = &example["breakGlassService"];
+    values["breakGlassService"] = settings.clone();
+    let mut added = Rendered::new(&values).0;
+    added.retain(|object| !alb_alone.0.contains(object));
+    let [service] = &added[..] else {
+        panic!("{added:?}")
+    };
+    assert_eq!(service["metadata"]["name"], "gatepass-break-glass");
+    assert_eq!(service["metadata"]["annotations"], settings["annotations"]);
+    let expected = json!({
+        "type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": alb_alone.get("Service")["spec"]["selector"],
+        "loadBalancerClass": settings["loadBalancerClass"], "loadBalancerSourceRanges": settings["loadBalancerSourceRanges"],
+        "ports": [{"name": "https", "port": 443, "targetPort": "https"}],
+    });
+    assert_eq!(service["spec"], expected);
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn narrowed_policy_admits_break_glass_clients() {
+    let rendered = Rendered::new(&json!({
+        "httpRoute": gateway_route(), "gateway": {"bearerTokens": "always"}, "breakGlass": [{"kit": "BEGIN GATEPASS KIT"}],
+        "terminatingProxy": {"trustedProxies": [POD_NETWORK, "10.0.0.1", "fd00::1"]},
+        "networkPolicy": {"ingress": [{"from": [{"podSelector": {"matchLabels": {"app": "proxy"}}}]}]},
+        "breakGlassService": {"enabled": true, "loadBalancerSourceRanges": ["192.0.2.0/24", "0.0.0.0/0", "::/0"]},
+    }));
+    let expected = json!([
+        {"ipBlock": {"cidr": "192.0.2.0/24"}},
+        {"ipBlock": {"cidr": "0.0.0.0/0", "except": [POD_NETWORK, "10.0.0.1/32"]}},
+        {"ipBlock": {"cidr": "::/0", "except": ["fd00::1/128"]}},
+    ]);
+    assert_eq!(
+        rendered.get("NetworkPolicy")["spec"]["ingress"][1]["from"],
+        expected
+    );
 }
 
 #[test]

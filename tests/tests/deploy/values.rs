@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use e2e::system::paths::{code_blocks, node_program, root};
+use e2e::system::paths::{code_blocks, helm_versions, root};
 use e2e::system::process::combined_output;
 use serde_json::{Value, json};
 
@@ -15,12 +15,29 @@ pub(super) struct Rendered(pub(super) Vec<Value>);
 impl Rendered {
     /// Renders the release `gatepass` in the namespace `chart`. `values` are added to the required ones.
     pub(super) fn try_new(chart: &Path, values: &Value, flags: &[&str]) -> Result<Self, String> {
+        Self::try_named("gatepass", chart, values, flags)
+    }
+
+    /// Renders with Helm 3 and Helm 4, and asserts that they agree.
+    fn try_named(name: &str, chart: &Path, values: &Value, flags: &[&str]) -> Result<Self, String> {
+        let [helm3, helm4] = helm_versions().map(|helm| Self::with_helm(&helm, name, chart, values, flags));
+        assert_eq!(helm3.as_ref().ok(), helm4.as_ref().ok(), "{values}");
+        helm4
+    }
+
+    fn with_helm(
+        helm: &Path,
+        name: &str,
+        chart: &Path,
+        values: &Value,
+        flags: &[&str],
+    ) -> Result<Self, String> {
         let required = json!({
             "url": "https://gatepass.example.com", "idp": {"issuer": "https://idp.example.com", "clientId": "gatepass"},
         });
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut helm = Command::new(node_program("helm"));
-        helm.args(["template", "gatepass", "--namespace=chart"])
+        let mut helm = Command::new(helm);
+        helm.args(["template", name, "--namespace=chart", "--kube-version=1.36.0"])
             .arg(chart);
         for (name, values) in [("required", &required), ("more", values)] {
             fs::write(dir.path().join(name), values.to_string()).expect("the test directory is writable");
@@ -127,6 +144,62 @@ fn workload_values_reach_the_pod() {
         assert_eq!(rendered.get("Service")["spec"][key], values["service"][key]);
         let ignored = json!({"service": {"type": "NodePort", key: values["service"][key]}});
         expect_rejected(&ignored, key);
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn uid_claim_is_optional() {
+    let uid = |idp: Value| {
+        let mut config = Rendered::new(&json!({"idp": idp})).config();
+        config["authentication"]["jwt"][0]["claimMappings"]["uid"].take()
+    };
+    assert_eq!(uid(json!({"uidClaim": "oid"})), json!({"claim": "oid"}));
+    assert_eq!(uid(json!({"uidClaim": ""})), Value::Null);
+    assert_eq!(uid(json!({})), Value::Null);
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn configuration_keeps_strings_that_resemble_other_types() {
+    let strings = "83e4721 -1E400 1.5e999 1e3 0123 089 0x1f 0x+1 0xffffffffffffffffff 0o17 0b11 1_000 1:20 1. .5 .inf .nan inf \
+                   123456789012345678901234567890 2027-01-31 2027-01-31T09:00:00Z y N no oFF tRue yEs null nUll ~ = a\"on";
+    let groups: Vec<_> = strings.split(' ').collect();
+    let sudo = json!([{"role": "83e4721", "for": groups}]);
+    let config = Rendered::new(&json!({"name": "1e400", "sudo": sudo})).config();
+    assert_eq!(config["sudo"], sudo);
+    assert_eq!(config["cluster"]["name"], "1e400");
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn names_that_resemble_other_types_stay_strings() {
+    fn has_boolean_name(value: &Value) -> bool {
+        match value {
+            Value::Array(items) => items.iter().any(has_boolean_name),
+            Value::Object(map) => map.iter().any(|(key, value)| {
+                let is_name = key == "image" || key.to_lowercase().ends_with("name");
+                is_name && value.is_boolean() || has_boolean_name(value)
+            }),
+            _ => false,
+        }
+    }
+    let route = json!({"enabled": true, "parentRefs": [{"name": "public"}]});
+    let terminating = json!({
+        "tls": {"secret": "no"}, "web": {"enabled": true, "image": "no", "clientSecret": "no"}, "monitoring": true,
+        "signer": {"agent": {"image": "no", "module": "no", "pinSecret": "no"}},
+        "ingress": {"enabled": true, "className": "traefik"}, "httpRoute": route,
+        "gateway": {"bearerTokens": "always"}, "terminatingProxy": {"trustedProxies": ["10.0.0.0/24"]},
+    });
+    let passthrough = json!({
+        "tls": {"issuerRef": {"name": "no"}}, "ingress": {"enabled": true, "className": "traefik", "passthrough": true},
+        "tlsRoute": route, "openshiftRoute": {"enabled": true},
+    });
+    for values in [terminating, passthrough] {
+        let rendered = Rendered::try_named("no", &root().join("deploy/chart"), &values, &["--namespace=no"]);
+        for object in rendered.expect("valid values").0 {
+            assert!(!has_boolean_name(&object), "{object}");
+        }
     }
 }
 

@@ -1,0 +1,136 @@
+//! The manual's Helm commands, with Helm 3 and Helm 4, against an API server and a registry.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use e2e::kubernetes::cluster::Cluster;
+use e2e::net::http::free_port;
+use e2e::system::paths::{code_blocks, control_plane, helm_versions, registry, root};
+use e2e::system::process::combined_output;
+use e2e::system::test_dirs::TestDirs;
+
+use super::release::start_registry;
+
+static DIRS: TestDirs = TestDirs::new("manual");
+
+/// Adapts `helm` to a registry without TLS, and to a cluster in which no pod becomes ready.
+const PRELUDE: &str = r#"
+  helm() {
+    local argument arguments=()
+    for argument; do
+      case $argument in --wait) ;; oci://*) arguments+=("$argument" --plain-http) ;; *) arguments+=("$argument") ;; esac
+    done
+    "$HELM" "${arguments[@]}"
+  }
+  kubectl() { "$KUBECTL" "$@"; }
+"#;
+
+const CRDS: &str = "crd revocations.gatepass.dev sudorequests.gatepass.dev";
+
+/// The first shell block of a page that contains `text`.
+pub(super) fn block_with(page: &str, text: &str) -> String {
+    let mut blocks = code_blocks(page, "sh").into_iter();
+    blocks.find(|block| block.contains(text)).expect(text)
+}
+
+/// Runs commands as the cluster's administrator, and returns their standard output.
+pub(super) fn shell(cluster: &Cluster, helm: &Path, dir: &Path, commands: &str) -> String {
+    let mut bash = Command::new("bash");
+    bash.args(["-euo", "pipefail", "-c", &format!("{PRELUDE}{commands}")]);
+    bash.current_dir(dir).env("HOME", dir).env("TMPDIR", dir);
+    bash.env("HELM", helm).env("KUBECTL", control_plane("kubectl"));
+    bash.env("KUBECONFIG", cluster.admin_kubeconfig())
+        .env("ROOT", root());
+    let output = bash.output().expect("bash runs");
+    assert!(
+        output.status.success(),
+        "{}: {commands}: {}",
+        helm.display(),
+        combined_output(&output)
+    );
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+#[ignore = "extended: needs Helm, Buildah and a registry"]
+fn published_chart_installs_and_upgrades() {
+    let dir = DIRS.dir("published");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let port = free_port();
+    let _registry = start_registry(Command::new(registry()), &dir, port);
+    for (owner, helm) in ["helm3", "helm4"].into_iter().zip(helm_versions()) {
+        let run = |commands: &str| {
+            let commands = commands.replace("ghcr.io/OWNER", &format!("127.0.0.1:{port}/{owner}"));
+            shell(
+                &cluster,
+                &helm,
+                &dir,
+                &commands.replace("VERSION", env!("CARGO_PKG_VERSION")),
+            )
+        };
+        let outputs = run(
+            r#"mkdir -p built/linux-amd64 && echo placeholder >built/linux-amd64/gatepass-issuer
+            REPOSITORY=https://example.com/gatepass "$ROOT/tests/unprivileged" deploy/release/publish built ghcr.io/OWNER"#,
+        );
+        let digest = outputs
+            .lines()
+            .find_map(|line| line.strip_prefix("image-digest="));
+
+        run(&block_with("docs/helm-chart.md", "helm install"));
+        run(&format!("kubectl delete {CRDS}"));
+        run(&block_with("docs/upgrades.md", "oci://"));
+        run(&format!("kubectl get {CRDS}"));
+        let deployment = run("kubectl --namespace gatepass get deployment gatepass -o yaml");
+        assert!(deployment.contains(digest.expect("a digest")), "{deployment}");
+
+        // Helm 3 prints the files without a separator.
+        let crds =
+            run(r#"helm show crds "$ROOT/deploy/chart" | kubectl apply --dry-run=client -o name -f -"#);
+        assert_eq!(crds.lines().count(), 2, "{crds}");
+        run("helm uninstall gatepass --namespace gatepass");
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn source_chart_installs_upgrades_and_rolls_back() {
+    let dir = DIRS.dir("source");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
+    let write =
+        |name: &str, text: &str| fs::write(dir.join(name), text).expect("the test directory is writable");
+    let break_glass = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
+    let add_kit = break_glass
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("$ helm "));
+    let add_kit = format!("helm {}", add_kit.expect("a Helm command"));
+    write("prod-1a2b3c4d.kit", "BEGIN GATEPASS KIT");
+    let change_signer = block_with("docs/keys.md", "signer.yaml");
+
+    for helm in helm_versions() {
+        let run = |commands: &str| shell(&cluster, &helm, &dir, commands);
+        let installed = || run("kubectl --namespace gatepass get deployment,configmap gatepass -o yaml");
+        run(&block_with("docs/quick-start.md", "helm install"));
+        run(&block_with("docs/upgrades.md", "deploy/chart").replace('…', "example.com/issuer:next"));
+        run(&add_kit);
+        write(
+            "signer.yaml",
+            "signer: {vault: {url: 'https://vault', key: k, version: 1, role: r}}",
+        );
+        run(&change_signer);
+        write("signer.yaml", "signer: {aws: {key: arn}}");
+        run(&format!("{change_signer} --set signer.vault=null"));
+        let objects = installed();
+        for expected in ["example.com/issuer:next", "BEGIN GATEPASS KIT", "aws:"] {
+            assert!(objects.contains(expected), "{expected}: {objects}");
+        }
+        assert!(!objects.contains("vault:"), "{objects}");
+
+        run("helm rollback gatepass 1 --namespace gatepass");
+        assert!(!installed().contains("BEGIN GATEPASS KIT"));
+        run("helm uninstall gatepass --namespace gatepass");
+        run("kubectl --namespace gatepass delete secret gatepass-keys");
+    }
+}
