@@ -3,6 +3,7 @@
 mod chart;
 mod demo;
 mod direct_mode;
+mod eks;
 pub(crate) mod helm;
 mod manual;
 mod packages;

@@ -1,0 +1,192 @@
+//! The page "EKS and Entra ID": its values, its claim mappings and its backup commands.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use e2e::kubernetes::cluster::Cluster;
+use e2e::system::paths::{binary, code_blocks, node_program};
+use e2e::system::process::{combined_output, until};
+use e2e::system::test_dirs::TestDirs;
+use serde_json::{Value, json};
+
+use super::helm::{install, set_up_user};
+use super::manual::{block_with, shell};
+use super::values::Rendered;
+
+static DIRS: TestDirs = TestDirs::new("eks");
+
+const PAGE: &str = "docs/eks-and-entra-id.md";
+const TENANT: &str = "aaaabbbb-0000-cccc-1111-dddd2222eeee";
+const OBJECT_ID: &str = "00000000-0000-0000-66f3-3332eca7ea81";
+const GROUPS: [&str; 2] = [
+    "11111111-aaaa-4bbb-8ccc-000000000001",
+    "22222222-aaaa-4bbb-8ccc-000000000002",
+];
+
+/// The values that the page's ApplicationSet generates for the cluster `prod-eu`.
+fn values() -> Value {
+    let text = code_blocks(PAGE, "yaml")[0]
+        .replace("{{.nameNormalized}}", "prod-eu")
+        .replace(r#"{{index .metadata.annotations "nlb-cidr"}}"#, "10.0.0.0/26")
+        .replace("TENANT-ID", TENANT);
+    let mut set: Value = serde_saphyr::from_str(&text).expect("YAML");
+    set["spec"]["template"]["spec"]["source"]["helm"]["valuesObject"].take()
+}
+
+/// Maps the claims of a v2.0 ID token, plus `more_claims`, and returns the output of `whois` with single spaces.
+fn whois(dir: &Path, values: &Value, more_claims: &Value) -> Result<String, String> {
+    let mut claims = json!({
+        "ver": "2.0", "iss": format!("https://login.microsoftonline.com/{TENANT}/v2.0"), "aud": "APPLICATION-ID", "tid": TENANT,
+        "sub": "AAAAAAAAAAAAAAAAAAAAAIkzqFVrSaSaFHy782bbtaQ", "oid": OBJECT_ID, "preferred_username": "alice@example.com",
+    });
+    for (name, value) in more_claims.as_object().expect("a map") {
+        claims[name] = value.clone();
+    }
+    for (name, contents) in [
+        ("issuer.yaml", Rendered::new(values).config()),
+        ("claims.json", claims),
+    ] {
+        fs::write(dir.join(name), contents.to_string()).expect("the test directory is writable");
+    }
+    let mut command = Command::new(binary("gatepass-issuer"));
+    command.args(["whois", "--config=issuer.yaml", "claims.json"]);
+    let output = command.current_dir(dir).output().expect("gatepass-issuer runs");
+    let text = combined_output(&output)
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(text)
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn values_render_an_internal_passthrough_load_balancer() {
+    let rendered = Rendered::new(&values());
+    let service = rendered.get("Service");
+    assert_eq!(service["spec"]["loadBalancerClass"], "service.k8s.aws/nlb");
+    assert_eq!(
+        service["metadata"]["annotations"]["service.beta.kubernetes.io/aws-load-balancer-scheme"],
+        "internal"
+    );
+    assert_eq!(
+        rendered.pod()["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"],
+        180
+    );
+    let config = rendered.config();
+    assert_eq!(config["cluster"]["url"], "https://prod-eu.k8s.example.com");
+    assert_eq!(
+        config["listen"]["proxyProtocol"]["trustedProxies"],
+        json!(["10.0.0.0/26"])
+    );
+    assert_eq!(config["gateway"], json!({}), "tokens stay bound to their keys");
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn values_map_entra_tokens() {
+    let dir = DIRS.dir("claims");
+    let map = |claims: Value| whois(&dir, &values(), &claims);
+    let [first, second] = GROUPS;
+    let expected = format!("username alice@example.com groups entra:{first}, entra:{second} uid {OBJECT_ID}");
+    assert_eq!(map(json!({"groups": GROUPS})), Ok(expected));
+
+    let renamed = map(json!({"preferred_username": "alice.b@example.com", "sub": "other"})).expect("a login");
+    assert!(renamed.contains(&format!("groups uid {OBJECT_ID}")), "{renamed}");
+    let too_many_groups = map(json!({"_claim_names": {"groups": "src1"}})).expect("a login");
+    assert!(
+        too_many_groups.contains("Groups assigned to the application"),
+        "{too_many_groups}"
+    );
+    let refusal = map(json!({"oid": null})).expect_err("the UID is required");
+    assert!(refusal.contains("oid"), "{refusal}");
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn documented_group_filter_handles_entra_tokens() {
+    let dir = DIRS.dir("filter");
+    let mut blocks = code_blocks("docs/exposing-the-gateway.md", "yaml").into_iter();
+    let filter = blocks
+        .find(|block| block.contains("groupsExpression"))
+        .expect("an example");
+    let filter: Value = serde_saphyr::from_str(&filter.replace("GROUP-1", GROUPS[0])).expect("YAML");
+    let mut values = values();
+    values["idp"]["groupsExpression"] = filter["idp"]["groupsExpression"].clone();
+    for (claims, expected) in [
+        (json!({"groups": GROUPS}), format!("groups {} uid", GROUPS[0])),
+        (json!({}), "groups uid".to_owned()),
+    ] {
+        let report = whois(&dir, &values, &claims).expect("a login");
+        assert!(report.contains(&expected), "{report}");
+    }
+}
+
+/// The lines of the page's backup and restore commands that mention `topic`.
+fn backup_and_restore(topic: &str) -> [String; 2] {
+    [">keys.json", "--patch-file"].map(|text| {
+        let block = block_with(PAGE, text);
+        let lines: Vec<_> = block.lines().filter(|line| line.contains(topic)).collect();
+        lines.join("\n")
+    })
+}
+
+#[test]
+#[ignore = "extended: needs jq"]
+fn backup_restores_blocks() {
+    let dir = DIRS.dir("blocks");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let run = |commands: &str| shell(&cluster, &node_program("helm"), &dir, commands);
+    let get = || serde_json::from_str::<Value>(&run("kubectl get revocation leaver -o json")).expect("JSON");
+    run(
+        r#"kubectl apply --server-side --force-conflicts -f "$ROOT/deploy/chart/crds"
+        kubectl wait --for=condition=Established --timeout=180s crd/revocations.gatepass.dev"#,
+    );
+    cluster.revoke(
+        "leaver",
+        &json!({"target": {"uid": OBJECT_ID}, "blockIssuance": true}),
+    );
+    let mut original = get();
+    let [backup, restore] = backup_and_restore("revocations");
+    run(&format!("{backup}\nkubectl delete revocation leaver\n{restore}"));
+    original["spec"]["loggedInBefore"] = original["metadata"]["creationTimestamp"].clone();
+    assert_eq!(get()["spec"], original["spec"]);
+}
+
+#[test]
+#[ignore = "extended: needs a node, Helm and jq"]
+fn backup_restores_keys() {
+    let (release, _) = install("restore", 30_473, "--wait --set replicas=1");
+    let dir = DIRS.dir("keys");
+    let [backup, restore] = backup_and_restore("--namespace").map(|commands| {
+        format!(
+            "cd '{}'\n{}",
+            dir.display(),
+            commands.replace("--namespace gatepass", "--namespace restore")
+        )
+    });
+    release.idp.set_user("rita", &json!({"groups": []}));
+    let check = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
+    let rita = set_up_user(&release, "rita", &release.kubectl(check));
+    rita.whoami();
+    let keys = release.keys();
+    release.shell(&backup);
+
+    release.shell("helm uninstall gatepass --namespace restore");
+    until("the pod is gone", || {
+        release.kubectl("get pods -o name").is_empty().then_some(())
+    });
+    release.kubectl("delete secret gatepass-keys");
+    release.helm("install", "--wait --set replicas=1");
+    assert_ne!(release.keys(), keys);
+    release.shell(&restore);
+    release.kubectl("rollout status deployment gatepass --timeout=180s");
+    release.wait_for_pods(1);
+    assert_eq!(release.keys(), keys);
+    assert_eq!(rita.whoami()["username"], "rita");
+    assert_eq!(rita.opened_urls().len(), 1, "the session survives");
+}
