@@ -94,4 +94,15 @@ mod tests {
             FleetEntryError::DuplicateLabel("a".into())
         );
     }
+
+    #[test]
+    fn quotes_values_that_yaml_would_convert() {
+        for text in ["83e4721", "007", "0x1f", "1_000", "no", "null", "2026-01-02"] {
+            let args = parse(&[&format!("--label={text}={text}")]).unwrap();
+            let entry = render(&args, text, "https://a", None)
+                .unwrap()
+                .replace('\'', "\"");
+            assert_eq!(entry.matches(&format!("{text:?}")).count(), 3, "{entry}");
+        }
+    }
 }

@@ -668,8 +668,9 @@ impl Configuration {
 
     /// Parses the configuration without reading the files that it refers to.
     pub(super) fn parse_without_files(text: &str) -> Result<Self, InvalidSetting> {
+        let text = gatepass_escape::yaml::quote_go_strings(text);
         // Omit the source snippet from the parser's error, because the quoted lines could contain a private key.
-        let value = serde_saphyr::from_str(text).map_err(|error| {
+        let value = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();
             InvalidSetting::without_key(format!(
                 "invalid YAML: {}",

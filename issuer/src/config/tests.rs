@@ -565,6 +565,21 @@ fn rejects_empty_security_settings() {
     }
 }
 
+/// Helm's `toYaml` writes these strings without quotes.
+#[test]
+fn reads_strings_that_helm_leaves_unquoted() {
+    let fixture = Fixture::new();
+    for name in ["83e4721", "oN"] {
+        let yaml = fixture
+            .yaml
+            .replacen("  name: ", &format!("  name: {name} # "), 1);
+        assert_eq!(
+            Configuration::parse_without_files(&yaml).unwrap().cluster.name,
+            name
+        );
+    }
+}
+
 /// Editors and other tools validate configurations against this schema.
 #[test]
 fn shipped_schema_matches_types() {

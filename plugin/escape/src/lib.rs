@@ -1,5 +1,7 @@
 //! Detects deceptive characters and escapes untrusted strings for terminal output. Shared by the plugin and the issuer.
 
+pub mod yaml;
+
 use std::fmt;
 
 use icu_properties::{

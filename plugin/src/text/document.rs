@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use gatepass_escape::yaml::quote_go_strings;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_saphyr::UserMessageFormatter;
@@ -64,11 +65,12 @@ pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     })
 }
 
-/// Parses all documents in a YAML file. If a key is repeated, the last value wins, as in kubectl.
+/// Parses all documents in a YAML file. As in kubectl, the last value of a repeated key wins, and `0755` is octal.
 pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
     let mut options = parser_options();
     options.duplicate_keys = serde_saphyr::DuplicateKeyPolicy::LastWins;
-    serde_saphyr::from_multiple_with_options(text, options)
+    options.legacy_octal_numbers = true;
+    serde_saphyr::from_multiple_with_options(&quote_go_strings(text), options)
         .map_err(|error| io::Error::other(yaml_error_message(&error)))
 }
 
@@ -99,6 +101,8 @@ pub fn yaml_error_message(error: &serde_saphyr::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -131,6 +135,43 @@ mod tests {
         assert_eq!(expand_tilde(Path::new("~/ca.crt")), home.join("ca.crt"));
         for other in ["/a/~/b", "~bob/a", "a~", "./~", "--flag=~/x", ""] {
             assert_eq!(expand_tilde(Path::new(other)), Path::new(other));
+        }
+    }
+
+    #[test]
+    fn reads_scalars_as_kubectl_does() {
+        let strings = [
+            "83e4721",
+            "-1E999",
+            "1.5e+400",
+            "oN",
+            "tRUE",
+            "+.nan",
+            "2026-01-02",
+        ];
+        let documents = yaml_documents(&format!("[{}]\n---\n[1e3, On, 0755, 089]", strings.join(", ")));
+        assert_eq!(
+            documents.unwrap(),
+            [json!(strings), json!([1000.0, true, 493, 89.0])]
+        );
+    }
+
+    #[test]
+    fn quotes_strings_that_any_client_would_convert() {
+        for text in [
+            "83e4721",
+            "1e3",
+            "007",
+            "0x1f",
+            "1_000",
+            "1:30",
+            "no",
+            "y",
+            "null",
+            "2026-01-02",
+        ] {
+            let yaml = to_yaml(&[json!({text: text})]).unwrap().replace('\'', "\"");
+            assert!(yaml.contains(&format!("{text:?}: {text:?}")), "{yaml}");
         }
     }
 }
