@@ -300,8 +300,9 @@ impl Mapping {
             {
                 missing_groups_claim = Some(claim.clone());
                 warnings.push(format!(
-                    "you have no groups, because the ID token has no claim `{claim}`: {}",
-                    token.missing_claim_hint(claim)
+                    "you have no groups, because the ID token has no claim `{claim}`: {}{}",
+                    token.missing_claim_hint(claim),
+                    token.suggest_groups_claims()
                 ));
             }
         }

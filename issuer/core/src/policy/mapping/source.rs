@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::expression::{EvalError, Expression, Variable};
 use super::{Error, NameKind, standard_scope};
+use crate::encoding::escape::sanitize;
 
 const WRONG_TYPE: &str = "has the wrong type: it must be a string (or, for groups, a list of strings)";
 /// The hint for nested claims, which Keycloak uses for roles.
@@ -117,7 +118,12 @@ impl<'a> TokenClaims<'a> {
 
     fn evaluate_name(&self, kind: NameKind, expression: &Expression) -> Result<CelValue, Error> {
         self.evaluate(expression).map_err(|fault| match fault {
-            EvalError::Missing { claim, hint } => Error::Missing { kind, claim, hint },
+            EvalError::Missing { claim, mut hint } => {
+                if matches!(kind, NameKind::Group) {
+                    hint += &self.suggest_groups_claims();
+                }
+                Error::Missing { kind, claim, hint }
+            }
             fault => Error::Expression {
                 location: format!("the {}", kind.key()),
                 fault,
@@ -145,6 +151,30 @@ impl<'a> TokenClaims<'a> {
             claim: claim.to_owned(),
             hint: self.missing_claim_hint(claim),
         }
+    }
+
+    /// A sentence to append to a hint, which names the claims that may hold the user's groups. It is empty if the token has none.
+    pub(super) fn suggest_groups_claims(&self) -> String {
+        const MAX_CLAIMS: usize = 5;
+        const MAX_NAME_BYTES: usize = 128;
+        const OTHER_LISTS: [&str; 4] = ["aud", "amr", "acrs", "allowed-origins"];
+        let candidates = self.claims.iter().filter(|(name, value)| match value {
+            Value::Array(_) => !OTHER_LISTS.contains(&name.as_str()),
+            // Some providers send a single group as a string.
+            Value::String(_) => ["group", "role"]
+                .iter()
+                .any(|word| name.to_lowercase().contains(word)),
+            _ => false,
+        });
+        let names = candidates.map(|(name, _)| format!("`{}`", sanitize(name, MAX_NAME_BYTES)));
+        let names: Vec<_> = names.take(MAX_CLAIMS).collect();
+        if names.is_empty() {
+            return String::new();
+        }
+        format!(
+            ". If the groups are in {}, which the token has, set `claimMappings.groups` to that claim",
+            names.join(" or ")
+        )
     }
 
     /// Advice on how to get a missing claim into the token.

@@ -206,6 +206,19 @@ async fn suggests_scope_that_is_not_requested() {
 }
 
 #[tokio::test]
+async fn suggests_claims_that_may_hold_groups() {
+    let claims = json!({"groups": null, "memberOf": ["dev"], "role": "dev", "amr": ["pwd"]});
+    let response = TestIssuer::new()
+        .exchange(&ExchangeRequest::with_claims(claims))
+        .await;
+    let warning = response.assert_issued()["warnings"][0].as_str().unwrap();
+    assert!(
+        warning.contains("are in `memberOf` or `role`, which"),
+        "{warning}"
+    );
+}
+
+#[tokio::test]
 async fn explains_distributed_or_nested_group_claims() {
     // Entra ID sends this for a user with more than 200 groups.
     let distributed_claims = json!({"groups": null, "_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "https://x"}}});
