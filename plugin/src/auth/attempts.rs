@@ -23,6 +23,9 @@ const LOGIN_RETRY_INTERVAL: Duration = Duration::seconds(10);
 /// the login succeeded. Such processes may request a credential every few seconds.
 const BROWSER_INTERVAL: Duration = Duration::hours(1);
 
+/// After they have opened this many login pages for a session, processes without a terminal open no more until the next login.
+const MAX_UNANSWERED_PAGES: u8 = 3;
+
 /// After a failure is reported to a calling process, such as kubectl, the plugin neither retries nor repeats the message for that caller
 /// for this long. The interval covers client-go's five consecutive runs of the plugin, but lets a long-lived caller retry soon.
 const REPORT_INTERVAL: Duration = Duration::seconds(5);
@@ -54,6 +57,8 @@ struct Attempt {
     /// When a browser was last opened.
     #[serde(rename = "asked")]
     browser_opened: Option<OffsetDateTime>,
+    /// The number of login pages that processes without a terminal have opened since the last login.
+    unanswered_pages: u8,
     /// The time and account of the last login, used to detect a stale session. If the keyring could neither store the new session nor
     /// delete the old one, it still holds the old session, which may belong to another account.
     login: Option<LastLogin>,
@@ -130,6 +135,18 @@ impl Attempts {
     pub fn opened_browser_recently(&self, entry: &Entry<'_>) -> bool {
         let browser_opened = self.last_attempt(entry).browser_opened;
         browser_opened.is_some_and(|at| self.is_within(BROWSER_INTERVAL, at))
+    }
+
+    /// Whether the user seems to be away, because they have ignored several login pages for this session.
+    pub fn is_unattended(&self, session: &Entry<'_>) -> bool {
+        self.last_attempt(session).unanswered_pages >= MAX_UNANSWERED_PAGES
+    }
+
+    /// Records that a process without a terminal opened a login page. The page counts as unanswered until [`Self::record_login`].
+    pub fn record_unanswered_page(&self, session: &Entry<'_>) {
+        self.update(session, |attempt| {
+            attempt.unanswered_pages = attempt.unanswered_pages.saturating_add(1)
+        });
     }
 
     /// Whether prompting for a new login is pointless, because the issuer already rejected `session` immediately after its login.
@@ -336,6 +353,18 @@ mod tests {
             attempts(3599).opened_browser_recently(&ISSUER)
                 && !attempts(3600).opened_browser_recently(&ISSUER)
         );
+    }
+
+    #[test]
+    fn three_unanswered_pages_mean_unattended_until_login() {
+        let (_dir, attempts) = temp_attempts();
+        for _ in 0..3 {
+            assert!(!attempts(0).is_unattended(&IDP));
+            attempts(0).record_unanswered_page(&IDP);
+        }
+        assert!(attempts(86_400).is_unattended(&IDP));
+        attempts(86_400).record_login(&IDP, &test_session("a", 1000, "t"));
+        assert!(!attempts(86_400).is_unattended(&IDP));
     }
 
     #[test]

@@ -54,6 +54,10 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
             return Err(input.context.login_required("no browser could be opened".into()));
         }
     };
+    // Do not count a page that confirms an action, because completing it does not record a login.
+    if !input.context.ui.interactive() && input.pending.is_some() {
+        attempts.record_unanswered_page(&input.context.session_entry(input.issuer));
+    }
     // Let the user paste the redirect URL even if a browser opened, because the browser may be on an unattended desktop, such as the one
     // where tmux was started. In that case, read standard input only if it is a terminal, so as not to consume a script's input.
     let mut lines = (can_paste && (!opened || io::stdin().is_terminal())).then(|| input.context.ui.lines());

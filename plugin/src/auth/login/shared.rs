@@ -47,7 +47,10 @@ pub async fn log_in_once(
     match failure {
         Some(error) => Err(error),
         // The user may be busy with something else, so a background process must not keep opening browsers.
-        None if !context.ui.interactive() && attempts.opened_browser_recently(&credential_entry) => {
+        None if !context.ui.interactive()
+            && (attempts.opened_browser_recently(&credential_entry)
+                || attempts.is_unattended(&session_entry)) =>
+        {
             Err(context.login_required(reason.into()))
         }
         None if would_undo_logout(context, &session_entry) => Err(context.login_required(reason.into())),
