@@ -105,8 +105,8 @@ pub struct StoredSecret {
 impl Store {
     /// Creates the store without contacting the desktop keyring.
     ///
-    /// `kernel_allowed` controls whether [`StoreKind::Keyring`] may use the kernel keyring. It defaults to true, except for uid 0, because
-    /// root shares that keyring with every container that runs as root. `timeout` applies to every call that could hang.
+    /// `kernel_allowed` controls whether the kernel keyring may be used. It defaults to true, except for uid 0 with [`StoreKind::Keyring`],
+    /// because root shares that keyring with every container that runs as root. `timeout` applies to every call that could hang.
     pub fn new(
         kind: StoreKind,
         kernel_allowed: Option<bool>,
@@ -118,7 +118,7 @@ impl Store {
                 let (desktop, volatile) = keyrings(state_dir, kernel_allowed, timeout)?;
                 Ok(Self::with_backends(state_dir, Some(desktop), volatile))
             }
-            StoreKind::Kernel => match keyrings(state_dir, Some(true), timeout)?.1 {
+            StoreKind::Kernel => match keyrings(state_dir, kernel_allowed.or(Some(true)), timeout)?.1 {
                 volatile if volatile.is_empty() => Err(StoreError::Unsupported {
                     store: "kernel keyring",
                 }),

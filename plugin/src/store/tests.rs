@@ -415,3 +415,15 @@ fn reports_error_of_last_backend() {
     assert_eq!(store.delete(&BREAK_GLASS_KEY).unwrap_err(), StoreError::Locked);
     assert_eq!(kernel.stored_secrets(), Vec::<Vec<u8>>::new());
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn kernel_store_uses_memory_if_kernel_keyring_is_disabled() {
+    let home = tempfile::tempdir().unwrap();
+    let store = Store::new(StoreKind::Kernel, Some(false), home.path(), KEYRING_TIMEOUT).unwrap();
+    let names: Vec<_> = store
+        .backends(&SESSION)
+        .map(|(backend, _)| backend.name())
+        .collect();
+    assert_eq!(names, [MEMORY]);
+}
