@@ -176,12 +176,8 @@ impl LogoutContext<'_> {
         match deleted {
             Ok(deleted) => {
                 let fingerprints: Vec<_> = sessions.iter().map(Session::fingerprint).collect();
-                for trusted in &matching_issuers {
-                    // Ignore a failure. Its only effect is that a later logout may wrongly report a session in the desktop keyring.
-                    let _ = self
-                        .issuers_file
-                        .update(&trusted.url, |trusted| trusted.forget_logins(&name.profile, &fingerprints));
-                }
+                // Ignore a failure. Its only effect is that a later logout may wrongly report a session in the desktop keyring.
+                let _ = self.issuers_file.forget_logins(matching_issuers.iter().copied(), &name.profile, &fingerprints);
                 let (message_prefix, message_suffix) = match deleted {
                     true => ("logged out at", message_suffix),
                     false => ("there was no session at", ""),

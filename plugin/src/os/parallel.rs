@@ -9,15 +9,24 @@ pub const MAX_CONCURRENCY: usize = 100;
 
 /// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies one slot and does not delay the others.
 pub async fn for_each_cluster<'a, C, T>(clusters: &'a [C], task: impl AsyncFn(&'a C) -> T) -> Vec<T> {
+    for_each_cluster_up_to(MAX_CONCURRENCY, clusters, task).await
+}
+
+/// Like [`for_each_cluster`], with a lower limit for tasks that need more than one socket.
+pub async fn for_each_cluster_up_to<'a, C, T>(
+    limit: usize,
+    clusters: &'a [C],
+    task: impl AsyncFn(&'a C) -> T,
+) -> Vec<T> {
     let task = &task;
     let tasks = clusters.iter().enumerate();
     let tasks = tasks.map(|(index, cluster)| async move { (index, task(cluster).await) });
-    let mut running = stream::iter(tasks).buffer_unordered(MAX_CONCURRENCY);
+    let mut running = stream::iter(tasks).buffer_unordered(limit);
     let mut results = Vec::with_capacity(clusters.len());
-    let is_terminal = io::stderr().is_terminal();
+    let has_progress = clusters.len() > 1 && io::stderr().is_terminal();
     // The cursor returns to the start of the line, so that any other message overwrites this one.
     let show_progress =
-        |text: &str| is_terminal.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()));
+        |text: &str| has_progress.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()));
     loop {
         show_progress(&format!(
             "Contacting clusters: {} of {}",

@@ -1,6 +1,6 @@
 //! Replaces the stored session after a login, and compares the new account with the stored ones.
 
-use std::{collections::BTreeSet, slice};
+use std::collections::BTreeSet;
 
 use crate::{
     auth::{
@@ -70,22 +70,19 @@ pub(super) async fn replace_session(
         context.warn_not_saved("session", LOG_IN_AGAIN, &error);
         let _ = context.store.delete(&entry);
     }
-    let old_fingerprint = old.map(|old| old.fingerprint());
     // Delete the old session's credentials at every cluster that shares the session.
-    for issuer in issuers {
+    for issuer in &issuers {
         let entry = issuer.credential_entry(&context.settings.profile);
         if let Err(error) = context.store.delete(&entry) {
             // This failure is harmless: there is usually no credential, and an undeleted credential soon expires.
             tracing::info!(%error, issuer = issuer.url, "cannot delete an old credential");
         }
-        if let Some(fingerprint) = &old_fingerprint {
-            // Remove the old login from the trusted issuers file. If it stayed, a later logout could wrongly report that the old session
-            // may still be in the desktop keyring.
-            let forget = |trusted: &mut TrustedIssuer| {
-                trusted.forget_logins(&context.settings.profile, slice::from_ref(fingerprint))
-            };
-            let _ = context.trusted_issuers().update(&issuer.url, forget);
-        }
+    }
+    if let Some(old) = old {
+        // Remove the old login from the trusted issuers file. If it stayed, a later logout could wrongly report that the old session may
+        // still be in the desktop keyring.
+        let file = context.trusted_issuers();
+        let _ = file.forget_logins(&issuers, &context.settings.profile, &[old.fingerprint()]);
     }
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use gatepass_api::{LogoutRequest, revocation::is_session_id};
 use tokio::time::{error::Elapsed, timeout};
 
@@ -15,7 +14,7 @@ use crate::{
     },
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     error::Error,
-    os::clock::Clock,
+    os::{clock::Clock, parallel::for_each_cluster},
     session::Session,
     text::escape::Escaped,
 };
@@ -40,7 +39,7 @@ pub(super) async fn revoke_everywhere(
         ui: ctx.ui,
     };
     let request_timeout = REQUEST_TIMEOUT + extra_timeout(ctx.settings);
-    let calls = session_uses.iter().map(async |usage| {
+    let calls = for_each_cluster(&session_uses, async |usage| {
         let mut outcome = Ok(());
         for session in &usage.sessions {
             // After a rejection, continue with the next session. After a timeout, skip this issuer's remaining sessions.
@@ -53,7 +52,7 @@ pub(super) async fn revoke_everywhere(
         }
         Ok::<_, Elapsed>(outcome)
     });
-    let results = with_signing_queue(join_all(calls)).await;
+    let results = with_signing_queue(calls).await;
     let mut revoked_clusters = Vec::new();
     for (
         SessionUse {

@@ -351,3 +351,22 @@ fn reports_remaining_access_at_unreachable_issuer() {
         "{hint}"
     );
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn writes_trusted_issuers_once() {
+    let bytes_written = || {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        let written = counters.lines().find_map(|line| line.strip_prefix("wchar: "));
+        written.unwrap().parse::<u64>().unwrap()
+    };
+    let home = Home::new();
+    for number in 0..20 {
+        let url = format!("{IDP}/{number}");
+        home.trust(&number.to_string(), &url, None, Some(String::new()));
+    }
+    let file = home.machine.paths.state_dir().join("accepted.json");
+    let before = bytes_written();
+    home.logout().0.unwrap();
+    assert!(bytes_written() - before < 2 * file.metadata().unwrap().len());
+}

@@ -1,4 +1,4 @@
-use std::{io, path::Path};
+use std::{collections::HashSet, io, path::Path};
 
 use serde::{Deserialize, Serialize};
 
@@ -104,6 +104,21 @@ impl TrustedIssuersFile {
             .0
             .update(|Document { issuers }| issuers.iter_mut().for_each(update));
         result.map_err(|error| self.error(error))
+    }
+
+    /// Calls [`TrustedIssuer::forget_logins`] for these issuers, in one write.
+    pub fn forget_logins<'a>(
+        &self,
+        issuers: impl IntoIterator<Item = &'a TrustedIssuer>,
+        profile: &str,
+        logged_out: &[String],
+    ) -> Result<(), TrustError> {
+        let urls: HashSet<_> = issuers.into_iter().map(|issuer| &issuer.url).collect();
+        self.update_all(|trusted| {
+            if urls.contains(&trusted.url) {
+                trusted.forget_logins(profile, logged_out);
+            }
+        })
     }
 
     fn error(&self, source: io::Error) -> TrustError {
