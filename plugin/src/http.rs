@@ -19,7 +19,7 @@ use oauth2::http;
 use reqwest::{Client, ClientBuilder, Proxy, Response, Url, redirect};
 use rustls::{
     CertificateError, ClientConfig,
-    client::Resumption,
+    client::{ResolvesClientCert, Resumption},
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -226,6 +226,18 @@ pub fn client_with_identity(
         None => (base_builder(), url.trim_end_matches('/').into()),
     };
     Ok((builder.tls_backend_preconfigured(tls).build()?, url))
+}
+
+/// Builds a client that passes each request for a client certificate to `resolver`.
+pub fn client_with_resolver(
+    trust: Trust<'_>,
+    resolver: Arc<dyn ResolvesClientCert>,
+) -> Result<Client, HttpError> {
+    let mut tls = tls_config(trust)?;
+    tls.client_auth_cert_resolver = resolver;
+    // A server does not request a certificate when it resumes a TLS session.
+    tls.resumption = Resumption::disabled();
+    Ok(base_builder().tls_backend_preconfigured(tls).build()?)
 }
 
 /// Builds the TLS configuration. The system's CAs are cached, because loading them takes longer than a request, and a command for a fleet

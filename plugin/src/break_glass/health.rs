@@ -127,19 +127,22 @@ impl KitHealth {
                 .get(name)
                 .is_some_and(|last| (now - *last).abs() < MAX_DRILL_AGE)
         };
-        let overdue_holders: Vec<_> = kit
+        let due_holders = kit
             .holders()
             .map(|(_, name)| name)
-            .filter(|name| !has_recent_drill(name))
-            .collect();
-        if !overdue_holders.is_empty() {
-            let message = format!(
-                "according to this machine's log, these holders have not taken part in a drill for {} days: {}",
-                MAX_DRILL_AGE.whole_days(),
-                Name::join(overdue_holders)
-            );
-            let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}");
-            findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
+            .filter(|name| !has_recent_drill(name));
+        let (overdue, untested): (Vec<_>, Vec<_>) =
+            due_holders.partition(|name| self.drills.contains_key(name));
+        let overdue_period = format!("for {} days", MAX_DRILL_AGE.whole_days());
+        for (holders, period) in [(untested, "yet"), (overdue, &overdue_period)] {
+            if !holders.is_empty() {
+                let message = format!(
+                    "according to this machine's log, these holders have not taken part in a drill {period}: {}",
+                    Name::join(holders)
+                );
+                let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}");
+                findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
+            }
         }
         let ca_remaining = Duration::seconds(kit.not_after().saturating_sub(now.unix_timestamp()));
         if ca_remaining < CA_EXPIRY_WARNING_PERIOD {
@@ -240,7 +243,7 @@ pub(crate) mod tests {
         health.drills.insert(name("bob"), NOW + Duration::days(20_000));
         assert_finding(&health, 0, Severity::Warning, "for 180 days: bob");
         health.drills.remove(&name("bob"));
-        assert_finding(&health, 0, Severity::Warning, "for 180 days: bob");
+        assert_finding(&health, 0, Severity::Warning, "in a drill yet: bob");
         health.routes = Some(Verdict::Refuses(Problem::new("refused", "")).into());
         assert_finding(&health, 0, Severity::Failed, "refused");
         health.routes = Some(Verdict::Unknown(Problem::new("gone", "")).into());

@@ -7,20 +7,14 @@ use std::{
 
 use gatepass_break_glass::kit::pinned_ca;
 use reqwest::{Response, header};
-use rustls::{
-    ClientConfig, SignatureScheme,
-    client::{ResolvesClientCert, WantsClientCert},
-    pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject as _},
-    sign::CertifiedKey,
-};
-use rustls_platform_verifier::BuilderVerifierExt as _;
+use rustls::{SignatureScheme, client::ResolvesClientCert, sign::CertifiedKey};
 use serde_json::Value;
 use time::OffsetDateTime;
 use url::Url;
 
 use super::session::EmergencySession;
 use crate::{
-    http::{self, HttpError},
+    http::{self, HttpError, Trust},
     os::runtime::block_on,
     text::escape::Escaped,
 };
@@ -33,7 +27,7 @@ const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;
 pub enum ProbeError {
     #[error("{:?} is not a valid https URL for an API server", Escaped(.0).to_string())]
     Url(String),
-    #[error("{0} cannot be verified, because its configured CA cannot be used: {1}")]
+    #[error("{0} cannot be verified: {1}")]
     Ca(String, String),
     #[error("{url} cannot be reached: {source}")]
     Unreachable { url: String, source: HttpError },
@@ -101,8 +95,9 @@ async fn probe_within(
     let request_url = version_url(server).ok_or_else(|| ProbeError::Url(server.into()))?;
     let escaped_url = || Escaped(server).to_string();
     let recorder = Arc::new(ClientCaRecorder::default());
-    let client = tls_builder(ca).and_then(|tls| http_client(tls.with_client_cert_resolver(recorder.clone())));
-    let client = client.map_err(|problem| ProbeError::Ca(escaped_url(), Escaped(&problem).to_string()))?;
+    let client = http::client_with_resolver(Trust::only(ca), recorder.clone());
+    let client =
+        client.map_err(|error| ProbeError::Ca(escaped_url(), Escaped(error.to_string()).to_string()))?;
     let probe = async {
         let response = client.get(request_url).send().await?;
         let date = response.headers().get(header::DATE);
@@ -140,12 +135,9 @@ async fn is_from_gateway(response: Response) -> bool {
 pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     let sent = block_on(async {
         let url = version_url(&session.server)?;
-        let pem_blocks = |text: &str| pem::parse_many(text).unwrap_or_default().into_iter();
-        let chain = pem_blocks(&session.certificate).map(|block| CertificateDer::from(block.into_contents()));
-        let key = PrivatePkcs8KeyDer::from(pem_blocks(key).next()?.into_contents());
-        let tls = tls_builder(pinned_ca(&session.server_ca)).ok()?;
-        let tls = tls.with_client_auth_cert(chain.collect(), key.into()).ok()?;
-        let client = http_client(tls).ok()?;
+        let trust = Trust::only(pinned_ca(&session.server_ca));
+        let identity = Some((session.certificate.as_str(), key));
+        let (client, _) = http::client_with_identity(&session.server, None, trust, identity).ok()?;
         let response = tokio::time::timeout(PROBE_TIMEOUT, client.get(url).send()).await;
         response.ok()?.ok().map(drop)
     });
@@ -163,32 +155,6 @@ fn version_url(server: &str) -> Option<Url> {
     // Behind a proxy, the API server's URL may have a path prefix.
     url.path_segments_mut().ok()?.pop_if_empty().push("version");
     (is_plain_https && has_no_userinfo).then_some(url)
-}
-
-/// A builder for a TLS configuration that trusts only `ca` (PEM), or the system's CAs.
-fn tls_builder(ca: Option<&str>) -> Result<rustls::ConfigBuilder<ClientConfig, WantsClientCert>, String> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?;
-    let Some(ca) = ca else {
-        return builder
-            .with_platform_verifier()
-            .map_err(|error| error.to_string());
-    };
-    let trusted: Result<_, _> = CertificateDer::pem_slice_iter(ca.as_bytes()).collect();
-    let verifier = trusted.map_err(Into::into).and_then(gatepass_http::tls::verifier);
-    let verifier = verifier.map_err(|error| error.to_string())?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(verifier))
-}
-
-fn http_client(config: ClientConfig) -> Result<reqwest::Client, String> {
-    reqwest::Client::builder()
-        .tls_backend_preconfigured(config)
-        .https_only(true)
-        .redirect(reqwest::redirect::Policy::none())
-        .user_agent(concat!("kubectl-gatepass/", env!("CARGO_PKG_VERSION")))
-        .build()
-        .map_err(|error| HttpError::from(error).to_string())
 }
 
 /// Records the CAs that the server lists, and presents no certificate.

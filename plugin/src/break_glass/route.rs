@@ -1,6 +1,5 @@
 //! Checks which servers would accept a kit's certificates. A route is one way into the cluster: either its API server or its gateway.
 
-use futures_util::future::join_all;
 use gatepass_break_glass::kit::{Kit, pinned_ca};
 use time::OffsetDateTime;
 
@@ -11,7 +10,7 @@ use crate::{
         settings::{Settings, read_pem},
         trusted_issuers::TrustedIssuersFile,
     },
-    os::{paths::Paths, runtime::block_on},
+    os::{parallel::for_each_cluster, paths::Paths, runtime::block_on},
     text::escape::Escaped,
 };
 
@@ -65,15 +64,14 @@ impl Routes {
         // If the kit's server is a trusted issuer, probe it a second time only if its pinned CA differs from the server CA in the kit.
         issuers.retain(|issuer| !is_kit_server(issuer) || issuer.ca.as_deref() != ca);
 
-        let gateway_probes = issuers.iter().map(async |issuer| {
+        let gateway_probes = for_each_cluster(&issuers, async |issuer| {
             let probe_result = probe::probe(&issuer.url, issuer.ca.as_deref()).await;
             let is_direct_mode = probe_result.as_ref().is_ok_and(|response| !response.is_gateway);
             let route = Route::gateway(&issuer.url, &probe_result, &subject, kit_arg);
             // If the kit names no issuer, include a gateway only if it accepts the kit's CA. Other gateways may be for other clusters.
             (!is_direct_mode && (kit_issuer.is_some() || route.verdict == Verdict::Accepts)).then_some(route)
         });
-        let (server_probe, gateways) =
-            tokio::join!(probe::probe(&payload.server, ca), join_all(gateway_probes));
+        let (server_probe, gateways) = tokio::join!(probe::probe(&payload.server, ca), gateway_probes);
         let server_route =
             match server_is_gateway || server_probe.as_ref().is_ok_and(|response| response.is_gateway) {
                 true => Route::gateway(&payload.server, &server_probe, &subject, kit_arg),

@@ -75,11 +75,7 @@ fn drill_verifies_shares_without_granting_access() {
     let faults = |participant: &Participant| {
         participant.run(&["status", "-o", "json"]).json()["kits"][0]["faults"].to_string()
     };
-    assert!(
-        faults(alice).contains("a drill for 180 days: carol"),
-        "{}",
-        faults(alice)
-    );
+    assert!(faults(alice).contains("a drill yet: carol"), "{}", faults(alice));
     let mut verify = alice.start_in_terminal(&["verify", "--ca"]);
     verify.wait_for(
         "may be unable to decrypt their share files: carol. Print the CA certificate anyway? [yes/no]",

@@ -7,7 +7,7 @@ use std::{
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::{
     RootCertStore, ServerConfig, ServerConnection, Stream,
-    pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer},
+    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
     server::WebPkiClientVerifier,
 };
 use time::macros::datetime;
@@ -183,4 +183,17 @@ fn appends_version_to_server_path() {
     let url = |server| version_url(server).unwrap().to_string();
     assert_eq!(url("https://api:6443"), "https://api:6443/version");
     assert_eq!(url("https://api/k8s/c-1/"), "https://api/k8s/c-1/version");
+}
+
+/// Runs another test in a child process, because the proxy comes from the environment.
+#[test]
+fn bypasses_proxy_for_loopback_like_kubectl() {
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .arg("reports_advertised_client_cas")
+        .env("HTTPS_PROXY", "http://127.0.0.1:1")
+        .env_remove("NO_PROXY")
+        .env_remove("no_proxy")
+        .output();
+    let stdout = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(stdout.contains("ok. 1 passed"), "{stdout}");
 }
