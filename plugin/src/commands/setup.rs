@@ -7,6 +7,7 @@ mod error;
 mod exec_command;
 pub mod fleet;
 pub mod kubeconfig;
+mod profile;
 mod proxy;
 mod yaml_file;
 
@@ -78,7 +79,8 @@ pub async fn setup(
         user: kubeconfig.available_user_name(&name, &trusted.url),
     };
     let program = exec_command::command(env).await;
-    let mut entries = entries(&names, &server, &trusted, &discovery, &program);
+    let profile = kubeconfig.user(&names.user).and_then(profile::argument);
+    let mut entries = entries(&names, &server, &trusted, &discovery, &program, profile);
     // Also switch the cluster's other contexts from the legacy shared user entry to the new one.
     let other_contexts = kubeconfig
         .contexts_with_legacy_user(&name)
@@ -95,6 +97,7 @@ pub async fn setup(
             kubeconfig.context(kubelogin_context)?["namespace"].clone();
     }
     kubeconfig.merge(&entries);
+    profile::copy_to_arguments(&mut kubeconfig, &[trusted.url.as_str()].into());
     let kuberc = kuberc_with_plugin(env, &program)?;
     let files = kubeconfig.files.iter().chain([&kuberc]);
     let changed_files: Vec<_> = files.filter(|file| file.is_changed()).collect();

@@ -165,6 +165,12 @@ impl IssuerUrl {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// The path with its leading slash, or an empty string.
+    pub fn path(&self) -> &str {
+        let address = &self.0["https://".len()..];
+        address.find('/').map_or("", |start| &address[start..])
+    }
 }
 
 impl fmt::Display for IssuerUrl {

@@ -8,6 +8,7 @@ use gatepass_api::{
 };
 use serde_json::{Value, json};
 
+use super::kubeconfig::PROFILE_FLAG;
 use crate::config::trusted_issuers::TrustedIssuer;
 
 /// The names of a cluster's three kubeconfig entries.
@@ -25,13 +26,14 @@ pub(super) fn server_settings(server: &ApiServer) -> Value {
 }
 
 /// Returns a kubeconfig with one context, to be merged into the user's. `server` has the settings of its cluster entry, and `program`
-/// is the command that runs this plugin.
+/// is the command that runs this plugin. `profile` is the argument of the existing user entry, which an update must not lose.
 pub(super) fn entries(
     names: &Names,
     server: &Value,
     trusted: &TrustedIssuer,
     discovery: &Discovery,
     program: &str,
+    profile: Option<&str>,
 ) -> Value {
     // Clear these keys first, because kubectl rejects a cluster entry that has more than one of them. When the entries are merged, a null
     // value removes the key.
@@ -53,11 +55,13 @@ pub(super) fn entries(
     // only a certificate from a new replica, and the old replicas would reject it without the token.
     let accepts_certificate_alone =
         (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
-    if accepts_certificate_alone
-        && cluster["server"] == trusted.url
-        && let Some(args) = entries["users"][0]["user"]["exec"]["args"].as_array_mut()
-    {
-        args.push(GATEWAY_FLAG.into());
+    if let Some(args) = entries["users"][0]["user"]["exec"]["args"].as_array_mut() {
+        if accepts_certificate_alone && cluster["server"] == trusted.url {
+            args.push(GATEWAY_FLAG.into());
+        }
+        if let Some(profile) = profile {
+            args.extend([PROFILE_FLAG.into(), profile.into()]);
+        }
     }
     entries["users"][0]["name"] = names.user.as_str().into();
     entries["contexts"] = json!([context_entry(&names.context, names)]);

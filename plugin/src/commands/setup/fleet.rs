@@ -53,9 +53,18 @@ pub struct FleetSetup<'a> {
 impl FleetSetup<'_> {
     /// Sets up as many clusters as possible, and then returns an error if any cluster failed.
     pub async fn run(&self, source: &str, out: &mut impl Write) -> Result<(), Error> {
-        let (command, args) = (self.command, &self.command.fleet);
         let source = Source::parse(source)?;
-        let fleet_entries = source.read(self.settings).await?;
+        self.set_up(&source, &source.read(self.settings).await?, out)
+            .await
+    }
+
+    async fn set_up(
+        &self,
+        source: &Source,
+        fleet_entries: &[Entry],
+        out: &mut impl Write,
+    ) -> Result<(), Error> {
+        let (command, args) = (self.command, &self.command.fleet);
         let selected: Vec<_> = fleet_entries
             .iter()
             .filter(|entry| args.selects(&entry.labels))
@@ -82,10 +91,10 @@ impl FleetSetup<'_> {
 
         let program = exec_command::command(self.env).await;
         let mut kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), self.env)?;
-        let history = History::read(self.paths, &source)?;
+        let history = History::read(self.paths, source)?;
         let ownership = Ownership::new(&kubeconfig, source.as_str());
-        let is_first_run = !history.has_confirmed_run() && !ownership.has_entries_from(&source);
-        let mut planner = Planner::new(&fleet_entries, ownership, &history, &trusted, &program);
+        let is_first_run = !history.has_confirmed_run() && !ownership.has_entries_from(source);
+        let mut planner = Planner::new(fleet_entries, ownership, &history, &trusted, &program);
         for (entry, response) in selected.into_iter().zip(responses) {
             planner.add(entry, response);
         }

@@ -13,6 +13,8 @@ use serde_json::{Map, Value, json};
 use super::{SetupError, yaml_file::YamlFile};
 use crate::{config::settings::Environment, text::document::expand_tilde};
 
+pub(super) const PROFILE_FLAG: &str = "--profile";
+
 /// Reads kubectl's preferences, and adds `program` to their credential plugin allowlist. `KUBERC=off` needs no special case: it is read as
 /// a missing file, which has no allowlist to edit.
 pub(super) fn kuberc_with_plugin(env: &Environment, program: &str) -> Result<YamlFile, SetupError> {
@@ -191,7 +193,7 @@ impl Kubeconfig {
         })
     }
 
-    fn user(&self, name: &str) -> Option<&Value> {
+    pub(super) fn user(&self, name: &str) -> Option<&Value> {
         self.find("users", &name.into()).map(|(_, entry)| &entry["user"])
     }
 
@@ -254,20 +256,33 @@ fn generated_user(context: &Value) -> Option<&str> {
 
 /// Whether this is the unmodified legacy user entry that earlier versions shared among all clusters. An entry with additions, such as `as`,
 /// is excluded, because replacing it would lose them.
-fn is_legacy_user(user: &Value) -> bool {
-    user.as_object().is_some_and(|members| members.len() == 1) && has_exec_args(user, &["get-credential"])
+pub(super) fn is_legacy_user(user: &Value) -> bool {
+    user.as_object().is_some_and(|members| members.len() == 1)
+        && exec_args(user) == Some(vec!["get-credential"])
 }
 
 /// Whether `setup` or `gatepass-issuer kubeconfig` wrote this user for the issuer.
 pub(super) fn is_user_entry_for_issuer(user: &Value, issuer: &str) -> bool {
-    has_exec_args(user, &["get-credential", "--issuer", issuer])
-        || has_exec_args(user, &["get-credential", "--issuer", issuer, GATEWAY_FLAG])
+    match exec_args(user).as_deref() {
+        Some(["get-credential", "--issuer", url, options @ ..]) if *url == issuer => {
+            let options = options.strip_prefix(&[GATEWAY_FLAG]).unwrap_or(options);
+            matches!(options, [] | [PROFILE_FLAG, _])
+        }
+        _ => false,
+    }
 }
 
-/// Whether the user entry's command has exactly these arguments and no custom environment variables.
-fn has_exec_args(user: &Value, args: &[&str]) -> bool {
+/// The arguments of the user entry's command, or `None` if the command has custom environment variables.
+fn exec_args(user: &Value) -> Option<Vec<&str>> {
     let mut variables = user["exec"]["env"].as_array().into_iter().flatten();
-    user["exec"]["args"] == json!(args) && variables.all(|variable| variable["name"] == GATEWAY_VARIABLE)
+    if variables.any(|variable| variable["name"] != GATEWAY_VARIABLE) {
+        return None;
+    }
+    user["exec"]["args"]
+        .as_array()?
+        .iter()
+        .map(Value::as_str)
+        .collect()
 }
 
 /// Whether the document is a kubeconfig to which entries can be added without losing data.

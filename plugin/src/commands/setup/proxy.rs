@@ -1,9 +1,13 @@
 //! Handles proxies that terminate or inspect TLS during `setup`.
 
 use data_encoding::BASE64;
-use gatepass_api::gateway::{Authentication, Discovery};
+use gatepass_api::{
+    Code,
+    gateway::{Authentication, Discovery},
+};
 use serde_json::Value;
 
+use super::ca::require_issuer;
 use crate::{
     auth::{context::AuthContext, login},
     cli::LoginArgs,
@@ -23,7 +27,7 @@ impl CommandError for Interception {
     }
 }
 
-/// Like [`login::propose_pins`], with a specific error if a proxy has replaced the issuer's certificate.
+/// Like [`login::propose_pins`], with a specific error if the URL has a wrong path, or if a proxy has replaced the issuer's certificate.
 pub(super) async fn propose_pins(
     ctx: &AuthContext<'_>,
     ca: Option<String>,
@@ -31,7 +35,13 @@ pub(super) async fn propose_pins(
     previous_pins: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
     let proposal = login::propose_pins(ctx, ca.clone(), args, previous_pins).await;
-    if matches!(&proposal, Err(Error::Issuer(error)) if error.is_unknown_ca())
+    let Err(Error::Issuer(error)) = &proposal else {
+        return proposal;
+    };
+    if !ctx.issuer.path().is_empty() && (error.is_unknown_ca() || error.code() == Some(&Code::NotFound)) {
+        require_issuer(ctx.issuer).await?;
+    }
+    if error.is_unknown_ca()
         && let Some(interception) = Interception::detect(ctx.issuer.as_str(), ca.as_deref()).await
     {
         return Err(interception.into());

@@ -11,7 +11,7 @@ use crate::{
     os::clock::{Clock as _, SystemClock},
     tests::{
         fake_home::{FakeHome, fresh_credential},
-        fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server},
+        fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem},
     },
 };
 
@@ -167,6 +167,62 @@ async fn private_ca_requires_matching_hash() {
     assert!(error.contains("--ca-hash sha256:…"), "{error}");
     assert_eq!(machine.file_count(), 0);
     assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), []);
+}
+
+#[tokio::test]
+async fn wrong_path_is_not_reported_as_wrong_ca() {
+    let issuer = fake_server(vec![problem(404, "not_found", ""); 2]);
+    let mut machine = Machine::new(&issuer);
+    machine.home = FakeHome::new(&format!("{}/v1", issuer.url), true);
+    let command = SetupArgs {
+        ca_hash: Some(issuer.ca_hash),
+        ..SetupArgs::default()
+    };
+    let error = machine.setup_error(&command).await;
+    assert!(error.contains("no issuer responds at the path /v1"), "{error}");
+}
+
+#[tokio::test]
+async fn copies_profile_to_arguments() {
+    let (issuer, command) = issuer_and_args(3, |_| {});
+    let machine = Machine::new(&issuer);
+    machine.setup(&command).await.unwrap();
+    let mut config = machine.read("config");
+    config["clusters"][0]["cluster"]["extensions"][0]["extension"]["profile"] = "reader".into();
+    machine.write("config", &config);
+    config["users"][0]["user"]["exec"]["args"] =
+        json!(["get-credential", "--issuer", issuer.url, "--profile", "reader"]);
+    for _ in 0..2 {
+        machine.setup(&command).await.unwrap();
+        assert_eq!(machine.read("config"), config);
+    }
+}
+
+#[tokio::test]
+async fn contexts_with_different_profiles_get_separate_users() {
+    let (issuer, command) = issuer_and_args(3, |_| {});
+    let machine = Machine::new(&issuer);
+    machine.setup(&command).await.unwrap();
+    let mut config = machine.read("config");
+    let mut cluster = config["clusters"][0]["cluster"].clone();
+    cluster["extensions"][0]["extension"]["profile"] = "reader".into();
+    let copy = json!({
+        "clusters": [{"name": "read", "cluster": cluster}],
+        "contexts": [{"name": "read", "context": {"cluster": "read", "user": "gatepass-prod"}}],
+    });
+    merge(&mut config, copy);
+    machine.write("config", &config);
+    let mut user = config["users"][0]["user"].clone();
+    user["exec"]["args"] = json!(["get-credential", "--issuer", issuer.url, "--profile", "reader"]);
+    merge(
+        &mut config,
+        json!({"users": [{"name": "gatepass-prod-reader", "user": user}]}),
+    );
+    config["contexts"][1]["context"]["user"] = "gatepass-prod-reader".into();
+    for _ in 0..2 {
+        machine.setup(&command).await.unwrap();
+        assert_eq!(machine.read("config"), config);
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use gatepass_api::kubeconfig::user_name;
+use gatepass_api::kubeconfig::{self, user_name};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use crate::{
     clients::kubeconfig::extension,
     commands::setup::{
         entries::Names,
-        kubeconfig::{Kubeconfig, List},
+        kubeconfig::{Kubeconfig, List, is_legacy_user, is_user_entry_for_issuer},
     },
     text::selector::Labels,
 };
@@ -35,6 +35,8 @@ pub(super) struct Ownership<'a> {
     references: HashMap<(List, &'a str), usize>,
     /// The fleet's entries, by the cluster's name in the fleet file.
     pub(super) owned: BTreeMap<&'a str, Names>,
+    /// The contexts that no fleet has written, by the issuer URL in their cluster entry.
+    standalone: HashMap<&'a str, Vec<Names>>,
     /// The context names that [`Self::reserve`] has returned.
     reserved: HashSet<String>,
 }
@@ -46,6 +48,7 @@ impl<'a> Ownership<'a> {
             settings: HashMap::new(),
             references: HashMap::new(),
             owned: BTreeMap::new(),
+            standalone: HashMap::new(),
             reserved: HashSet::new(),
         };
         for list in List::ALL {
@@ -60,6 +63,22 @@ impl<'a> Ownership<'a> {
             for key in referenced_entries {
                 *ownership.references.entry(key).or_default() += 1;
             }
+            let names = Names {
+                context: name.into(),
+                cluster: cluster.into(),
+                user: user.into(),
+            };
+            let cluster_settings = ownership.settings.get(&(List::Clusters, cluster)).copied();
+            if let Some(settings) =
+                cluster_settings.filter(|settings| extension(settings, EXTENSION).is_null())
+                && let Some(issuer) = extension(settings, kubeconfig::EXTENSION)["issuer"].as_str()
+            {
+                ownership
+                    .standalone
+                    .entry(issuer)
+                    .or_default()
+                    .push(names.clone());
+            }
             // If the user has changed a context to use another cluster or user entry, the fleet no longer owns that context.
             let is_intact = |cluster_name: &&str| {
                 let is_usable = |&(list, name): &(List, &str)| {
@@ -72,11 +91,6 @@ impl<'a> Ownership<'a> {
             if let Some(cluster_name) = ownership.fleet_cluster_name(context).filter(is_intact)
                 && (name == cluster || !ownership.owned.contains_key(cluster_name))
             {
-                let names = Names {
-                    context: name.into(),
-                    cluster: cluster.into(),
-                    user: user.into(),
-                };
                 ownership.owned.insert(cluster_name, names);
             }
         }
@@ -98,6 +112,37 @@ impl<'a> Ownership<'a> {
     /// The number of contexts that refer to a cluster or user entry.
     pub(super) fn references(&self, list: List, name: &str) -> usize {
         self.references.get(&(list, name)).copied().unwrap_or(0)
+    }
+
+    /// The contexts that `setup URL` wrote for this cluster's issuer, starting with those that are named after their cluster entry.
+    pub(super) fn adoptable(&self, entry: &Entry) -> impl Iterator<Item = Names> {
+        let contexts = self
+            .standalone
+            .get(entry.url.as_str())
+            .map_or(&[][..], Vec::as_slice);
+        let mut candidates: Vec<_> = contexts.iter().collect();
+        candidates.sort_by_key(|names| names.context != names.cluster);
+        candidates.into_iter().filter_map(move |names| {
+            // The fleet may move the cluster entry later. A context with another user would then send its credentials to the new server.
+            let has_other_user = |other: &Names| other.cluster == names.cluster && other.user != names.user;
+            let user = self.settings(List::Users, &names.user);
+            let context = self.settings(List::Contexts, &names.context);
+            let is_in_fleet = |settings| !extension(settings, EXTENSION).is_null();
+            if contexts.iter().any(has_other_user) || is_in_fleet(user) || is_in_fleet(context) {
+                return None;
+            }
+            if is_user_entry_for_issuer(user, entry.url.as_str()) {
+                return Some(names.clone());
+            }
+            // The legacy user entry serves other clusters too, so the context needs a new one.
+            let new_user = user_name(&names.cluster);
+            let is_free = self.references(List::Users, &new_user) == 0
+                && self.settings(List::Users, &new_user).is_null();
+            (is_legacy_user(user) && is_free).then(|| Names {
+                user: new_user,
+                ..names.clone()
+            })
+        })
     }
 
     /// Picks unused names for a new cluster. Also avoids a name that has no entry but that an existing context refers to, because that

@@ -18,6 +18,7 @@ use crate::{
     commands::setup::{
         entries::{Names, entries},
         kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge},
+        profile,
     },
     config::trusted_issuers::{NewIssuer, TrustError, TrustedIssuer},
     error::Error,
@@ -53,6 +54,11 @@ impl Plan {
         for (list, name) in &self.removals {
             kubeconfig.remove(*list, name);
         }
+        let accepted_issuers = self
+            .rows
+            .iter()
+            .filter_map(|row| row.pins.as_ref()?.url.as_deref());
+        profile::copy_to_arguments(kubeconfig, &accepted_issuers.collect());
         if is_first_run
             && kubeconfig.current_context().is_none()
             && let Some(context) = self.first_added()
@@ -72,7 +78,7 @@ pub(super) struct Planner<'a> {
     /// All clusters of the file, selected or not.
     fleet_entries: &'a [Entry],
     ownership: Ownership<'a>,
-    history: &'a History,
+    history: &'a History<'a>,
     /// The trusted issuers, by URL.
     trusted: HashMap<&'a str, &'a TrustedIssuer>,
     /// The issuer URL for each cluster ID, covering the trusted issuers and the issuers planned so far.
@@ -85,7 +91,7 @@ impl<'a> Planner<'a> {
     pub(super) fn new(
         fleet_entries: &'a [Entry],
         ownership: Ownership<'a>,
-        history: &'a History,
+        history: &'a History<'a>,
         trusted: &'a [TrustedIssuer],
         program: &'a str,
     ) -> Self {
@@ -136,12 +142,12 @@ impl<'a> Planner<'a> {
             .as_ref()
             .ok_or(ClusterError::NoApiServer)?;
         let pins = Pins::from_cluster(&issuer, api_server);
-        let recorded_pins = self.history.pins(&entry.name);
-        // Use the kubeconfig's pins only if the history has none, because the user may have edited the kubeconfig.
-        let accepted_pins = recorded_pins.cloned().unwrap_or_else(|| match &owned_names {
-            Some(names) => Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)),
-            None => Pins::default(),
+        let context_pins = owned_names.as_ref().map_or_else(Pins::default, |names| {
+            Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster))
         });
+        let recorded_pins = self.history.pins(&entry.name, context_pins.url.as_deref());
+        // Use the kubeconfig's pins only if the history has none, because the user may have edited the kubeconfig.
+        let accepted_pins = recorded_pins.cloned().unwrap_or(context_pins);
         let replaced_url = self.claim_cluster_id(entry, &issuer, accepted_pins.url.as_deref())?;
         let trusted = self.trusted.get(entry.url.as_str()).copied();
         row.changes = pins.changes_from(&[
@@ -149,12 +155,33 @@ impl<'a> Planner<'a> {
             &trusted.map(Pins::from_issuer).unwrap_or_default(),
         ]);
 
-        let is_known = owned_names.is_some() && recorded_pins.is_some() && trusted.is_some();
-        let names = owned_names.unwrap_or_else(|| self.ownership.reserve(&entry.name));
-        let mut update = entries(&names, &server, &issuer, &discovery, self.program);
-        self.ownership.add_extension(&mut update, entry, &names);
-        // Keep the user entry if the user has customized its command, for example with `--profile`.
+        let entries_for =
+            |names: &Names, profile| entries(names, &server, &issuer, &discovery, self.program, profile);
+        let has_current_cluster =
+            |names: &Names| self.is_list_up_to_date(List::Clusters, &entries_for(names, None));
+        // Without a record, the cluster entry shows what the user accepted.
+        let is_known = trusted.is_some()
+            && owned_names
+                .as_ref()
+                .is_some_and(|names| recorded_pins.is_some() || has_current_cluster(names));
+        // Adopt a context only if that does not change its server or CAs, because those may be the user's own choice.
+        let existing_names = owned_names.or_else(|| {
+            let adopted = self.ownership.adoptable(entry).find(has_current_cluster);
+            row.adopted = adopted.is_some();
+            adopted
+        });
+        let names = existing_names.unwrap_or_else(|| self.ownership.reserve(&entry.name));
         let user = self.ownership.settings(List::Users, &names.user);
+        let mut update = entries(
+            &names,
+            &server,
+            &issuer,
+            &discovery,
+            self.program,
+            profile::argument(user),
+        );
+        self.ownership.add_extension(&mut update, entry, &names);
+        // Keep the user entry if the user has customized its command, for example with `--credential`.
         if is_known
             && row.changes.is_empty()
             && !user.is_null()
@@ -162,7 +189,9 @@ impl<'a> Planner<'a> {
         {
             update[List::Users.key()] = json!([]);
         }
-        let is_up_to_date = self.is_up_to_date(&update);
+        let is_up_to_date = List::ALL
+            .into_iter()
+            .all(|list| self.is_list_up_to_date(list, &update));
         row.action = match (row.changes.is_empty(), is_known, is_up_to_date) {
             (false, ..) => Action::Change,
             (true, false, _) => Action::Add,
@@ -212,17 +241,15 @@ impl<'a> Planner<'a> {
         Ok(other_url)
     }
 
-    fn is_up_to_date(&self, update: &Value) -> bool {
-        List::ALL.into_iter().all(|list| {
-            let mut entries = update[list.key()].as_array().into_iter().flatten();
-            entries.all(|entry| {
-                let current = self
-                    .ownership
-                    .settings(list, entry["name"].as_str().unwrap_or_default());
-                let mut merged = current.clone();
-                merge(&mut merged, entry[list.settings_key()].clone());
-                merged == *current
-            })
+    fn is_list_up_to_date(&self, list: List, update: &Value) -> bool {
+        let mut entries = update[list.key()].as_array().into_iter().flatten();
+        entries.all(|entry| {
+            let current = self
+                .ownership
+                .settings(list, entry["name"].as_str().unwrap_or_default());
+            let mut merged = current.clone();
+            merge(&mut merged, entry[list.settings_key()].clone());
+            merged == *current
         })
     }
 

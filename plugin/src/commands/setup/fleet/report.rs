@@ -39,6 +39,9 @@ pub(super) struct Row {
     pub(super) url: Option<String>,
     labels: Labels,
     pub(super) action: Action,
+    /// Whether the fleet takes over a context that `setup URL` wrote.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) adopted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) pins: Option<Pins>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -88,6 +91,7 @@ impl Row {
             url: None,
             labels,
             action,
+            adopted: false,
             pins: None,
             scopes: Vec::new(),
             changes: Vec::new(),
@@ -195,6 +199,12 @@ impl Report<'_> {
             lines.push(format!(
                 "the context for cluster {} is named {}",
                 row.name,
+                Escaped(row.display_name())
+            ));
+        }
+        for row in self.clusters.iter().filter(|row| row.adopted) {
+            lines.push(format!(
+                "the fleet adopts your existing context {}, and may update or prune it from now on",
                 Escaped(row.display_name())
             ));
         }

@@ -24,6 +24,8 @@ struct Machine {
     home: FakeHome,
     dir: tempfile::TempDir,
     fleet_file: &'static str,
+    /// The URL from which the fleet file is treated as downloaded.
+    fleet_url: Option<&'static str>,
 }
 
 /// The JSON report of a run, and its exit code.
@@ -40,6 +42,7 @@ impl Machine {
             home,
             dir: tempfile::tempdir().unwrap(),
             fleet_file: "fleet.json",
+            fleet_url: None,
         }
     }
 
@@ -47,23 +50,35 @@ impl Machine {
         self.dir.path().join(file)
     }
 
+    fn environment(&self) -> Environment {
+        let vars = [("KUBECONFIG", "config"), ("KUBERC", "kuberc")];
+        Environment::new(vars.map(|(name, file)| (name.into(), self.path(file).into())))
+    }
+
     async fn setup(&self, clusters: &[Value], flags: &[&str]) -> Run {
         let source = self.path(self.fleet_file);
         fs::write(&source, json!({"clusters": clusters}).to_string()).unwrap();
         let source = source.to_str().unwrap();
         let command = parse_args(&[&["--fleet", source, "-ojson"], flags].concat()).unwrap();
-        let vars = [("KUBECONFIG", "config"), ("KUBERC", "kuberc")];
         let setup = FleetSetup {
             command: &command,
             settings: &self.home.settings,
-            env: &Environment::new(vars.map(|(name, file)| (name.into(), self.path(file).into()))),
+            env: &self.environment(),
             paths: &self.home.paths,
             clock: &SystemClock,
             ui: &self.home.ui,
         };
         self.home.ui.output.lock().unwrap().clear();
         let mut out = Vec::new();
-        let result = setup.run(source, &mut out).await;
+        let result = match self.fleet_url {
+            Some(url) => {
+                let entries = Source::parse(source).unwrap().read(setup.settings).await.unwrap();
+                setup
+                    .set_up(&Source::parse(url).unwrap(), &entries, &mut out)
+                    .await
+            }
+            None => setup.run(source, &mut out).await,
+        };
         Run {
             report: serde_json::from_slice(&out).unwrap_or_default(),
             exit_code: result.map_or_else(|error| error.exit_code(), |()| 0),
@@ -306,6 +321,160 @@ async fn pruned_cluster_keeps_its_pins() {
         .setup_fails(&[entry("a", &b)], &["--yes", "--allow-new"])
         .await;
     assert_eq!(run.changed_pins(), ["url", "ca", "clusterId"]);
+}
+
+const STAGING_URL: &str = "https://example.com/fleet.yaml?ref=staging";
+const PROD_URL: &str = "https://example.com/fleet.yaml?ref=prod";
+
+/// A machine with two fleets, each of which has a cluster named `main`.
+async fn machine_with_two_fleets(staging: &FakeServer, prod: &FakeServer) -> Machine {
+    let mut machine = Machine::new();
+    machine.fleet_url = Some(STAGING_URL);
+    assert_eq!(
+        machine
+            .setup(&[entry("main", staging)], &["--yes"])
+            .await
+            .exit_code,
+        0
+    );
+    machine.fleet_url = Some(PROD_URL);
+    // A new query does not start a first run, because it may only be a new signature.
+    machine.setup_fails(&[entry("main", prod)], &["--yes"]).await;
+    let run = machine
+        .setup(&[entry("main", prod)], &["--yes", "--allow-new"])
+        .await;
+    assert_eq!(run.exit_code, 0);
+    machine
+}
+
+/// Asserts that each fleet refuses the other's issuer, and keeps its own without further consent.
+async fn assert_separate_consent(machine: &mut Machine, staging: &FakeServer, prod: &FakeServer) {
+    for (url, own, other) in [(STAGING_URL, staging, prod), (PROD_URL, prod, staging)] {
+        machine.fleet_url = Some(url);
+        let run = machine
+            .setup_fails(&[entry("main", other)], &["--yes", "--allow-new"])
+            .await;
+        assert_eq!(run.actions(), ["change"]);
+        assert_eq!(
+            machine.setup(&[entry("main", own)], &["--yes"]).await.actions(),
+            ["keep"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn fleets_that_differ_in_query_have_separate_consent() {
+    let (staging, prod) = (issuer("staging"), issuer("prod"));
+    let mut machine = machine_with_two_fleets(&staging, &prod).await;
+    assert_separate_consent(&mut machine, &staging, &prod).await;
+    assert!(
+        !machine
+            .file_contents()
+            .iter()
+            .flatten()
+            .any(|text| text.contains("ref="))
+    );
+}
+
+#[tokio::test]
+async fn shared_history_of_earlier_version_covers_no_other_fleet() {
+    let (staging, prod) = (issuer("staging"), issuer("prod"));
+    let mut machine = machine_with_two_fleets(&staging, &prod).await;
+    let path = machine.home.paths.state_dir().join("fleets.json");
+    let mut history: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    let key = |url| Source::parse(url).unwrap().as_str().to_owned();
+    let mut record = history[key(PROD_URL)]["main"].take();
+    record.as_object_mut().unwrap().remove("exactSource").unwrap();
+    fs::write(path, json!({key(STAGING_URL): {"main": record}}).to_string()).unwrap();
+    assert_separate_consent(&mut machine, &staging, &prod).await;
+}
+
+/// Runs `setup URL` for an issuer whose cluster is named `prod`.
+async fn machine_with_single_setup(issuer: &FakeServer) -> Machine {
+    let machine = Machine {
+        home: FakeHome::new(&issuer.url, true),
+        ..Machine::new()
+    };
+    let command = SetupArgs {
+        ca_hash: Some(issuer.ca_hash),
+        yes: true,
+        ..SetupArgs::default()
+    };
+    let (ctx, env) = (machine.home.context(), machine.environment());
+    crate::commands::setup::setup(&command, &ctx, &env, &mut Vec::new())
+        .await
+        .unwrap();
+    machine
+}
+
+#[tokio::test]
+async fn adopts_context_of_single_setup() {
+    for (name, has_legacy_user) in [("prod", false), ("prod-eu", false), ("prod", true)] {
+        let a = issuer("a");
+        let machine = machine_with_single_setup(&a).await;
+        if has_legacy_user {
+            machine.edit_kubeconfig(|config| {
+                config["contexts"][0]["context"]["user"] = "gatepass".into();
+                config["users"][0]["name"] = "gatepass".into();
+                config["users"][0]["user"]["exec"]["args"] = json!(["get-credential"]);
+            });
+        }
+        let fleet = [entry(name, &a)];
+        machine.setup(&[], &["--yes"]).await;
+        machine.setup_fails(&fleet, &["--yes"]).await;
+        assert!(
+            machine
+                .home
+                .ui
+                .output()
+                .contains("adopts your existing context prod")
+        );
+        machine.setup(&fleet, &["--yes", "--allow-new"]).await;
+        assert_eq!(machine.entry_names("contexts"), ["prod"]);
+        let context = &machine.kubeconfig()["contexts"][0]["context"];
+        assert_eq!(context["user"], "gatepass-prod");
+        assert_eq!(ownership::labels(context)["env"], name);
+        assert_eq!(machine.setup(&fleet, &["--yes"]).await.actions(), ["keep"]);
+    }
+}
+
+#[tokio::test]
+async fn does_not_adopt_customized_entries() {
+    let edits: [fn(&mut Value); 3] = [
+        |config| config["clusters"][0]["cluster"]["server"] = "https://tunnel".into(),
+        |config| config["users"][0]["user"] = json!({"token": "mine"}),
+        |config| {
+            let admin = json!({"name": "admin", "context": {"cluster": "prod", "user": "admin"}});
+            config["contexts"].as_array_mut().unwrap().push(admin);
+        },
+    ];
+    for edit in edits {
+        let a = issuer("a");
+        let machine = machine_with_single_setup(&a).await;
+        machine.edit_kubeconfig(edit);
+        let run = machine.setup(&[entry("prod", &a)], &["--yes"]).await;
+        assert_eq!(
+            field_values(&run.report["clusters"], "context"),
+            ["prod-gatepass"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn profile_is_copied_and_survives_move() {
+    let (machine, old, new) = (Machine::new(), issuer("a"), issuer("a"));
+    machine.setup(&[entry("a", &old)], &[]).await;
+    let set_profile = |profile: Value| {
+        machine.edit_kubeconfig(|config| {
+            config["clusters"][0]["cluster"]["extensions"][0]["extension"]["profile"] = profile
+        });
+    };
+    for (profile, issuer) in [(json!("reader"), &old), (Value::Null, &new)] {
+        set_profile(profile);
+        machine.setup(&[entry("a", issuer)], &[]).await;
+        let args = json!(["get-credential", "--issuer", issuer.url, "--profile", "reader"]);
+        assert_eq!(machine.kubeconfig()["users"][0]["user"]["exec"]["args"], args);
+    }
 }
 
 #[tokio::test]
