@@ -229,6 +229,18 @@ impl Cluster {
         same_url(&self.server, issuer)
     }
 
+    /// Whether `tls-server-name` is this issuer's host, which indicates a tunnel to its gateway.
+    pub(crate) fn is_tunnel_to(&self, issuer: &str) -> bool {
+        let is_issuer_host =
+            |name: &str| server_url(issuer).is_some_and(|url| url.host_str() == Some(&name.to_lowercase()));
+        self.tls_server_name.as_deref().is_some_and(is_issuer_host)
+    }
+
+    /// Whether the server is this issuer's gateway, or a tunnel to it.
+    pub(crate) fn reaches_gateway(&self, issuer: &str) -> bool {
+        self.is_behind(issuer) || self.is_tunnel_to(issuer)
+    }
+
     /// The issuer URL in the cluster's exec extension.
     pub(crate) fn issuer(&self) -> Option<&str> {
         self.setting("issuer")
@@ -275,6 +287,13 @@ impl User {
         self.exec
             .as_ref()
             .is_some_and(|exec| exec.setting("issuer").is_some())
+    }
+
+    /// Whether the exec entry's arguments or environment specify the profile.
+    pub(crate) fn names_profile(&self) -> bool {
+        self.exec
+            .as_ref()
+            .is_some_and(|exec| exec.setting("profile").is_some())
     }
 
     /// Whether the exec entry's arguments or environment declare that the server is the gateway.

@@ -11,7 +11,6 @@ mod kubeconfig;
 
 use std::{collections::BTreeMap, io::Write, time::Duration};
 
-use futures_util::future::join_all;
 use serde::Serialize;
 use time::OffsetDateTime;
 
@@ -25,7 +24,7 @@ use crate::{
         trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
     },
     error::Error,
-    os::{clock::Clock, paths::Paths},
+    os::{clock::Clock, parallel::for_each_cluster_up_to, paths::Paths},
     output,
     session::Session,
     store::{self, Entry, Store, StoreError},
@@ -92,6 +91,10 @@ impl CheckResult {
 /// Timeout for one check or one kubectl invocation.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The limit for concurrent checks that run kubectl or open several connections. Each needs a few files, and a hundred kubectl processes
+/// would starve each other until they time out.
+const MAX_HEAVY_CHECKS: usize = 16;
+
 /// Runs all checks and prints one line for each. Returns an error if a check fails.
 pub async fn doctor(
     output: OutputFormat,
@@ -146,10 +149,10 @@ pub async fn doctor(
     };
     // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway check needs the token's size.
     let kubeconfig_results = kubeconfig::check(&config, &local_state).await;
-    let gateway_checks = gateways.iter().map(|(issuer, gateway)| {
-        gateway::check(issuer, gateway, config.as_ref().ok(), settings, store.as_ref())
+    let gateway_checks = for_each_cluster_up_to(MAX_HEAVY_CHECKS, &gateways, async |(issuer, gateway)| {
+        gateway::check(issuer, gateway, config.as_ref().ok(), settings, store.as_ref()).await
     });
-    results.extend(join_all(gateway_checks).await.into_iter().flatten());
+    results.extend(gateway_checks.await.into_iter().flatten());
     results.extend(kubeconfig_results);
     let emergency_sessions = EmergencySessionStore::new(paths).list(now);
     results.extend(match &kit_statuses {

@@ -6,6 +6,7 @@ use std::process::Command;
 use e2e::client::machine::{CommandOutput, Context, Machine};
 use e2e::kubernetes::cluster::Cluster;
 use e2e::system::paths::binary;
+use e2e::system::process::until;
 use e2e::system::terminal::{Input, Terminal};
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
@@ -143,9 +144,13 @@ fn migration_from_kubelogin_keeps_old_context() {
 #[test]
 fn doctor_diagnoses_kubectl_failures() {
     let world = World::new(&DIRS, "doctor");
-    let alice = world.machine("alice");
+    // Other tests grant permissions to the usual users and groups in the shared cluster.
+    world
+        .idp
+        .set_user("diagnosed-user", &json!({"groups": ["diagnosed"]}));
+    let user = world.machine("diagnosed-user");
     let kubeconfig_check = || {
-        let checks = alice.gatepass(&["doctor", "-o", "json"]).json();
+        let checks = user.gatepass(&["doctor", "-o", "json"]).json();
         let checks = checks.as_array().expect("a list").clone();
         let mut kubeconfig_checks = checks.into_iter().filter(|check| check["check"] == "kubeconfig");
         let check = kubeconfig_checks.next().expect("a check for the context");
@@ -157,17 +162,22 @@ fn doctor_diagnoses_kubectl_failures() {
         assert!(check["state"] == state && has_text, "{check}");
     };
     assert_check(&kubeconfig_check(), "warning", "you are not logged in");
-    assert_eq!(alice.opened_urls(), [] as [&str; 0]);
-    alice.whoami();
-    assert_check(&kubeconfig_check(), "ok", "authenticates you as alice");
+    assert_eq!(user.opened_urls(), [] as [&str; 0]);
+    user.whoami();
+    assert_check(&kubeconfig_check(), "warning", "RBAC grants you no permissions");
+    world.cluster.allow_list_pods("diagnosed");
+    until("the binding is in effect", || {
+        user.kubectl(&["get", "pods"]).ok.then_some(())
+    });
+    assert_check(&kubeconfig_check(), "ok", "authenticates you as diagnosed-user");
 
-    let mut kubeconfig = alice.read_kubeconfig();
+    let mut kubeconfig = user.read_kubeconfig();
     kubeconfig["clusters"][0]["cluster"]["server"] = "https://localhost:1".into();
-    alice.write_kubeconfig(&kubeconfig);
+    user.write_kubeconfig(&kubeconfig);
     assert_check(&kubeconfig_check(), "failed", "refused");
 
     let other_cluster = Cluster::start(&world.dir.join("other-cluster"));
-    alice.write_contexts(&[Context {
+    user.write_contexts(&[Context {
         name: "there",
         cluster: &other_cluster,
         issuer: &world.issuer,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
 use gatepass_api::gateway::Authentication;
 use time::Duration;
 
@@ -17,7 +16,10 @@ use crate::{
         trusted_issuers::{self, TrustedIssuer},
     },
     error::Error,
-    os::clock::{Clock, describe_offset},
+    os::{
+        clock::{Clock, describe_offset},
+        parallel::for_each_cluster,
+    },
     store::Store,
     text::hints::{SETUP_HINT, login_command},
 };
@@ -55,9 +57,10 @@ pub(super) async fn check<'a>(
             gateways: Vec::new(),
         };
     }
-    let issuers = trusted
-        .iter()
-        .map(|trusted| check_issuer(trusted, settings, store, clock));
+    let issuers = for_each_cluster(trusted, async |trusted| {
+        check_issuer(trusted, settings, store, clock).await
+    })
+    .await;
     // One line for each identity provider, even if several clusters share it.
     let idps: BTreeMap<_, _> = trusted
         .iter()
@@ -66,15 +69,16 @@ pub(super) async fn check<'a>(
         .map(|trusted| &trusted.identity_provider)
         .map(|idp| ((&idp.issuer, &idp.client_id), idp))
         .collect();
-    let idps = idps.into_values().map(async |idp| {
+    let idps: Vec<_> = idps.into_values().collect();
+    let idps = for_each_cluster(&idps, async |idp| {
         let discover = async {
             let ca = idp.ca(settings)?;
             Provider::discover(idp, settings.trust(ca.as_deref())).await?;
             Ok(CheckResult::ok("idp", format!("{} is reachable", idp.issuer)))
         };
         run_probe("idp", &idp.issuer, discover).await
-    });
-    let (issuers, idps) = tokio::join!(join_all(issuers), join_all(idps));
+    })
+    .await;
     let (mut results, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
     let offsets = responses
         .iter()

@@ -1,14 +1,16 @@
 //! Checks that kubectl can authenticate in each context that uses this plugin.
 
-use futures_util::future::join_all;
+use std::iter::once;
+
 use serde_json::Value;
 
-use super::{CheckResult, CheckStatus};
+use super::{CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
 use crate::{
     clients::{
         kubeconfig::{Cluster, Config, KubeconfigError, User},
         kubectl::{self, KubectlError},
     },
+    os::parallel::for_each_cluster_up_to,
     text::{
         escape::{Escaped, argument},
         hints::SETUP_HINT,
@@ -75,35 +77,107 @@ pub(super) async fn check(
             CheckResult::ok(CHECK, message)
         })
         .collect();
-    let results = plugin_contexts
-        .into_iter()
-        .filter(|(_, user, cluster)| {
-            let uses_gateway = user.issuer(cluster).is_some_and(|issuer| cluster.is_behind(issuer));
-            uses_gateway || !local_state.break_glass_servers.contains(&cluster.server.as_str())
-        })
-        .map(async |(name, user, cluster)| {
-            let issuer = user.issuer(cluster).or(default_issuer);
-            let has_session = |issuer: &str| local_state.logged_in_issuers.contains(&issuer.trim_end_matches('/'));
-            let escaped_name = Escaped(name);
-            let line = if let Some(credential) = other_credential(user) {
-                let message =
-                    format!("context {escaped_name}: its user also has {credential}, and kubectl uses that instead of kubectl-gatepass");
-                CheckResult::failed(CHECK, message, "remove it from the context's user entry in the kubeconfig")
-            } else if !user.runs_this_program(local_state.search_path) {
-                let message = format!("context {escaped_name} was not tested, because its exec command is a different executable");
-                CheckResult::warning(CHECK, message, "configure its kubeconfig user to run `kubectl-gatepass get-credential`")
-            } else if issuer.is_none_or(has_session) {
-                let uses_gateway = issuer.is_some_and(|issuer| cluster.is_behind(issuer));
-                interpret_whoami(name, uses_gateway, whoami(name).await)
-            } else {
-                let message = format!("context {escaped_name} was not tested, because you are not logged in");
-                let context = argument(name, "CONTEXT");
-                CheckResult::warning(CHECK, message, format!("to log in, run: kubectl --context {context} auth whoami"))
-            };
-            suggest_upgrade(line, user, cluster, local_state.certificate_gateways)
-        });
-    let results = join_all(results).await;
-    results.into_iter().chain(gateway_notes).collect()
+    let tested_contexts = plugin_contexts.into_iter().filter(|(_, user, cluster)| {
+        let uses_gateway = user
+            .issuer(cluster)
+            .is_some_and(|issuer| cluster.is_behind(issuer));
+        uses_gateway || !local_state.break_glass_servers.contains(&cluster.server.as_str())
+    });
+    let tested_contexts: Vec<_> = tested_contexts.collect();
+    let results = for_each_cluster_up_to(
+        MAX_HEAVY_CHECKS,
+        &tested_contexts,
+        async |&(name, user, cluster)| {
+            let line = check_context(name, user, cluster, local_state).await;
+            let line = suggest_upgrade(line, user, cluster, local_state.certificate_gateways);
+            once(line).chain(check_profile(name, user, cluster))
+        },
+    );
+    results.await.into_iter().flatten().chain(gateway_notes).collect()
+}
+
+async fn check_context(
+    name: &str,
+    user: &User,
+    cluster: &Cluster,
+    local_state: &LocalState<'_>,
+) -> CheckResult {
+    let issuer = user.issuer(cluster).or(local_state.default_issuer);
+    let has_session = |issuer: &str| {
+        local_state
+            .logged_in_issuers
+            .contains(&issuer.trim_end_matches('/'))
+    };
+    let escaped_name = Escaped(name);
+    if let Some(credential) = other_credential(user) {
+        let message = format!(
+            "context {escaped_name}: its user also has {credential}, and kubectl uses that instead of kubectl-gatepass"
+        );
+        CheckResult::failed(
+            CHECK,
+            message,
+            "remove it from the context's user entry in the kubeconfig",
+        )
+    } else if !user.runs_this_program(local_state.search_path) {
+        let message = format!(
+            "context {escaped_name} was not tested, because its exec command is a different executable"
+        );
+        CheckResult::warning(
+            CHECK,
+            message,
+            "configure its kubeconfig user to run `kubectl-gatepass get-credential`",
+        )
+    } else if issuer.is_none_or(has_session) {
+        let uses_gateway = issuer.is_some_and(|issuer| cluster.is_behind(issuer));
+        let line = interpret_whoami(name, uses_gateway, whoami(name).await);
+        if line.state == CheckStatus::Failed || !lacks_permissions(name).await {
+            return line;
+        }
+        let message = format!(
+            "{}, but RBAC grants you no permissions in the context's namespace",
+            line.message
+        );
+        let hint = "if kubectl reports Forbidden, use another namespace, or ask your platform team for a RoleBinding for your \
+                    username or one of your groups";
+        CheckResult::warning(CHECK, message, hint)
+    } else {
+        let message = format!("context {escaped_name} was not tested, because you are not logged in");
+        let context = argument(name, "CONTEXT");
+        CheckResult::warning(
+            CHECK,
+            message,
+            format!("to log in, run: kubectl --context {context} auth whoami"),
+        )
+    }
+}
+
+/// Whether the user may access no resource other than the self-reviews that Kubernetes allows every user. Returns `false` if the API server
+/// does not list the user's permissions.
+async fn lacks_permissions(context: &str) -> bool {
+    let context = format!("--context={context}");
+    let output = kubectl::run(&["auth", "can-i", "--list", "--no-headers", &context]).await;
+    output.is_ok_and(|table| {
+        let table = String::from_utf8_lossy(&table);
+        // The first column is the resource. It is empty in a rule for a non-resource URL.
+        table
+            .lines()
+            .all(|rule| rule.starts_with(' ') || rule.starts_with("selfsubject"))
+    })
+}
+
+/// Warns if only the cluster entry names the profile, because most client libraries do not pass that entry to the plugin.
+fn check_profile(name: &str, user: &User, cluster: &Cluster) -> Option<CheckResult> {
+    let profile = user.profile(cluster).filter(|_| !user.names_profile())?;
+    let message = format!(
+        "context {}: kubectl uses the profile {}, but most client libraries would use the default profile",
+        Escaped(name),
+        Escaped(profile)
+    );
+    let hint = format!(
+        "run `kubectl gatepass setup` again, or add `--profile {}` to the exec args of the context's user",
+        argument(profile, "NAME")
+    );
+    Some(CheckResult::warning(CHECK, message, hint))
 }
 
 /// Suggests running `setup` again if client libraries cannot use the context's user entry. The result keeps its status, because kubectl is
@@ -317,6 +391,31 @@ mod tests {
         assert!(suggests_setup(&["--issuer", ISSUER], &gateways));
         assert!(!suggests_setup(&["--issuer", ISSUER], &[]));
         assert!(!suggests_setup(&["--issuer", ISSUER, "--gateway"], &gateways));
+    }
+
+    #[test]
+    fn reports_profile_that_libraries_miss() {
+        for (args, is_reported) in [
+            (&["get-credential"][..], true),
+            (&["get-credential", "--profile=reader"], false),
+        ] {
+            let extensions =
+                json!([{"name": EXTENSION, "extension": {"issuer": ISSUER, "profile": "reader"}}]);
+            let mut config = entries(
+                "prod",
+                &json!({"server": "s", "extensions": extensions}),
+                "kubectl-gatepass",
+            );
+            config["users"][0]["user"]["exec"]["args"] = json!(args);
+            let config = Ok(serde_json::from_value(config).unwrap());
+            let lines = block_on(check(&config, &LocalState::default())).unwrap();
+            let mut hints = lines.iter().filter_map(|line| line.hint.as_ref());
+            assert_eq!(
+                hints.any(|hint| hint.contains("--profile reader")),
+                is_reported,
+                "{lines:?}"
+            );
+        }
     }
 
     #[test]
