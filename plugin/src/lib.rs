@@ -199,10 +199,16 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
             })
         }
         Command::Approve(command) => {
-            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
-                sudo::approve(&command.id, gateway).await
-            })
+            let paths = load_paths()?;
+            Gateway::run_command(
+                &sudo::approval_context(&command)?,
+                env,
+                &paths,
+                clock,
+                async |gateway| sudo::approve(&command.id, gateway).await,
+            )
         }
+        Command::Requests(command) if command.selection.is_set() => fleet::requests(&command, &fleet()?, out),
         Command::Requests(command) => {
             Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
                 sudo::list(command.output, gateway, out).await

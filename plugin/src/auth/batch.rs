@@ -15,6 +15,7 @@ use crate::{
         login::check_settings,
         renewal::{Renewal, Scope, build_credential, exchange, request_certificate, session_lifetime},
     },
+    clients::issuer::IssuerError,
     config::{
         settings::IssuerUrl,
         trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile},
@@ -63,9 +64,11 @@ impl Batch {
         })
     }
 
-    /// Requests a credential with the shared session. Returns `None` if the caller must fall back to the standard renewal: when the issuer
-    /// is not yet trusted, requires more OAuth scopes or a newer ID token, or has revoked the session.
-    pub async fn credential(&self, context: &AuthContext<'_>) -> Result<Option<Credential>, Error> {
+    /// Returns the issuer's pins and the shared session, or `None` if the issuer is not yet trusted or requires more OAuth scopes.
+    pub async fn session(
+        &self,
+        context: &AuthContext<'_>,
+    ) -> Result<Option<(&TrustedIssuer, Session)>, Error> {
         let Some(trusted) = self.issuers.get(context.issuer.as_str()) else {
             return Ok(None);
         };
@@ -84,11 +87,22 @@ impl Batch {
             Ok(Renewal::LoginNeeded(reason)) => return Err(context.login_required(reason.clone())),
             Err(failure) => return Err(failure.clone().into()),
         };
+        Ok(Some((trusted, Session::clone(session))))
+    }
+
+    /// Whether the issuer requires a newer ID token or has revoked the session, which only the standard renewal can handle.
+    pub fn needs_standard_renewal(error: &IssuerError) -> bool {
+        error.refresh_or_login_may_help() || error.code() == Some(&Code::Revoked)
+    }
+
+    /// Requests a credential with the shared session. Returns `None` if the caller must fall back to the standard renewal.
+    pub async fn credential(&self, context: &AuthContext<'_>) -> Result<Option<Credential>, Error> {
+        let Some((trusted, ref session)) = self.session(context).await? else {
+            return Ok(None);
+        };
         let key = CredentialKey::generate()?;
         let issued = match request_certificate(context, trusted, session, key.csr()?, Scope::Standard).await {
-            Err(Error::Issuer(error))
-                if error.refresh_or_login_may_help() || error.code() == Some(&Code::Revoked) =>
-            {
+            Err(Error::Issuer(error)) if Self::needs_standard_renewal(&error) => {
                 return Ok(None);
             }
             issued => issued?,

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use super::OutputFormat;
+use super::{OutputFormat, SelectionArgs};
 use crate::text::duration;
 
 /// Selects the cluster for a command.
@@ -67,6 +67,9 @@ pub struct ApproveArgs {
     /// Request ID, from the requester or from `kubectl gatepass requests`
     #[arg(value_name = "ID")]
     pub id: String,
+    /// URL of the cluster's issuer; selects your context for that cluster
+    #[arg(long, value_name = "URL")]
+    pub issuer: Option<String>,
     #[command(flatten)]
     pub cluster: ContextArgs,
 }
@@ -79,4 +82,6 @@ pub struct RequestsArgs {
     pub output: OutputFormat,
     #[command(flatten)]
     pub cluster: ContextArgs,
+    #[command(flatten)]
+    pub selection: SelectionArgs,
 }

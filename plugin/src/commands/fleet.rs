@@ -1,4 +1,4 @@
-//! Runs `revoke`, `unrevoke`, `revocations` and `who` in many contexts at once.
+//! Runs `revoke`, `unrevoke`, `revocations`, `who` and `requests` in many contexts at once.
 //!
 //! For a single context, these commands run kubectl. Starting kubectl hundreds of times would take longer than the requests themselves, so
 //! this module reads the [`contexts`] from the kubeconfig and calls each cluster's [`api`] directly, with the credential that kubectl would
@@ -8,6 +8,7 @@ mod api;
 mod contexts;
 mod list;
 mod receipt;
+mod requests;
 mod revocation;
 
 use std::io::{self, IsTerminal as _};
@@ -41,6 +42,7 @@ use contexts::Context;
 use receipt::{Outcome, Reply, Results, Row};
 
 pub use list::{revocations, who};
+pub use requests::requests;
 pub use revocation::{revoke, unrevoke};
 
 /// The dependencies of a command that runs in several contexts.
@@ -56,15 +58,37 @@ trait Task<T>: AsyncFn(&Api) -> Result<Reply<T>, ApiError> {}
 
 impl<T, F: AsyncFn(&Api) -> Result<Reply<T>, ApiError>> Task<T> for F {}
 
+/// A command's work in one context.
+trait ContextTask<T>: AsyncFn(&Context, Services<'_>, &Batch) -> Reply<T> {}
+
+impl<T, F: AsyncFn(&Context, Services<'_>, &Batch) -> Reply<T>> ContextTask<T> for F {}
+
 impl Fleet<'_> {
-    /// Runs `task` in each selected context, and returns one row for each.
-    ///
-    /// The first pass never starts a login. If any contexts need one, the user logs in once, and `task` runs again in those contexts.
+    /// Runs `task` with the Kubernetes API of each selected context.
     fn run<T>(
         &self,
         selection: &SelectionArgs,
         connection: &ConnectionArgs,
         task: impl Task<T>,
+    ) -> Result<Results<T>, Error> {
+        let connect_and_run = async |context: &Context, services: Services<'_>, batch: &Batch| match context
+            .connect(services, batch)
+            .await
+        {
+            Ok(api) => task(&api).await.unwrap_or_else(Reply::from),
+            Err(reply) => reply,
+        };
+        self.run_task(selection, connection, connect_and_run)
+    }
+
+    /// Runs `task` in each selected context, and returns one row for each.
+    ///
+    /// The first pass never starts a login. If any contexts need one, the user logs in once, and `task` runs again in those contexts.
+    fn run_task<T>(
+        &self,
+        selection: &SelectionArgs,
+        connection: &ConnectionArgs,
+        task: impl ContextTask<T>,
     ) -> Result<Results<T>, Error> {
         ancestor::refuse_descendant()?;
         let config_file = ConfigFile::read(&self.paths.config_file())?;
@@ -113,15 +137,12 @@ impl Fleet<'_> {
         &self,
         contexts: &[&Context],
         services: Services<'_>,
-        task: &impl Task<T>,
+        task: &impl ContextTask<T>,
     ) -> Result<Vec<Row<T>>, Error> {
         let urls: Vec<_> = contexts.iter().filter_map(|context| context.issuer()).collect();
         let batch = Batch::new(TrustedIssuersFile::new(self.paths.state_dir()), &urls)?;
         let rows = for_each_cluster(contexts, async |context| {
-            let reply = match context.connect(services, &batch).await {
-                Ok(api) => task(&api).await.unwrap_or_else(Reply::from),
-                Err(reply) => reply,
-            };
+            let reply = task(context, services, &batch).await;
             Row::new(&context.name, context.issuer(), reply, self.clock.now())
         })
         .await;

@@ -5,7 +5,8 @@
 
 mod approve;
 mod call;
-mod list;
+mod context;
+pub mod list;
 
 use std::time::Duration;
 
@@ -31,10 +32,11 @@ use crate::{
     keys::{CredentialKey, sha256_base64url},
     os::{clock::sleep, platform::Signals},
     output::time_of_day,
-    text::escape::Escaped,
+    text::escape::{Escaped, argument},
 };
 pub use approve::approve;
 use call::{SudoError, call, call_with_confirmation, without_generic_hint};
+pub use context::approval_context;
 pub use list::list;
 
 /// Minimum interval between polls. The issuer usually holds each request open for longer.
@@ -135,9 +137,10 @@ async fn wait_for_token(
         };
         gateway.context.say(&format!(
             "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  \
-             kubectl gatepass approve {}{}",
+             kubectl gatepass approve {} --issuer {}{}",
             Escaped(request.approvers.join(" or ")),
             Escaped(&request.id),
+            argument(gateway.context.issuer.as_str(), "URL"),
             link.unwrap_or_default(),
         ));
     }

@@ -212,6 +212,10 @@ fn request_stays_pending_until_denial_or_ctrl_c() {
     let mut requester = start_gatepass(&alice, "sudo --reason first -- touch ran");
     requester.wait_for("Send the approvers this command");
     let id = run_gatepass(&bob, "requests -o json").expect_ok().json()[0]["id"].take();
+    let receipt = run_gatepass(&bob, "requests --all-contexts -o json")
+        .expect_ok()
+        .json();
+    assert_eq!(receipt["clusters"][0]["requests"][0]["id"], id);
     let approve = format!("approve {}", id.as_str().expect("a string"));
     run_gatepass(&alice, &approve).expect_refused(&["cannot approve your own request"]);
     run_gatepass(&bob, &approve).expect_refused(&["still pending"]);
@@ -225,7 +229,13 @@ fn request_stays_pending_until_denial_or_ctrl_c() {
     assert_eq!(requester.finish().status.code(), Some(1));
 
     let mut requester = start_gatepass(&alice, "sudo --reason second -- touch ran");
+    // The printed command does not depend on the approver's current context.
+    let mut kubeconfig = bob.read_kubeconfig();
+    let current_context = kubeconfig["current-context"].take();
+    bob.write_kubeconfig(&kubeconfig);
     let mut late_approval = start_approval(&bob, &mut requester);
+    kubeconfig["current-context"] = current_context;
+    bob.write_kubeconfig(&kubeconfig);
     requester.press("\x03");
     assert_eq!(requester.finish().status.code(), Some(130));
     late_approval.type_line("yes");
@@ -270,6 +280,16 @@ fn reports_usage_errors_before_opening_browser() {
     ] {
         run_gatepass(&direct_mode_machine, arguments).expect_refused(&["requires the Gatepass gateway"]);
     }
+}
+
+#[test]
+fn cluster_without_roles_has_no_requests() {
+    let world = World::with_setup(&DIRS, "no-roles", |issuer| issuer.enable_gateway());
+    let (alice, _) = alice_and_bob(&world);
+    let receipt = run_gatepass(&alice, "requests --all-contexts -o json")
+        .expect_ok()
+        .json();
+    assert_eq!(receipt["clusters"][0]["requests"], json!([]));
 }
 
 #[test]

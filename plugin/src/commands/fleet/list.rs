@@ -132,7 +132,7 @@ fn print_user_tables(rows: &[Row<People>], out: &mut impl Write) -> io::Result<(
 }
 
 /// The items of all clusters, each with its cluster's name.
-fn items_by_cluster<'a, T, I: 'a>(
+pub(super) fn items_by_cluster<'a, T, I: 'a>(
     rows: &'a [Row<T>],
     list: fn(&T) -> &Vec<I>,
 ) -> impl Iterator<Item = (String, &'a I)> {

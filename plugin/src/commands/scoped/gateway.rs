@@ -204,14 +204,11 @@ fn issuer_and_route(entries: &Value) -> Result<(TargetArgs, Option<Route>), Cont
         .and_then(|entry| config.user_and_cluster(&entry.context));
     let (user, cluster) = user_and_cluster.ok_or(ContextError::NotGatepass)?;
     let issuer = user.issuer(cluster).ok_or(ContextError::NotGatepass)?;
-    let is_issuer_host =
-        |name: &str| server_url(issuer).is_some_and(|url| url.host_str() == Some(&name.to_lowercase()));
-    let is_tunnel = cluster.tls_server_name.as_deref().is_some_and(is_issuer_host);
-    if !cluster.is_behind(issuer) && !is_tunnel {
+    if !cluster.reaches_gateway(issuer) {
         return Err(ContextError::Direct);
     }
     let proxy = cluster.proxy_url.clone();
-    let server = server_url(&cluster.server).filter(|_| is_tunnel || proxy.is_some());
+    let server = server_url(&cluster.server).filter(|_| cluster.is_tunnel_to(issuer) || proxy.is_some());
     let target = TargetArgs {
         issuer: Some(issuer.to_owned()),
         issuer_ca: None,

@@ -8,11 +8,13 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     auth::{
+        context::AuthContext,
         login::{Confirmation, confirm},
         renewal::{exchange, record_session_use},
     },
     clients::issuer::{IssuerError, IssuerRequest},
     commands::scoped::gateway::Gateway,
+    config::trusted_issuers::TrustedIssuer,
     error::{CommandError, Error},
     keys::sha256_base64url,
     session::Session,
@@ -47,7 +49,7 @@ impl CommandError for SudoError {
 /// Makes a call that needs no re-authentication.
 pub async fn call<T: DeserializeOwned>(gateway: &Gateway<'_>, action: &Action) -> Result<T, Error> {
     gateway
-        .with_session(async |session| send(gateway, session, action, None).await)
+        .with_session(async |session| record_and_send(gateway, session, action, None).await)
         .await
 }
 
@@ -67,7 +69,7 @@ pub async fn call_with_confirmation(
     };
     let send_with_token = async |token| {
         gateway
-            .with_session(async |session| send(gateway, session, action, Some(&token)).await)
+            .with_session(async |session| record_and_send(gateway, session, action, Some(&token)).await)
             .await
     };
     confirm(&gateway.context, &gateway.issuer, confirmation, send_with_token).await
@@ -76,23 +78,32 @@ pub async fn call_with_confirmation(
 /// Withdraws the user's own request by denying it. This never starts a login.
 pub async fn withdraw(gateway: &Gateway<'_>, id: &str) -> Result<(), Error> {
     let (ctx, action) = (&gateway.context, Action::Deny(id.to_owned()));
-    let send_denial = async |session: &Session| send::<SudoRequest>(gateway, session, &action, None).await;
+    let send_denial =
+        async |session: &Session| record_and_send::<SudoRequest>(gateway, session, &action, None).await;
     exchange(ctx, &gateway.issuer, ctx.clock.now(), send_denial, |_| {})
         .await
         .map(drop)
 }
 
-async fn send<T: DeserializeOwned>(
+async fn record_and_send<T: DeserializeOwned>(
     gateway: &Gateway<'_>,
     session: &Session,
     action: &Action,
     confirmation: Option<&Token>,
 ) -> Result<T, Error> {
-    let Gateway {
-        context: ctx,
-        issuer: trusted,
-        ..
-    } = gateway;
+    // Record that the session was used at this issuer, so that a logout also cancels its pending requests and approvals.
+    record_session_use(&gateway.context, &gateway.issuer, session);
+    send(&gateway.context, &gateway.issuer, session, action, confirmation).await
+}
+
+/// Makes one call. The caller must have recorded that the session is used at this issuer.
+pub async fn send<T: DeserializeOwned>(
+    ctx: &AuthContext<'_>,
+    trusted: &TrustedIssuer,
+    session: &Session,
+    action: &Action,
+    confirmation: Option<&Token>,
+) -> Result<T, Error> {
     let issuer_request = IssuerRequest {
         issuer: trusted,
         session,
@@ -104,8 +115,6 @@ async fn send<T: DeserializeOwned>(
             confirmation: confirmation.cloned(),
         },
     };
-    // Record that the session was used at this issuer, so that a logout also cancels its pending requests and approvals.
-    record_session_use(ctx, trusted, session);
     let client = ctx.issuer_client(trusted.certificate_authority.as_deref())?;
     client
         .sudo(&issuer_request)

@@ -4,14 +4,22 @@ use std::io::Write;
 
 use gatepass_api::sudo::{Action, SudoRequest};
 
-use super::call::call;
+use super::call::{call, send};
 use crate::{
-    auth::renewal::require_scope,
+    auth::{
+        batch::Batch,
+        context::AuthContext,
+        login::ensure_trusted,
+        renewal::{Renewal, exchange, record_session_use, require_scope},
+    },
     cli::OutputFormat,
     commands::scoped::gateway::Gateway,
     error::Error,
     output::{print, table},
+    session::Session,
 };
+
+pub const HEADER: [&str; 8] = ["ID", "REQUESTED", "USER", "ROLE", "FOR", "STATE", "BY", "REASON"];
 
 /// Prints the user's own requests, and those for roles that the user may approve.
 pub async fn list(output: OutputFormat, gateway: &Gateway<'_>, out: &mut impl Write) -> Result<(), Error> {
@@ -23,21 +31,61 @@ pub async fn list(output: OutputFormat, gateway: &Gateway<'_>, out: &mut impl Wr
             .say("you have no requests, and there are none for you to approve");
         return Ok(());
     }
-    let header = ["ID", "REQUESTED", "USER", "ROLE", "FOR", "STATE", "BY", "REASON"];
     // Print the newest request last, next to the prompt.
-    let rows = requests.iter().rev().cloned().map(|request| {
-        let decided_by = request.denied_by.unwrap_or(request.approved_by.join(","));
-        let (duration, terms) = (request.terms.duration(), request.terms);
-        [
-            request.id,
-            request.asked,
-            terms.user,
-            terms.role,
-            duration,
-            request.state.as_str().into(),
-            decided_by,
-            terms.reason,
-        ]
-    });
-    print(output, &requests, out, |out| table(header, rows, out))
+    let rows = requests.iter().rev().map(cells);
+    print(output, &requests, out, |out| table(HEADER, rows, out))
+}
+
+pub fn cells(request: &SudoRequest) -> [String; 8] {
+    let request = request.clone();
+    let duration = request.terms.duration();
+    [
+        request.id,
+        request.asked,
+        request.terms.user,
+        request.terms.role,
+        duration,
+        request.state.as_str().into(),
+        request.denied_by.unwrap_or(request.approved_by.join(",")),
+        request.terms.reason,
+    ]
+}
+
+/// Fetches the requests of one of many clusters, without starting a login. A cluster without `sudo` has none.
+pub async fn fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoRequest>, Error> {
+    match try_fetch(ctx, batch).await {
+        // A gateway advertises `sudo` even without roles, and has no error code for that case.
+        Err(Error::Command(error)) if error.to_string().starts_with("this cluster has no roles") => {
+            Ok(Vec::new())
+        }
+        result => result,
+    }
+}
+
+async fn try_fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoRequest>, Error> {
+    let (trusted, shared_session) = match batch.session(ctx).await? {
+        Some((trusted, session)) => (trusted.clone(), Some(session)),
+        None => (ensure_trusted(ctx).await?, None),
+    };
+    let (info, _) = ctx
+        .issuer_client(trusted.certificate_authority.as_deref())?
+        .cluster()
+        .await?;
+    if !info.purposes.iter().any(|scope| scope == "sudo") {
+        return Ok(Vec::new());
+    }
+    if let Some(session) = &shared_session {
+        match send(ctx, &trusted, session, &Action::List, None).await {
+            Err(Error::Issuer(error)) if Batch::needs_standard_renewal(&error) => {}
+            result => return result,
+        }
+    }
+    let request = async |session: &Session| {
+        record_session_use(ctx, &trusted, session);
+        send(ctx, &trusted, session, &Action::List, None).await
+    };
+    match exchange(ctx, &trusted, ctx.clock.now(), request, |_| {}).await? {
+        Renewal::Success(requests) => Ok(*requests),
+        Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
+    }
 }

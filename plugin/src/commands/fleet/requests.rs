@@ -1,0 +1,60 @@
+//! `requests` in many contexts.
+
+use std::io::Write;
+
+use gatepass_api::sudo::SudoRequest;
+use serde::Serialize;
+
+use super::{
+    Fleet,
+    contexts::Context,
+    list::items_by_cluster,
+    receipt::{CommandLine, Outcome, Receipt, Reply, print_failures},
+};
+use crate::{
+    auth::batch::Batch,
+    cli::{ConnectionArgs, RequestsArgs},
+    commands::{get_credential::in_process::Services, sudo::list},
+    error::Error,
+    output::table,
+};
+
+#[derive(Serialize)]
+struct Requests {
+    requests: Vec<SudoRequest>,
+}
+
+pub fn requests(command: &RequestsArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
+    let connection = ConnectionArgs::default();
+    let results = fleet.run_task(&command.selection, &connection, list_in_context)?;
+    let receipt = Receipt::new(CommandLine::new("requests"), &connection, command.output, results);
+    receipt.print(fleet.ui, out, |rows, out| {
+        let mut requests: Vec<_> = items_by_cluster(rows, |listed| &listed.requests).collect();
+        // Print the newest request last, next to the prompt.
+        requests.sort_by_key(|(_, request)| &request.asked);
+        let lines = requests
+            .into_iter()
+            .map(|(cluster, request)| prepend(cluster, list::cells(request)));
+        table(prepend("CLUSTER", list::HEADER), lines, out)?;
+        print_failures(rows, out)
+    })
+}
+
+async fn list_in_context(context: &Context, services: Services<'_>, batch: &Batch) -> Reply<Requests> {
+    let Some(invocation) = context.invocation() else {
+        return context
+            .connect(services, batch)
+            .await
+            .err()
+            .expect("a context without an invocation has an error");
+    };
+    let fetch = async { list::fetch(&invocation.auth_context(services)?, batch).await };
+    match fetch.await {
+        Ok(requests) => Reply::new(Outcome::Listed, Requests { requests }),
+        Err(error) => Reply::from(&error),
+    }
+}
+
+fn prepend<T>(cluster: T, [a, b, c, d, e, f, g, h]: [T; 8]) -> [T; 9] {
+    [cluster, a, b, c, d, e, f, g, h]
+}

@@ -1,0 +1,127 @@
+//! Finds the approver's context for an issuer. The requester cannot name it, because each user chooses their own context names.
+
+use crate::{
+    cli::{ApproveArgs, ContextArgs},
+    clients::kubeconfig::{Config, KubeconfigError, same_url},
+    error::{CommandError, Error},
+    os::runtime::block_on,
+    text::{escape::Escaped, hints::SETUP_HINT},
+};
+
+#[derive(Debug, thiserror::Error)]
+enum ContextError {
+    #[error(transparent)]
+    Kubeconfig(#[from] KubeconfigError),
+    #[error("none of your contexts uses the gateway {}", Escaped(.0))]
+    NoContext(String),
+    #[error("the context {} does not use the gateway {}", Escaped(.0), Escaped(.1))]
+    OtherIssuer(String, String),
+    #[error("these contexts use the gateway with different profiles: {}", Escaped(.0.join(", ")))]
+    Ambiguous(Vec<String>),
+}
+
+impl CommandError for ContextError {
+    fn hint(&self) -> Option<String> {
+        let hint = match self {
+            Self::Kubeconfig(_) => return None,
+            // Do not suggest a setup command with this URL, because the requester chose it.
+            Self::NoContext(_) => SETUP_HINT,
+            Self::OtherIssuer(..) => "omit --context",
+            Self::Ambiguous(_) => "select one with --context",
+        };
+        Some(hint.into())
+    }
+
+    fn is_usage_error(&self) -> bool {
+        !matches!(self, Self::Kubeconfig(_))
+    }
+}
+
+/// The context in which `approve` runs.
+pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
+    let Some(issuer) = &command.issuer else {
+        return Ok(command.cluster.clone());
+    };
+    let (config, current) = block_on(async { tokio::join!(Config::read(), Config::current()) })?;
+    let config = config.map_err(ContextError::from)?;
+    let current = current.ok().and_then(|mut current| current.contexts.pop());
+    let current = current.as_ref().map(|entry| entry.name.as_str());
+    let name = select(&config, issuer, command.cluster.context.as_deref(), current)?;
+    Ok(ContextArgs {
+        context: Some(name.into()),
+    })
+}
+
+/// Selects the `requested` context, or else the `current` one if it uses the issuer, or else any that does.
+fn select<'a>(
+    config: &'a Config,
+    issuer: &str,
+    requested: Option<&str>,
+    current: Option<&str>,
+) -> Result<&'a str, ContextError> {
+    let candidates = config.contexts.iter().filter_map(|entry| {
+        let (user, cluster) = config.user_and_cluster(&entry.context)?;
+        let has_issuer = user.issuer(cluster).is_some_and(|url| same_url(url, issuer));
+        (has_issuer && cluster.reaches_gateway(issuer)).then(|| (entry.name.as_str(), user.profile(cluster)))
+    });
+    let candidates: Vec<_> = candidates.collect();
+    if let Some((name, _)) = candidates
+        .iter()
+        .find(|(name, _)| Some(*name) == requested.or(current))
+    {
+        return Ok(name);
+    }
+    if let Some(requested) = requested {
+        return Err(ContextError::OtherIssuer(requested.into(), issuer.into()));
+    }
+    let (name, profile) = candidates
+        .first()
+        .ok_or_else(|| ContextError::NoContext(issuer.into()))?;
+    if candidates.iter().any(|(_, other)| other != profile) {
+        return Err(ContextError::Ambiguous(
+            candidates.iter().map(|(name, _)| (*name).into()).collect(),
+        ));
+    }
+    Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn selects_gateway_context_of_issuer() {
+        let entries = [
+            ("direct", "https://api", "https://a", "default"),
+            ("a", "https://a", "https://a", "default"),
+            ("b", "https://b", "https://b", "default"),
+            ("b-admin", "https://b", "https://b", "admin"),
+        ];
+        let config = json!({
+            "contexts": entries.map(|(name, ..)| json!({"name": name, "context": {"cluster": name, "user": name}})),
+            "clusters": entries.map(|(name, server, ..)| json!({"name": name, "cluster": {"server": server}})),
+            "users": entries.map(|(name, _, issuer, profile)| json!({"name": name, "user": {"exec": {
+                "command": "kubectl-gatepass", "args": ["get-credential", "--issuer", issuer, "--profile", profile],
+            }}})),
+        });
+        let config = serde_json::from_value(config).unwrap();
+        let choose = |issuer, requested, current| select(&config, issuer, requested, Some(current));
+        assert_eq!(choose("https://a/", None, "b").unwrap(), "a");
+        assert_eq!(choose("https://b", None, "b-admin").unwrap(), "b-admin");
+        assert_eq!(choose("https://b", Some("b"), "b-admin").unwrap(), "b");
+        assert!(matches!(
+            choose("https://b", None, "a"),
+            Err(ContextError::Ambiguous(_))
+        ));
+        assert!(matches!(
+            choose("https://b", Some("a"), "b"),
+            Err(ContextError::OtherIssuer(..))
+        ));
+        assert!(matches!(
+            choose("https://c", None, "a"),
+            Err(ContextError::NoContext(_))
+        ));
+    }
+}
