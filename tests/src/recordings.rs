@@ -21,7 +21,7 @@ pub const S3_CREDENTIALS: [(&str, &str); 2] = [
 /// Runs `gatepass-issuer recordings`.
 pub struct Auditor {
     key_file: PathBuf,
-    recipient: String,
+    recipient: age::x25519::Recipient,
     storage: String,
 }
 
@@ -32,14 +32,19 @@ impl Auditor {
         write_secret(&key_file, key.to_string().expose_secret());
         Self {
             key_file,
-            recipient: key.to_public().to_string(),
+            recipient: key.to_public(),
             storage: storage.to_owned(),
         }
     }
 
     /// Returns the `recording` section of the issuer's configuration.
     pub fn config_section(&self) -> Value {
-        json!({"storage": self.storage, "recipients": [self.recipient]})
+        json!({"storage": self.storage, "recipients": [self.recipient.to_string()]})
+    }
+
+    /// Encrypts a segment to the auditor's key, as the gateway does.
+    pub fn encrypt(&self, segment: &str) -> Vec<u8> {
+        age::encrypt(&self.recipient, segment.as_bytes()).expect("the key is valid")
     }
 
     pub fn try_run(&self, args: &[&str]) -> Output {
@@ -65,6 +70,11 @@ impl Auditor {
             String::from_utf8_lossy(&output.stderr)
         );
         String::from_utf8(output.stdout).expect("the output is text")
+    }
+
+    pub fn list(&self, filters: &[&str]) -> Vec<Value> {
+        let output = self.run(&[&["list", "-o", "json"], filters].concat());
+        serde_json::from_str(&output).expect("the output is a JSON array")
     }
 
     /// Returns the session whose command has the argument `label`, if it is listed.

@@ -10,7 +10,7 @@ use crate::recordings::storage::{Location, RecordingId};
 pub enum RecordingsCommand {
     /// List recorded sessions, oldest first.
     ///
-    /// If a recording cannot be read, the command lists the others and then exits with status 1.
+    /// If a recording is damaged or cannot be read, the command lists what it can and then exits with status 1.
     List {
         #[command(flatten)]
         source: Source,
@@ -19,6 +19,14 @@ pub enum RecordingsCommand {
         /// Output format.
         #[arg(short, long, value_name = "FORMAT", default_value = "table")]
         output: ListFormat,
+        /// List only this many of the newest matching sessions, or all with 0. Defaults to 200 for a table without `--since`, and otherwise
+        /// to all.
+        #[arg(long, value_name = "COUNT")]
+        limit: Option<usize>,
+        /// Read every segment of the listed recordings. By default, missing segments are detected anywhere, but damaged ones only among a
+        /// recording's last eight.
+        #[arg(long)]
+        all_segments: bool,
     },
     /// Replay a session in the terminal.
     ///
@@ -110,8 +118,11 @@ pub enum ExportFormat {
     Asciicast,
     /// An object with the session's details and its events.
     Json,
-    /// The exact bytes of the output, such as the tar archive that `kubectl cp` copied from a pod. Standard output must not be a terminal.
+    /// The exact bytes of the command's standard output, such as the tar archive that `kubectl cp` copied from a pod. Cannot be written to
+    /// a terminal.
     RawOutput,
-    /// The exact bytes of the recorded input. Standard output must not be a terminal.
+    /// The exact bytes of the recorded input. Cannot be written to a terminal.
     RawInput,
+    /// The exact bytes of the command's standard error. Cannot be written to a terminal.
+    RawStderr,
 }

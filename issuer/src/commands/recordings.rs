@@ -3,17 +3,22 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `archive` | finds, verifies and decrypts recordings |
+//! | `archive` | reads, verifies and decrypts segments |
+//! | `search` | finds recordings, for `list` |
+//! | `playback` | reads one recording, for `play` and `export` |
 //! | `filter` | `--user`, `--pod` and the other conditions |
 //! | `summary` | describes sessions, as text and as JSON |
-//! | `export` | the output formats |
+//! | `export`, `text` | the output formats |
 //! | `terminal` | removes dangerous escape sequences |
 
 mod archive;
 mod export;
 mod filter;
+mod playback;
+mod search;
 mod summary;
 mod terminal;
+mod text;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -22,15 +27,20 @@ use std::time::Duration;
 use gatepass_core::encoding::escape::sanitize;
 
 use crate::cli::recordings::{ExportFormat, ListFormat, OneSession, RecordingsCommand};
-use crate::recordings::cast::{Event, Kind};
+use crate::recordings::cast::{Content, Entry, StdStream};
 use crate::recordings::storage::{RecordingId, StorageError};
-use archive::{Archive, Playback};
-use export::Exporter;
+use archive::Archive;
+use export::{Exporter, raw_stream};
 use filter::Conditions;
+use playback::Playback;
+use search::{CHECKED_SEGMENTS, Search};
 use terminal::{RESET, Sanitizer};
+use text::TextLines;
 
 /// The longest pause in a replay.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The number of sessions in a table without `--since` or `--limit`.
+const DEFAULT_LIMIT: usize = 200;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecordingsError {
@@ -48,9 +58,11 @@ pub enum RecordingsError {
     Ambiguous(usize),
     #[error("cannot read the recording {0}: its first segment {1}")]
     Header(RecordingId, archive::Damage),
-    #[error("{0} of the recordings could not be read")]
+    #[error(
+        "{0} of the recordings could not be read completely; `recordings export ID` writes what is left of one"
+    )]
     Unreadable(usize),
-    #[error("the recording is incomplete, because segments are missing or damaged")]
+    #[error("the recording is incomplete, because parts of it are missing or damaged")]
     Damaged,
     #[error(
         "raw data cannot be written to a terminal, because it can contain harmful escape sequences; redirect standard output to a file"
@@ -79,14 +91,25 @@ pub(super) async fn run(
             source,
             filter,
             output,
+            limit,
+            all_segments,
         } => {
-            list(
-                &Archive::open(&source)?,
-                &Conditions::new(filter, now)?,
-                output,
-                console,
-            )
-            .await
+            let limit = match limit {
+                None if output == ListFormat::Table && filter.since.is_none() => DEFAULT_LIMIT,
+                None | Some(0) => usize::MAX,
+                Some(limit) => limit,
+            };
+            let search = Search {
+                archive: &Archive::open(&source)?,
+                conditions: Conditions::new(filter, now)?,
+                limit,
+                checked_segments: if all_segments {
+                    usize::MAX
+                } else {
+                    CHECKED_SEGMENTS
+                },
+            };
+            list(&search, output, console).await
         }
         RecordingsCommand::Play { session, speed } => {
             let playback = open_playback(session, console, now).await?;
@@ -100,7 +123,7 @@ pub(super) async fn run(
             result
         }
         RecordingsCommand::Export { session, output } => {
-            if console.is_terminal && matches!(output, ExportFormat::RawOutput | ExportFormat::RawInput) {
+            if console.is_terminal && raw_stream(output).is_some() {
                 return Err(RecordingsError::RawToTerminal);
             }
             export(open_playback(session, console, now).await?, output, console).await
@@ -114,18 +137,37 @@ pub(super) async fn run(
 }
 
 async fn list(
-    archive: &Archive,
-    conditions: &Conditions,
+    search: &Search<'_>,
     format: ListFormat,
     console: &mut Console<'_>,
 ) -> Result<(), RecordingsError> {
-    let (sessions, unreadable) = archive.search(conditions, console.err).await?;
+    let found = search.run(console.err).await?;
+    let sessions = &found.sessions;
     match format {
-        ListFormat::Json => writeln!(console.out, "{}", terminal::json(&sessions))?,
-        ListFormat::Table if sessions.is_empty() => writeln!(console.err, "No recordings found.")?,
-        ListFormat::Table => write!(console.out, "{}", summary::table(&sessions))?,
+        ListFormat::Json => writeln!(console.out, "{}", terminal::json(sessions))?,
+        ListFormat::Table if !sessions.is_empty() => write!(console.out, "{}", summary::table(sessions))?,
+        ListFormat::Table if found.unreadable == 0 => writeln!(console.err, "No recordings found.")?,
+        ListFormat::Table => {}
     }
-    match unreadable {
+    console.out.flush()?;
+    let mut incomplete = found.unreadable;
+    for session in sessions.iter().filter(|session| !session.problems.is_empty()) {
+        writeln!(
+            console.err,
+            "warning: {}: {}",
+            session.id,
+            session.problems.join("; ")
+        )?;
+        incomplete += 1;
+    }
+    if found.has_more {
+        let count = sessions.len();
+        writeln!(
+            console.err,
+            "Only the newest {count} sessions are listed. Use --limit 0 to list all."
+        )?;
+    }
+    match incomplete {
         0 => Ok(()),
         count => Err(RecordingsError::Unreadable(count)),
     }
@@ -139,24 +181,31 @@ async fn open_playback(
     let archive = Archive::open(&session.source)?;
     let id = match session.id {
         Some(id) => id,
-        None => match &archive
-            .search(&Conditions::new(session.filter, now)?, console.err)
-            .await?
-            .0[..]
-        {
-            [] => return Err(RecordingsError::NotFound),
-            [only] => only.id.clone(),
-            several => return Err(RecordingsError::Ambiguous(several.len())),
-        },
+        None => {
+            let search = Search {
+                archive: &archive,
+                conditions: Conditions::new(session.filter, now)?,
+                limit: usize::MAX,
+                checked_segments: 0,
+            };
+            let found = search.run(console.err).await?;
+            match &found.sessions[..] {
+                [] if found.unreadable > 0 => return Err(RecordingsError::Unreadable(found.unreadable)),
+                [] => return Err(RecordingsError::NotFound),
+                [only] => only.id.clone(),
+                several => return Err(RecordingsError::Ambiguous(several.len())),
+            }
+        }
     };
-    archive.into_playback(id, session.audit_log.as_deref()).await
+    Playback::open(archive, id, session.audit_log.as_deref()).await
 }
 
 async fn play(mut playback: Playback, speed: u32, console: &mut Console<'_>) -> Result<(), RecordingsError> {
     let details = summary::details(&playback.header);
     writeln!(console.err, "{details}")?;
     let (mut sanitizer, mut last_pause_at) = (Sanitizer::for_terminal(), 0.0);
-    while let Some(Event(time, kind, data)) = playback.next().await {
+    let mut notes = TextLines::new();
+    while let Some(Entry(time, content)) = playback.next().await {
         if console.is_terminal {
             let pause = Duration::try_from_secs_f64(time - last_pause_at).unwrap_or_default() / speed;
             // Sleeping takes at least a millisecond, so add up short pauses until they are long enough to sleep for.
@@ -166,14 +215,16 @@ async fn play(mut playback: Playback, speed: u32, console: &mut Console<'_>) -> 
                 last_pause_at = time;
             }
         }
-        if kind == Kind::Output {
-            console.out.write_all(sanitizer.filter(&data).as_bytes())?;
-        } else if let Some(note) = summary::note(kind, &data) {
+        if let Content::Data(StdStream::Stdout | StdStream::Stderr, bytes) = &content {
+            let output = sanitizer.filter(&String::from_utf8_lossy(bytes));
+            console.out.write_all(output.as_bytes())?;
+        } else {
             console.out.flush()?;
-            console.err.write_all(note.as_bytes())?;
+            console.err.write_all(notes.push(&content).as_bytes())?;
         }
     }
     console.out.flush()?;
+    console.err.write_all(notes.flush().as_bytes())?;
     // Print the details again, because the replayed output may have overwritten them.
     if console.is_terminal {
         write!(console.err, "{RESET}\n{details}")?;
@@ -186,12 +237,13 @@ async fn export(
     format: ExportFormat,
     console: &mut Console<'_>,
 ) -> Result<(), RecordingsError> {
-    if let Some(size) = playback.initial_size().await {
-        (playback.header.width, playback.header.height) = size;
+    playback.read_initial_size().await;
+    if matches!(format, ExportFormat::RawOutput | ExportFormat::RawStderr) {
+        playback.warn_if_stderr_is_mixed();
     }
     let mut exporter = Exporter::start(format, &playback.header, console.out)?;
-    while let Some(event) = playback.next().await {
-        exporter.write(event)?;
+    while let Some(entry) = playback.next().await {
+        exporter.write(entry)?;
     }
     exporter.finish()?;
     playback.finish(console.err)

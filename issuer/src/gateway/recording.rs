@@ -159,6 +159,7 @@ impl Session {
             // Do not record terminal input: it includes passwords, and everything else appears in the output as an echo. If the client did
             // not request stdout, the gateway sees no echo, so it records the input.
             input_recorded: !(tty && shell.stdout),
+            stderr_marked: true,
             ..shell_metadata(caller, shell)
         };
         let header = Header::new(now, metadata);

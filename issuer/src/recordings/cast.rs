@@ -1,23 +1,27 @@
-//! The plaintext of a recording: [asciicast v2](https://docs.asciinema.org/manual/asciicast/v2/), with one more header member and two more
+//! The plaintext of a recording: [asciicast v2](https://docs.asciinema.org/manual/asciicast/v2/), with one more header member and three more
 //! event types, which players ignore.
 
+use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
+
+/// The start of the marker at the beginning of a gap. The reason follows it.
+pub(crate) const GAP_PREFIX: &str = "gap: ";
 
 /// The first line of a recording.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Header {
+pub(crate) struct Header<M = Metadata> {
     pub(crate) version: u8,
     pub(crate) width: u16,
     pub(crate) height: u16,
     /// The start of the session, in Unix seconds.
     pub(crate) timestamp: i64,
     #[serde(rename = "gatepass")]
-    pub(crate) metadata: Metadata,
+    pub(crate) metadata: M,
 }
 
-impl Header {
+impl<M> Header<M> {
     /// Uses a default size of 80x24. The terminal's actual size follows in a [`Kind::Resize`] event.
-    pub(crate) fn new(timestamp: i64, metadata: Metadata) -> Self {
+    pub(crate) fn new(timestamp: i64, metadata: M) -> Self {
         Self {
             version: 2,
             width: 80,
@@ -54,6 +58,9 @@ pub(crate) struct Metadata {
     /// Whether the process has a terminal.
     pub(crate) tty: bool,
     pub(crate) input_recorded: bool,
+    /// Whether [`Kind::Stderr`] precedes all data from standard error. Earlier versions did not write that event.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stderr_marked: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -82,8 +89,11 @@ pub(crate) enum Kind {
     /// A note for auditors, such as the start of a gap, in which data was forwarded but not recorded.
     #[serde(rename = "m")]
     Marker,
-    /// The exact bytes of the next event, in base64. Written only if they are not valid UTF-8, in which case the next event has U+FFFD in
-    /// place of the invalid bytes.
+    /// Marks the next [`Kind::Output`] as standard error. It has no data.
+    #[serde(rename = "s")]
+    Stderr,
+    /// The exact bytes of the next event, in base64, if they are binary. They replace that event's text, which is only a placeholder or a
+    /// lossy copy.
     #[serde(rename = "b")]
     Bytes,
     /// An [`End`] as JSON. This event is missing if the session is still open or the replica was killed.
@@ -107,8 +117,157 @@ pub(crate) struct End {
     pub(crate) unrecorded_bytes: u64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StdStream {
+    Stdin,
+    Stdout,
+    Stderr,
+}
+
+impl StdStream {
+    pub(crate) fn kind(self) -> Kind {
+        match self {
+            Self::Stdin => Kind::Input,
+            Self::Stdout | Self::Stderr => Kind::Output,
+        }
+    }
+}
+
+/// An [`Event`], combined with the [`Kind::Stderr`] and [`Kind::Bytes`] events that describe it.
+#[derive(Debug)]
+pub(crate) struct Entry(pub(crate) f64, pub(crate) Content);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    Data(StdStream, Vec<u8>),
+    Resize(String),
+    Marker(String),
+    End(End),
+    Unknown,
+}
+
+impl Entry {
+    /// Why data was not recorded, if this entry starts a gap.
+    pub(crate) fn gap_reason(&self) -> Option<&str> {
+        match &self.1 {
+            Content::Marker(text) => text.strip_prefix(GAP_PREFIX),
+            _ => None,
+        }
+    }
+}
+
+/// Parses a segment that follows the header. Returns `None` if it is empty or any part of it is invalid.
+pub(crate) fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
+    let mut entries = Vec::new();
+    let mut events = serde_json::Deserializer::from_slice(lines).into_iter::<Event>();
+    while let Some(event) = events.next() {
+        let mut event = event.ok()?;
+        let is_stderr = event.1 == Kind::Stderr;
+        if is_stderr {
+            event = events.next()?.ok()?;
+        }
+        let mut exact_bytes = None;
+        if event.1 == Kind::Bytes {
+            exact_bytes = Some(BASE64.decode(event.2.as_bytes()).ok()?);
+            event = events.next()?.ok()?;
+        }
+        let Event(time, kind, data) = event;
+        let bytes = |text: String, exact: Option<Vec<u8>>| exact.unwrap_or_else(|| text.into_bytes());
+        let content = match (kind, is_stderr, exact_bytes) {
+            (Kind::Input, false, exact) => Content::Data(StdStream::Stdin, bytes(data, exact)),
+            (Kind::Output, false, exact) => Content::Data(StdStream::Stdout, bytes(data, exact)),
+            (Kind::Output, true, exact) => Content::Data(StdStream::Stderr, bytes(data, exact)),
+            (Kind::Resize, false, None) => Content::Resize(data),
+            (Kind::Marker, false, None) => Content::Marker(data),
+            (Kind::End, false, None) => Content::End(serde_json::from_str(&data).ok()?),
+            (Kind::Unknown, ..) => Content::Unknown,
+            _ => return None,
+        };
+        entries.push(Entry(time, content));
+    }
+    (!entries.is_empty()).then_some(entries)
+}
+
+/// Appends the events for a piece of a stream's data.
+pub(crate) fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, bytes: &[u8]) {
+    if stream == StdStream::Stderr {
+        write_line(lines, &(time, Kind::Stderr, ""));
+    }
+    let text = str::from_utf8(bytes)
+        .ok()
+        .filter(|_| !is_smaller_in_base64(bytes));
+    if text.is_none() {
+        // Base64 needs no escaping, so encode it in place. Copies of large files spend most of their time here.
+        write_line(lines, &(time, Kind::Bytes, ""));
+        let suffix = b"\"]\n";
+        let start = lines.len() - suffix.len();
+        lines.resize(start + BASE64.encode_len(bytes.len()), 0);
+        BASE64.encode_mut(bytes, &mut lines[start..]);
+        lines.extend(suffix);
+    }
+    write_line(lines, &(time, stream.kind(), text.unwrap_or("\u{fffd}")));
+}
+
+/// Whether valid UTF-8 has many control characters that terminals do not use, as a file of zeros does. JSON needs six bytes for each.
+fn is_smaller_in_base64(bytes: &[u8]) -> bool {
+    let controls = bytes
+        .iter()
+        .filter(|byte| matches!(byte, 0..=6 | 0x0e..=0x1a | 0x1c..=0x1f));
+    controls.count() > bytes.len() / 15 + 8
+}
+
 /// Appends a header or an event as one line.
 pub(crate) fn write_line(lines: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(&mut *lines, value).expect("headers and events are valid JSON");
     lines.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stores_binary_data_once() {
+        let mut random = vec![0; 4096];
+        aws_lc_rs::rand::fill(&mut random).unwrap();
+        for bytes in [random, vec![0; 4096]] {
+            let mut lines = Vec::new();
+            write_data(&mut lines, 1.5, StdStream::Stdout, &bytes);
+            assert!(lines.len() < bytes.len() * 14 / 10, "{}", lines.len());
+            assert_eq!(
+                decode(&lines).unwrap()[0].1,
+                Content::Data(StdStream::Stdout, bytes)
+            );
+        }
+    }
+
+    /// Players and earlier versions skip unknown events, and expect `b` directly before its event.
+    #[test]
+    fn standard_error_stays_an_output_event() {
+        let mut lines = Vec::new();
+        write_data(&mut lines, 1.5, StdStream::Stderr, b"\x1b[1mtext");
+        write_data(&mut lines, 2.0, StdStream::Stderr, b"\xff");
+        insta::assert_snapshot!(String::from_utf8(lines).unwrap(), @r#"
+        [1.5,"s",""]
+        [1.5,"o","\u001b[1mtext"]
+        [2.0,"s",""]
+        [2.0,"b","/w=="]
+        [2.0,"o","�"]
+        "#);
+    }
+
+    #[test]
+    fn rejects_invalid_segments() {
+        for lines in [
+            "",
+            r#"[1,"o","a"] [1,"o""#,
+            r#"[1,"b","?"] [1,"o","a"]"#,
+            r#"[1,"b","/w=="]"#,
+            r#"[1,"b","/w=="] [1,"m","a"]"#,
+            r#"[1,"s",""] [1,"i","a"]"#,
+            r#"[1,"e","{"]"#,
+        ] {
+            assert!(decode(lines.as_bytes()).is_none(), "{lines}");
+        }
+    }
 }

@@ -1,10 +1,12 @@
 //! Stores recordings in a directory or a bucket, with one object per segment at `DATE/ID/NUMBER.age`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
@@ -12,11 +14,14 @@ use futures_util::TryStreamExt as _;
 use gatepass_core::encoding::timestamp::{parse_rfc3339, rfc3339};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
+use object_store::{
+    BackoffConfig, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, RetryConfig, RetryError,
+};
 use tokio::sync::Semaphore;
 use url::Url;
 
@@ -25,6 +30,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent writes to a directory. Each write occupies a thread until the file system responds, even after it has
 /// timed out. Without a limit, a hung mount would use up all blocking threads, which DNS lookups also need.
 const MAX_CONCURRENT_FILE_WRITES: usize = 32;
+/// How often a write to a bucket is sent if its connection breaks.
+const MAX_CREATE_ATTEMPTS: u32 = 5;
 /// The maximum size of a segment that is read, in bytes. The gateway writes much smaller segments.
 const MAX_SEGMENT_LEN: u64 = 16 << 20;
 
@@ -45,10 +52,12 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether the storage denied permission, or refused to overwrite an existing object.
     pub(crate) fn is_forbidden(&self) -> bool {
-        use object_store::Error::{AlreadyExists, PermissionDenied};
-        matches!(self, Self::Store(PermissionDenied { .. } | AlreadyExists { .. }))
+        matches!(self, Self::Store(object_store::Error::PermissionDenied { .. }))
+    }
+
+    pub(crate) fn already_exists(&self) -> bool {
+        matches!(self, Self::Store(object_store::Error::AlreadyExists { .. }))
     }
 }
 
@@ -117,6 +126,11 @@ impl RecordingId {
         &self.0
     }
 
+    /// The start of the session, in Unix seconds.
+    pub(crate) fn started(&self) -> i64 {
+        parse_start(&self.0).expect("an ID starts with a valid time")
+    }
+
     fn key_prefix(&self) -> Key {
         Key::from_iter([&self.0[.."YYYY-MM-DD".len()], &self.0])
     }
@@ -124,6 +138,15 @@ impl RecordingId {
     fn segment_key(&self, number: u32) -> Key {
         format!("{}/{number:08}.age", self.key_prefix()).into()
     }
+}
+
+fn parse_start(id: &str) -> Option<i64> {
+    parse_rfc3339(&format!(
+        "{}:{}:{}",
+        id.get(..13)?,
+        id.get(13..15)?,
+        id.get(15..18)?
+    ))
 }
 
 impl FromStr for RecordingId {
@@ -134,7 +157,10 @@ impl FromStr for RecordingId {
         let matches_pattern = |(byte, pattern_byte): (u8, &u8)| {
             byte == *pattern_byte || *pattern_byte == b'0' && byte.is_ascii_hexdigit()
         };
-        match text.len() == PATTERN.len() && text.bytes().zip(PATTERN).all(matches_pattern) {
+        match text.len() == PATTERN.len()
+            && text.bytes().zip(PATTERN).all(matches_pattern)
+            && parse_start(text).is_some()
+        {
             true => Ok(Self(text.to_owned())),
             false => Err("expected an ID from `recordings list`, such as 2026-03-17T091500Z-5f2c81d0a7b3"),
         }
@@ -160,6 +186,8 @@ pub(crate) struct Storage {
     store: Arc<dyn ObjectStore>,
     /// Limits the concurrent writes to a directory.
     write_permits: Option<Arc<Semaphore>>,
+    /// Whether the bucket has rejected a conditional write as unsupported, and has accepted every plain write since.
+    lacks_conditional_writes: Arc<AtomicBool>,
 }
 
 /// Omits the store, which contains credentials.
@@ -174,13 +202,14 @@ impl Storage {
         Self {
             store,
             write_permits: None,
+            lacks_conditional_writes: Arc::default(),
         }
     }
 
     fn for_directory(store: Arc<dyn ObjectStore>) -> Self {
         Self {
-            store,
             write_permits: Some(Arc::new(Semaphore::new(MAX_CONCURRENT_FILE_WRITES))),
+            ..Self::new(store)
         }
     }
 
@@ -220,20 +249,44 @@ impl Storage {
     async fn put(&self, key: &Key, data: PutPayload) -> Result<(), StorageError> {
         let write = async {
             let Some(write_permits) = &self.write_permits else {
-                return self.store.put(key, data).await;
+                return self.create_object(key, data).await;
             };
             let permit = Arc::clone(write_permits).acquire_owned().await;
             let (store, key) = (Arc::clone(&self.store), key.clone());
-            // The task outlives a timeout, and so holds the permit for as long as the thread is occupied.
+            // The task outlives a timeout, and so holds the permit for as long as the thread is occupied. The write is unconditional,
+            // because `PutMode::Create` needs hard links, which many shared volumes lack.
             let task = tokio::spawn(async move {
                 let _permit = permit;
-                store.put(&key, data).await
+                store.put(&key, data).await.map(drop)
             });
             task.await?
         };
         let result = tokio::time::timeout(WRITE_TIMEOUT, write).await;
         result.map_err(|_| StorageError::Timeout)??;
         Ok(())
+    }
+
+    /// Writes to a bucket on the condition that the object does not exist. On S3, a bucket policy can forbid overwriting only by requiring
+    /// that condition. Falls back to a plain write if the server does not support it.
+    async fn create_object(&self, key: &Key, data: PutPayload) -> object_store::Result<()> {
+        let mut attempts = 0;
+        while !self.lacks_conditional_writes.load(Ordering::Relaxed) {
+            attempts += 1;
+            match self
+                .store
+                .put_opts(key, data.clone(), PutMode::Create.into())
+                .await
+            {
+                Err(error) if is_unsupported(&error) => break,
+                // `object_store` repeats only unconditional writes after such an error.
+                Err(error) if is_interrupted(&error) && attempts < MAX_CREATE_ATTEMPTS => {}
+                result => return result.map(drop),
+            }
+        }
+        let result = self.store.put(key, data).await;
+        self.lacks_conditional_writes
+            .store(result.is_ok(), Ordering::Relaxed);
+        result.map(drop)
     }
 
     pub(crate) async fn read(&self, id: &RecordingId, number: u32) -> Result<Vec<u8>, StorageError> {
@@ -244,18 +297,20 @@ impl Storage {
         Ok(object.bytes().await?.into())
     }
 
-    /// Lists the recordings of each day that `includes_day` accepts. `includes_day` receives the start of the day in Unix seconds.
-    pub(crate) async fn list(
-        &self,
-        includes_day: impl Fn(i64) -> bool,
-    ) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
-        let mut recordings = BTreeMap::new();
-        for day in self.store.list_with_delimiter(None).await?.common_prefixes {
-            if parse_rfc3339(&format!("{day}T00:00:00Z")).is_some_and(&includes_day) {
-                recordings.append(&mut self.list_under(&day).await?);
-            }
-        }
-        Ok(recordings)
+    /// Returns the start of each day that has recordings, in Unix seconds.
+    pub(crate) async fn days(&self) -> Result<BTreeSet<i64>, StorageError> {
+        let prefixes = self.store.list_with_delimiter(None).await?.common_prefixes;
+        Ok(prefixes
+            .iter()
+            .filter_map(|day| parse_rfc3339(&format!("{day}T00:00:00Z")))
+            .collect())
+    }
+
+    /// Lists the recordings that began on one of the [`Self::days`].
+    pub(crate) async fn list_day(&self, day: i64) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
+        let time = rfc3339(day);
+        self.list_under(&time.split('T').next().unwrap_or_default().into())
+            .await
     }
 
     pub(crate) async fn segments(&self, id: &RecordingId) -> Result<Option<Segments>, StorageError> {
@@ -273,6 +328,21 @@ impl Storage {
         }
         Ok(recordings)
     }
+}
+
+fn is_unsupported(error: &object_store::Error) -> bool {
+    let status = find_cause::<RetryError>(error).and_then(RetryError::status);
+    matches!(error, object_store::Error::NotImplemented { .. })
+        || status.is_some_and(|status| [400, 501].contains(&status.as_u16()))
+}
+
+fn is_interrupted(error: &object_store::Error) -> bool {
+    find_cause::<HttpError>(error)
+        .is_some_and(|error| matches!(error.kind(), HttpErrorKind::Interrupted | HttpErrorKind::Timeout))
+}
+
+fn find_cause<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {
+    std::iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| cause.downcast_ref())
 }
 
 fn parse_key(key: &Key) -> Option<(RecordingId, u32)> {
@@ -357,6 +427,7 @@ mod tests {
             "",
             "../../etc",
             "1970-01-01T000000Z-../../../../",
+            "1970-01-01Tff0000Z-000000000000",
             "1970-01-0éT00000Z-000000000000",
         ] {
             assert!(text.parse::<RecordingId>().is_err(), "{text}");

@@ -1,24 +1,18 @@
-//! Finds, verifies and decrypts recordings.
+//! Reads, verifies and decrypts the segments of recordings.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Write};
+use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 
-use futures_util::{StreamExt as _, stream};
 use gatepass_core::encoding::escape::sanitize;
 use serde_json::Value;
 
 use super::RecordingsError;
-use super::filter::Conditions;
-use super::summary::Summary;
 use crate::cli::recordings::Source;
-use crate::recordings::cast::{Event, Header, Kind};
+use crate::recordings::cast::{Entry, Header, decode};
 use crate::recordings::keys::{Identities, hash};
-use crate::recordings::storage::{Location, RecordingId, Segments, Storage, StorageError};
-
-/// How many recordings a search reads at once.
-const CONCURRENCY: usize = 16;
+use crate::recordings::storage::{Location, RecordingId, Storage, StorageError};
 
 /// The reason why a segment is unusable. Each message completes a sentence that begins with the segment's name.
 #[derive(Debug, thiserror::Error)]
@@ -37,11 +31,37 @@ pub enum Damage {
     Invalid,
 }
 
+impl Damage {
+    pub(super) fn describe(&self, number: u32) -> String {
+        format!("segment {number} {self}")
+    }
+}
+
+/// Describes the segments that are missing between two stored ones, if any are.
+pub(super) fn missing_between(previous: u32, next: u32) -> Option<String> {
+    match next - previous {
+        0 | 1 => None,
+        2 => Some(Damage::Missing.describe(previous + 1)),
+        _ => Some(format!("segments {} to {} are missing", previous + 1, next - 1)),
+    }
+}
+
+/// Describes a segment that cannot follow the previous one, whose last entry was at `previous_time`.
+pub(super) fn out_of_order(
+    number: u32,
+    entries: &[Entry],
+    previous_time: f64,
+    has_ended: bool,
+) -> Option<String> {
+    let starts_earlier = entries.first().is_some_and(|entry| entry.0 < previous_time);
+    (has_ended || starts_earlier).then(|| format!("segment {number} is out of order"))
+}
+
 /// The hashes of a recording's segments, by number.
-type Hashes = BTreeMap<u32, String>;
+pub(super) type Hashes = BTreeMap<u32, String>;
 
 pub(super) struct Archive {
-    storage: Storage,
+    pub(super) storage: Storage,
     identities: Identities,
 }
 
@@ -59,112 +79,35 @@ impl Archive {
         Ok(Self { storage, identities })
     }
 
-    /// Returns the matching sessions, and the number of recordings that could not be read. Each unreadable recording is reported on
-    /// `warnings`.
-    pub(super) async fn search(
-        &self,
-        conditions: &Conditions,
-        warnings: &mut dyn Write,
-    ) -> Result<(Vec<Summary>, usize), RecordingsError> {
-        let mut recordings = self.storage.list(|day| conditions.may_match_day(day)).await?;
-        recordings.retain(|_, segments| conditions.may_match_modified(segments.modified));
-        let summaries =
-            stream::iter(recordings).map(|(id, segments)| self.summarize(id, segments, conditions));
-        let mut summaries = summaries.buffered(CONCURRENCY);
-        let (mut sessions, mut unreadable) = (Vec::new(), 0);
-        while let Some(summary) = summaries.next().await {
-            match summary {
-                Ok(summary) => sessions.extend(summary),
-                Err(error) => {
-                    writeln!(warnings, "warning: {error}")?;
-                    unreadable += 1;
-                }
-            }
-        }
-        Ok((sessions, unreadable))
-    }
-
-    async fn summarize(
-        &self,
-        id: RecordingId,
-        segments: Segments,
-        conditions: &Conditions,
-    ) -> Result<Option<Summary>, RecordingsError> {
-        let header = self.read_header(&id, None).await?;
-        if !conditions.matches_header(&header) {
-            return Ok(None);
-        }
-        // Use the last readable segment, so that a session is listed even if its last segment is damaged.
-        let mut last_event = None;
-        for number in segments.numbers.range(1..).rev() {
-            last_event = self
-                .read_events(&id, *number, None)
-                .await
-                .unwrap_or_default()
-                .pop();
-            if last_event.is_some() {
-                break;
-            }
-        }
-        let summary = Summary::new(id, header, last_event);
-        Ok(conditions
-            .matches_end_time(summary.last_activity)
-            .then_some(summary))
-    }
-
-    pub(super) async fn into_playback(
-        self,
-        id: RecordingId,
-        audit_log: Option<&Path>,
-    ) -> Result<Playback, RecordingsError> {
-        let hashes = audit_log.map(|path| read_audited_hashes(path, &id).map_err(file_error(path)));
-        let hashes = hashes.transpose()?;
-        let mut unread_segments = self
-            .storage
-            .segments(&id)
-            .await?
-            .ok_or(RecordingsError::NotFound)?
-            .numbers;
-        unread_segments.extend(hashes.iter().flat_map(Hashes::keys));
-        // Segment 0 is the header.
-        unread_segments.remove(&0);
-        Ok(Playback {
-            header: self.read_header(&id, hashes.as_ref()).await?,
-            archive: self,
-            id,
-            hashes,
-            unread_segments,
-            last_segment: 0,
-            events: VecDeque::new(),
-            time: 0.0,
-            has_ended: false,
-            problems: Vec::new(),
-        })
-    }
-
-    async fn read_header(
+    pub(super) async fn read_header(
         &self,
         id: &RecordingId,
         hashes: Option<&Hashes>,
-    ) -> Result<Header, RecordingsError> {
-        let header = self.read_segment(id, 0, hashes).await.and_then(|line| {
-            let header = serde_json::from_slice::<Header>(&line).ok();
-            header
-                .filter(|header| header.metadata.id == id.as_str())
-                .ok_or(Damage::Invalid)
-        });
-        header.map_err(|damage| RecordingsError::Header(id.clone(), damage))
+    ) -> Result<Header, Damage> {
+        let line = self.read_segment(id, 0, hashes).await?;
+        let header = serde_json::from_slice::<Header>(&line).ok();
+        header
+            .filter(|header| header.metadata.id == id.as_str())
+            .ok_or(Damage::Invalid)
     }
 
-    async fn read_events(
+    pub(super) async fn read_entries(
         &self,
         id: &RecordingId,
         number: u32,
         hashes: Option<&Hashes>,
-    ) -> Result<Vec<Event>, Damage> {
-        let lines = self.read_segment(id, number, hashes).await?;
-        let events: Result<_, _> = serde_json::Deserializer::from_slice(&lines).into_iter().collect();
-        events.map_err(|_| Damage::Invalid)
+    ) -> Result<Vec<Entry>, Damage> {
+        decode(&self.read_segment(id, number, hashes).await?).ok_or(Damage::Invalid)
+    }
+
+    /// Whether the last of a recording's segments is encrypted to other keys. If the first one is too, the auditor lacks the key. If not,
+    /// the first one is damaged.
+    pub(super) async fn lacks_key(&self, id: &RecordingId, numbers: &BTreeSet<u32>) -> bool {
+        let last = numbers.last().copied().unwrap_or(0);
+        matches!(
+            self.read_segment(id, last, None).await,
+            Err(Damage::NoMatchingKey)
+        )
     }
 
     async fn read_segment(
@@ -189,89 +132,9 @@ impl Archive {
     }
 }
 
-/// The events of one recording. Only one segment is in memory at a time. An asciicast marker stands in for each gap: an unreadable
-/// segment, or a run of missing ones.
-pub(super) struct Playback {
-    pub(super) header: Header,
-    archive: Archive,
-    id: RecordingId,
-    hashes: Option<Hashes>,
-    unread_segments: BTreeSet<u32>,
-    last_segment: u32,
-    events: VecDeque<Event>,
-    /// The time of the last event that was returned.
-    time: f64,
-    has_ended: bool,
-    problems: Vec<String>,
-}
-
-impl Playback {
-    pub(super) async fn next(&mut self) -> Option<Event> {
-        self.refill_events().await;
-        let event = self.events.pop_front()?;
-        (self.time, self.has_ended) = (event.0, event.1 == Kind::End);
-        Some(event)
-    }
-
-    /// The terminal size that the client reported at the start, as columns and rows.
-    pub(super) async fn initial_size(&mut self) -> Option<(u16, u16)> {
-        self.refill_events().await;
-        let resize = self.events.iter().find(|event| event.1 == Kind::Resize)?;
-        let (columns, rows) = resize.2.split_once('x')?;
-        let size: (u16, u16) = (columns.parse().ok()?, rows.parse().ok()?);
-        (size.0 > 0 && size.1 > 0).then_some(size)
-    }
-
-    async fn refill_events(&mut self) {
-        while self.events.is_empty()
-            && let Some(number) = self.unread_segments.pop_first()
-        {
-            match (self.last_segment + 1, number - 1) {
-                (first, last) if first == last => self.record_gap(format!("segment {first} is missing")),
-                (first, last) if first < last => {
-                    self.record_gap(format!("segments {first} to {last} are missing"))
-                }
-                _ => {}
-            }
-            self.last_segment = number;
-            match self
-                .archive
-                .read_events(&self.id, number, self.hashes.as_ref())
-                .await
-            {
-                Ok(events) => self.events.extend(events),
-                Err(damage) => self.record_gap(format!("segment {number} {damage}")),
-            }
-        }
-    }
-
-    fn record_gap(&mut self, problem: String) {
-        self.events
-            .push_back(Event(self.time, Kind::Marker, format!("gap: {problem}")));
-        self.problems.push(problem);
-    }
-
-    /// Prints a warning for each problem. Fails if a segment was missing or damaged.
-    pub(super) fn finish(self, warnings: &mut dyn Write) -> Result<(), RecordingsError> {
-        for problem in &self.problems {
-            writeln!(warnings, "warning: {problem}")?;
-        }
-        if !self.has_ended {
-            writeln!(
-                warnings,
-                "warning: the recording has no end: the session is still open, or its last segments were lost"
-            )?;
-        }
-        self.problems
-            .is_empty()
-            .then_some(())
-            .ok_or(RecordingsError::Damaged)
-    }
-}
-
 /// Reads the recording's segment hashes from the `recording.segment` records in an audit log. Ignores other lines, and any text before a
 /// record, such as the prefix that `kubectl logs --prefix` adds.
-fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
+pub(super) fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
     let mut hashes = Hashes::new();
     for line in BufReader::new(File::open(path)?).split(b'\n') {
         let line = line?;
@@ -294,6 +157,6 @@ fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
     Ok(hashes)
 }
 
-fn file_error(path: &Path) -> impl FnOnce(io::Error) -> RecordingsError {
+pub(super) fn file_error(path: &Path) -> impl FnOnce(io::Error) -> RecordingsError {
     move |error| RecordingsError::File(path.to_owned(), error)
 }

@@ -2,25 +2,28 @@
 
 use std::io::{self, Write};
 
-use data_encoding::BASE64;
 use gatepass_core::encoding::timestamp::rfc3339;
 
-use super::summary::{details, end_label, note};
-use super::terminal::{Sanitizer, json};
+use super::playback::Details;
+use super::summary::{details, end_label};
+use super::terminal::json;
+use super::text::TextLines;
 use crate::cli::recordings::ExportFormat;
-use crate::recordings::cast::{Event, Header, Kind};
+use crate::recordings::cast::{Content, Entry, Event, Header, Kind, StdStream};
 
 pub(super) struct Exporter<'a> {
     format: ExportFormat,
     out: &'a mut dyn Write,
-    sanitizer: Sanitizer,
-    /// The exact bytes of the next event, if the previous event was a [`Kind::Bytes`].
-    exact_bytes: Option<Vec<u8>>,
+    lines: TextLines,
     has_events: bool,
 }
 
 impl<'a> Exporter<'a> {
-    pub(super) fn start(format: ExportFormat, header: &Header, out: &'a mut dyn Write) -> io::Result<Self> {
+    pub(super) fn start(
+        format: ExportFormat,
+        header: &Header<Details>,
+        out: &'a mut dyn Write,
+    ) -> io::Result<Self> {
         match format {
             ExportFormat::Text => writeln!(out, "{}", details(header))?,
             ExportFormat::Asciicast => writeln!(out, "{}", json(header))?,
@@ -28,51 +31,60 @@ impl<'a> Exporter<'a> {
                 let (session, started) = (json(&header.metadata), rfc3339(header.timestamp));
                 write!(out, r#"{{"session":{session},"started":"{started}","events":["#)?;
             }
-            ExportFormat::RawOutput | ExportFormat::RawInput => {}
+            ExportFormat::RawOutput | ExportFormat::RawInput | ExportFormat::RawStderr => {}
         }
         Ok(Self {
             format,
             out,
-            sanitizer: Sanitizer::for_text(),
-            exact_bytes: None,
+            lines: TextLines::new(),
             has_events: false,
         })
     }
 
-    pub(super) fn write(&mut self, event: Event) -> io::Result<()> {
-        let exact_bytes = self.exact_bytes.take();
-        let event = match event {
-            Event(_, Kind::Bytes, data) => {
-                self.exact_bytes = BASE64.decode(data.as_bytes()).ok();
-                return Ok(());
+    pub(super) fn write(&mut self, entry: Entry) -> io::Result<()> {
+        match (self.format, &entry.1) {
+            (ExportFormat::Text, content) => self.out.write_all(self.lines.push(content).as_bytes()),
+            (ExportFormat::Asciicast | ExportFormat::Json, _) => self.write_event(entry),
+            (format, Content::Data(stream, bytes)) if raw_stream(format) == Some(*stream) => {
+                self.out.write_all(bytes)
             }
-            Event(_, Kind::Unknown, _) => return Ok(()),
-            Event(time, Kind::End, data) => Event(time, Kind::Marker, end_label(&data)),
-            other => other,
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes an entry as one of asciicast's own event types.
+    fn write_event(&mut self, Entry(time, content): Entry) -> io::Result<()> {
+        let (kind, data) = match content {
+            Content::Data(stream, bytes) => (stream.kind(), String::from_utf8_lossy(&bytes).into_owned()),
+            Content::Resize(size) => (Kind::Resize, size),
+            Content::Marker(text) => (Kind::Marker, text),
+            Content::End(end) => (Kind::Marker, end_label(&end)),
+            Content::Unknown => return Ok(()),
         };
-        let Event(_, kind, data) = &event;
+        let event = json(&Event(time, kind, data));
+        if self.format == ExportFormat::Asciicast {
+            return writeln!(self.out, "{event}");
+        }
         let separator = if self.has_events { "," } else { "" };
         self.has_events = true;
-        match (self.format, kind) {
-            (ExportFormat::Text, Kind::Output) => self.out.write_all(self.sanitizer.filter(data).as_bytes()),
-            (ExportFormat::Text, _) => match note(*kind, data) {
-                Some(note) => write!(self.out, "{}{note}", self.sanitizer.end_line()),
-                None => Ok(()),
-            },
-            (ExportFormat::Asciicast, _) => writeln!(self.out, "{}", json(&event)),
-            (ExportFormat::Json, _) => write!(self.out, "{separator}\n{}", json(&event)),
-            (ExportFormat::RawOutput, Kind::Output) | (ExportFormat::RawInput, Kind::Input) => self
-                .out
-                .write_all(exact_bytes.as_deref().unwrap_or(data.as_bytes())),
-            (ExportFormat::RawOutput | ExportFormat::RawInput, _) => Ok(()),
-        }
+        write!(self.out, "{separator}\n{event}")
     }
 
     pub(super) fn finish(mut self) -> io::Result<()> {
         match self.format {
-            ExportFormat::Text => write!(self.out, "{}", self.sanitizer.end_line()),
+            ExportFormat::Text => write!(self.out, "{}", self.lines.flush()),
             ExportFormat::Json => writeln!(self.out, "\n]}}"),
             _ => Ok(()),
         }
+    }
+}
+
+/// The stream whose exact bytes a format writes, if it is a raw one.
+pub(super) fn raw_stream(format: ExportFormat) -> Option<StdStream> {
+    match format {
+        ExportFormat::RawInput => Some(StdStream::Stdin),
+        ExportFormat::RawOutput => Some(StdStream::Stdout),
+        ExportFormat::RawStderr => Some(StdStream::Stderr),
+        ExportFormat::Text | ExportFormat::Asciicast | ExportFormat::Json => None,
     }
 }

@@ -5,7 +5,7 @@ use jiff::{Span, SpanRelativeTo};
 
 use super::RecordingsError;
 use crate::cli::recordings::Filter;
-use crate::recordings::cast::Header;
+use crate::recordings::cast::Metadata;
 
 const DAY: i64 = 24 * 60 * 60;
 /// The longest time that a shell can stay open, which is the largest allowed value of `session.maxAge`.
@@ -36,14 +36,19 @@ impl Conditions {
         day <= self.until && self.matches_end_time(day + DAY + MAX_SESSION_AGE)
     }
 
-    /// Whether a session whose last segment was stored at `modified` could match. Allows one day of clock skew, because `modified` comes
+    /// Whether a session that began at this time matches, unless it ended before the range.
+    pub(super) fn may_match_start(&self, started: i64) -> bool {
+        started <= self.until && self.matches_end_time(started + MAX_SESSION_AGE)
+    }
+
+    /// Whether a segment that was stored at `modified` may be from the time range. Allows one day of clock skew, because `modified` comes
     /// from the storage's clock.
     pub(super) fn may_match_modified(&self, modified: i64) -> bool {
         self.matches_end_time(modified.saturating_add(DAY))
     }
 
-    pub(super) fn matches_header(&self, header: &Header) -> bool {
-        let (filter, session) = (&self.filter, &header.metadata);
+    pub(super) fn matches_session(&self, session: &Metadata) -> bool {
+        let filter = &self.filter;
         let matches_user =
             |name: &String| session.username == *name || session.acting_as.as_ref() == Some(name);
         let matches_pod = |pattern: &String| {
@@ -52,8 +57,7 @@ impl Conditions {
             namespace == session.namespace
                 && prefix.map_or(session.pod == name, |prefix| session.pod.starts_with(prefix))
         };
-        header.timestamp <= self.until
-            && filter.user.as_ref().is_none_or(matches_user)
+        filter.user.as_ref().is_none_or(matches_user)
             && filter.pod.as_ref().is_none_or(matches_pod)
             && filter
                 .namespace

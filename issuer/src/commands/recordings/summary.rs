@@ -8,8 +8,10 @@ use gatepass_escape::argument;
 use jiff::SignedDuration;
 use serde::Serialize;
 
+use super::archive::out_of_order;
+use super::playback::Details;
 use super::terminal::escape;
-use crate::recordings::cast::{End, Event, Header, Kind, Metadata};
+use crate::recordings::cast::{Content, End, Entry, Header, Metadata};
 use crate::recordings::storage::RecordingId;
 
 /// The maximum length of a cell in the table, in bytes.
@@ -20,29 +22,47 @@ const MAX_CELL_LEN: usize = 80;
 pub(super) struct Summary {
     #[serde(skip)]
     pub(super) id: RecordingId,
-    /// The time of the last readable event, in Unix seconds.
+    /// The time of the last readable entry.
     #[serde(skip)]
-    pub(super) last_activity: i64,
+    time: f64,
+    #[serde(skip)]
+    has_gaps: bool,
     #[serde(flatten)]
     metadata: Metadata,
     started: String,
     seconds: u32,
     /// `None` if the session is still open, or its last segments were lost.
     end: Option<End>,
+    /// The segments that are missing or damaged.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) problems: Vec<String>,
 }
 
 impl Summary {
-    pub(super) fn new(id: RecordingId, header: Header, last_event: Option<Event>) -> Self {
-        let seconds = last_event.as_ref().map_or(0, |event| event.0 as u32);
-        let end = last_event.filter(|event| event.1 == Kind::End);
+    pub(super) fn new(id: RecordingId, header: Header) -> Self {
         Self {
             id,
-            last_activity: header.timestamp.saturating_add(seconds.into()),
+            time: 0.0,
+            has_gaps: false,
             metadata: header.metadata,
             started: rfc3339(header.timestamp),
-            seconds,
-            end: end.and_then(|event| serde_json::from_str(&event.2).ok()),
+            seconds: 0,
+            end: None,
+            problems: Vec::new(),
         }
+    }
+
+    pub(super) fn add_segment(&mut self, number: u32, entries: Vec<Entry>) {
+        self.problems
+            .extend(out_of_order(number, &entries, self.time, self.end.is_some()));
+        for entry in entries {
+            self.has_gaps |= entry.gap_reason().is_some();
+            self.time = entry.0;
+            if let Content::End(end) = entry.1 {
+                self.end = Some(end);
+            }
+        }
+        self.seconds = self.time as u32;
     }
 
     fn row(&self) -> [String; 8] {
@@ -56,8 +76,11 @@ impl Summary {
             }) => format!("exit {code}"),
             Some(_) => "closed".to_owned(),
         };
-        if self.end.as_ref().is_some_and(|end| end.unrecorded_bytes > 0) {
+        if self.has_gaps || self.end.as_ref().is_some_and(|end| end.unrecorded_bytes > 0) {
             result.push_str(", gaps");
+        }
+        if !self.problems.is_empty() {
+            result.push_str(", damaged");
         }
         let cells = [
             self.id.to_string(),
@@ -100,8 +123,17 @@ pub(super) fn table(sessions: &[Summary]) -> String {
 }
 
 /// Formats the session details that are printed before a replay or a text export.
-pub(super) fn details(header: &Header) -> String {
-    let (session, sudo) = (&header.metadata, header.metadata.sudo.as_ref());
+pub(super) fn details(header: &Header<Details>) -> String {
+    let session = match &header.metadata {
+        Details::Known(session) => session,
+        Details::Lost { id } => {
+            let started = rfc3339(header.timestamp);
+            return format!(
+                "Recording: {id}\nStarted:   {started}\nThe user, pod and command are lost. The audit log has them under this ID.\n"
+            );
+        }
+    };
+    let sudo = session.sudo.as_ref();
     let approvers = sudo.map(|sudo| sudo.approved_by.join(", "));
     let mut text = String::new();
     for (name, value) in [
@@ -128,24 +160,8 @@ pub(super) fn details(header: &Header) -> String {
     text
 }
 
-/// Formats an input, marker or end event for display. Input is escaped rather than filtered, so that a user cannot hide part of a script
-/// inside an escape sequence.
-pub(super) fn note(kind: Kind, data: &str) -> Option<String> {
-    match kind {
-        Kind::Input => Some(
-            data.split_terminator('\n')
-                .map(|line| format!("[input] {}\n", escape(line)))
-                .collect(),
-        ),
-        Kind::Marker => Some(format!("[{}]\n", escape(data))),
-        Kind::End => Some(format!("[{}]\n", escape(&end_label(data)))),
-        Kind::Output | Kind::Resize | Kind::Bytes | Kind::Unknown => None,
-    }
-}
-
-/// Describes the data of a [`Kind::End`] event.
-pub(super) fn end_label(data: &str) -> String {
-    match serde_json::from_str(data).unwrap_or_default() {
+pub(super) fn end_label(end: &End) -> String {
+    match end {
         End {
             error: Some(error), ..
         } => format!("end: {error}"),

@@ -37,6 +37,8 @@ struct Screen {
     is_mid_line: bool,
     /// Whether the next character would overwrite the current line.
     has_pending_carriage_return: bool,
+    /// How far the cursor has moved to the right since the last character. Programs such as `top` and `tmux` write spaces that way.
+    pending_spaces: usize,
     output: String,
 }
 
@@ -73,28 +75,39 @@ impl Sanitizer {
         }
         take(&mut self.screen.output)
     }
-
-    /// Returns a newline if the output so far ends in the middle of a line, and an empty string otherwise.
-    pub(super) fn end_line(&mut self) -> String {
-        self.screen.end_line();
-        take(&mut self.screen.output)
-    }
 }
 
 impl Screen {
     fn end_line(&mut self) {
         self.has_pending_carriage_return = false;
+        self.pending_spaces = 0;
         if take(&mut self.is_mid_line) {
             self.output.push('\n');
+        }
+    }
+
+    /// Shows a cursor movement in a text export, so that the words before and after it are not joined.
+    fn move_in_text(&mut self, action: u8, count: u16) {
+        match action {
+            b'A' | b'B' | b'E' | b'F' | b'H' | b'd' | b'e' | b'f' => self.end_line(),
+            b'C' | b'a' => {
+                let spaces = self.pending_spaces + usize::from(count.max(1));
+                self.pending_spaces = spaces.min(MAX_PARAMETER.into());
+            }
+            b'G' | b'`' if count <= 1 => self.execute(b'\r'),
+            b'G' | b'`' | b'I' => self.pending_spaces = self.pending_spaces.max(1),
+            _ => {}
         }
     }
 }
 
 impl Perform for Screen {
     fn print(&mut self, c: char) {
+        let spaces = take(&mut self.pending_spaces);
         if self.has_pending_carriage_return {
             self.end_line();
         }
+        self.output.extend(std::iter::repeat_n(' ', spaces));
         push_escaped(&mut self.output, c);
         self.is_mid_line = true;
     }
@@ -103,11 +116,16 @@ impl Perform for Screen {
         match byte {
             b'\n' | b'\r' | b'\t' | 0x08 if self.allows_drawing => self.output.push(byte.into()),
             b'\n' => {
-                (self.is_mid_line, self.has_pending_carriage_return) = (false, false);
-                self.output.push('\n');
+                self.is_mid_line = true;
+                self.end_line();
             }
+            // Vertical tab and form feed move down one line.
+            0x0b | 0x0c if !self.allows_drawing => self.end_line(),
             b'\t' => self.print('\t'),
-            b'\r' => self.has_pending_carriage_return = true,
+            b'\r' => {
+                self.has_pending_carriage_return = true;
+                self.pending_spaces = 0;
+            }
             0x08 => self.print('␈'),
             _ => {}
         }
@@ -115,10 +133,8 @@ impl Perform for Screen {
 
     fn csi_dispatch(&mut self, params: &Params, intermediates: &[u8], _is_truncated: bool, action: u8) {
         if !self.allows_drawing {
-            if b"ABEFHdf".contains(&action) {
-                self.end_line();
-            }
-            return;
+            let count = params.iter().flatten().next().copied().unwrap_or(0);
+            return self.move_in_text(action, count);
         }
         let params: Vec<&[u16]> = params.iter().collect();
         let prefix = match (intermediates, action, &params[..]) {
@@ -146,6 +162,9 @@ impl Perform for Screen {
     }
 
     fn esc_dispatch(&mut self, intermediates: &[u8], _is_truncated: bool, byte: u8) {
+        if !self.allows_drawing && matches!((intermediates, byte), ([], b'D' | b'E' | b'M')) {
+            self.end_line();
+        }
         // Keep only the sequences that save or restore the cursor, scroll, or select line-drawing characters.
         if self.allows_drawing
             && matches!(
@@ -243,6 +262,15 @@ mod tests {
         assert_eq!(
             Sanitizer::for_text().filter(output),
             "rm -rf /\nls␈\n␛]0;never ends\n$ ␛_id\nnext\nup\\u{202e}\\u{9b}\n"
+        );
+    }
+
+    #[test]
+    fn text_keeps_words_apart_where_the_cursor_moved() {
+        let output = "rm\x1b[C-rf\x1b[3C/data\x1b[9C\r\nPID\x1b[20GUSER\x1b[Gone\x1bEtwo\x0bthree";
+        assert_eq!(
+            Sanitizer::for_text().filter(output),
+            "rm -rf   /data\nPID USER\none\ntwo\nthree"
         );
     }
 

@@ -25,7 +25,7 @@ use crate::gateway::registry::Registration;
 use crate::gateway::rejection::Rejection;
 use crate::recordings::cast::{Header, write_line};
 use crate::recordings::keys::{encrypt, hash};
-use crate::recordings::storage::RecordingId;
+use crate::recordings::storage::{RecordingId, StorageError};
 
 /// The size at which a segment is full.
 pub(super) const SEGMENT_LEN: usize = 512 << 10;
@@ -41,7 +41,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The memory, in bytes, that a closed session uses in addition to its header and events.
 const ENDED_SESSION_OVERHEAD: usize = 64 << 10;
-/// The maximum memory use per byte of session data. Encoding turns one byte into at most eight, and the buffer may be half empty.
+/// The maximum memory use per byte of session data. Encoding turns one byte into fewer than eight, and the buffer may be half empty.
 const MAX_EXPANSION: usize = 16;
 /// The maximum recorded length of an error message from the server, in bytes.
 const MAX_ERROR_LEN: usize = 1024;
@@ -142,7 +142,8 @@ impl Recorder {
         let refuse = |failure| shared.reporter.refuse(failure);
         let mut unstored_header = Some(shared.encrypt(0, &mut buffers).await.map_err(refuse)?);
         if let Some(segment) = unstored_header.take_if(|_| mode == RecordingMode::Required) {
-            shared.write(0, segment).await.map_err(refuse)?;
+            let result = shared.write(0, segment, false).await;
+            result.map_err(|error| refuse(Failure::storage(&error)))?;
         }
         shared.reporter.report_start();
         tokio::spawn(Arc::clone(&shared).store_segments(unstored_header));
@@ -422,33 +423,32 @@ impl Shared {
         Ok(buffers.ciphertext.clone())
     }
 
-    async fn write(&self, number: u32, segment: Bytes) -> Result<(), Failure> {
-        let result = self
-            .settings
-            .storage
-            .write(&self.id, number, segment.into())
-            .await;
-        result.map_err(|error| Failure::storage(&error))
+    async fn write(&self, number: u32, segment: Bytes, is_retry: bool) -> Result<(), StorageError> {
+        let storage = &self.settings.storage;
+        let Err(error) = storage.write(&self.id, number, segment.into()).await else {
+            return Ok(());
+        };
+        // If the storage refuses this write but accepts new objects, an earlier attempt that seemed to fail has stored the segment. The
+        // storage client makes several attempts itself.
+        let may_be_stored = error.already_exists() || is_retry && error.is_forbidden();
+        if may_be_stored && storage.probe(self.reporter.now()).await.is_ok() {
+            return Ok(());
+        }
+        Err(error)
     }
 
     /// Retries until the segment is stored. It does so even if the failure closes the shell, because the segment's data has already been
     /// forwarded and must be recorded.
     async fn write_with_retries(&self, number: u32, segment: Bytes) {
-        let Err(failure) = self.write(number, segment.clone()).await else {
+        let Err(error) = self.write(number, segment.clone(), false).await else {
             return;
         };
+        let failure = Failure::storage(&error);
         self.state.send_modify(|state| self.fail(state, failure));
-        let storage = &self.settings.storage;
         loop {
             sleep(RETRY_INTERVAL).await;
-            match storage.write(&self.id, number, segment.clone().into()).await {
-                Ok(()) => return,
-                // The storage forbids this write but accepts new objects. An earlier attempt that seemed to fail must therefore have stored
-                // the segment, and the issuer is not allowed to overwrite it.
-                Err(error) if error.is_forbidden() && storage.probe(self.reporter.now()).await.is_ok() => {
-                    return;
-                }
-                Err(_) => {}
+            if self.write(number, segment.clone(), true).await.is_ok() {
+                return;
             }
         }
     }

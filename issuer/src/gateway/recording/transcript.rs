@@ -3,11 +3,10 @@
 use std::mem::take;
 use std::time::Duration;
 
-use data_encoding::BASE64;
 use gatepass_core::shell::frames::Channel;
 use serde::Deserialize;
 
-use crate::recordings::cast::{End, Event, Kind, write_line};
+use crate::recordings::cast::{End, Event, GAP_PREFIX, Kind, StdStream, write_data, write_line};
 
 /// The maximum length of an incomplete resize message that is buffered, in bytes.
 const MAX_RESIZE_LEN: usize = 256;
@@ -57,7 +56,7 @@ impl Transcript {
     pub(super) fn skip(&mut self, len: usize, reason: impl std::fmt::Display) {
         if self.gap_len.is_none() {
             self.flush_partial();
-            self.write_event(Kind::Marker, format!("gap: {reason}"));
+            self.write_event(Kind::Marker, format!("{GAP_PREFIX}{reason}"));
         }
         *self.gap_len.get_or_insert(0) += len as u64;
     }
@@ -100,15 +99,13 @@ impl Transcript {
         if bytes.is_empty() {
             return;
         }
-        // Event text must be UTF-8, so the exact bytes of anything else go into an extra event before the lossy text.
-        if str::from_utf8(bytes).is_err() {
-            self.write_event(Kind::Bytes, BASE64.encode(bytes));
-        }
-        let kind = match channel {
-            Channel::Stdin => Kind::Input,
-            _ => Kind::Output,
+        let stream = match channel {
+            Channel::Stdin => StdStream::Stdin,
+            Channel::Stderr => StdStream::Stderr,
+            _ => StdStream::Stdout,
         };
-        self.write_event(kind, String::from_utf8_lossy(bytes).into_owned());
+        let seconds = self.seconds();
+        write_data(&mut self.lines, seconds, stream, bytes);
     }
 
     /// Records the complete resize messages in `bytes`. Returns the number of bytes that were consumed or discarded.
@@ -129,8 +126,12 @@ impl Transcript {
     }
 
     fn write_event(&mut self, kind: Kind, data: String) {
-        let seconds = self.now.as_micros() as f64 / 1e6;
-        write_line(&mut self.lines, &Event(seconds, kind, data));
+        let event = Event(self.seconds(), kind, data);
+        write_line(&mut self.lines, &event);
+    }
+
+    fn seconds(&self) -> f64 {
+        self.now.as_micros() as f64 / 1e6
     }
 }
 
@@ -151,9 +152,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::recordings::cast::{Content, decode};
 
     /// Records `bytes` in pieces of the given sizes, and returns the events before the end.
-    fn record_in_pieces(channel: Channel, mut bytes: &[u8], sizes: &[usize]) -> Vec<Event> {
+    fn record_in_pieces(channel: Channel, mut bytes: &[u8], sizes: &[usize]) -> Vec<Content> {
         let mut transcript = Transcript::default();
         for size in sizes.iter().cycle() {
             let (piece, rest) = bytes.split_at(bytes.len().min(*size));
@@ -164,40 +166,39 @@ mod tests {
             }
         }
         transcript.end(None, None);
-        let events = serde_json::Deserializer::from_slice(&transcript.lines).into_iter::<Event>();
-        events
-            .map(Result::unwrap)
-            .filter(|event| event.1 != Kind::End)
-            .collect()
+        let mut entries = decode(&transcript.lines).unwrap();
+        entries.pop();
+        entries.into_iter().map(|entry| entry.1).collect()
+    }
+
+    fn data_of(content: Content, expected: StdStream) -> Vec<u8> {
+        match content {
+            Content::Data(stream, bytes) if stream == expected => bytes,
+            other => panic!("{other:?}"),
+        }
     }
 
     proptest! {
         #[test]
         fn preserves_text_across_splits(text in any::<String>(), sizes in vec(1..6_usize, 1..8)) {
-            let events = record_in_pieces(Channel::Stdout, text.as_bytes(), &sizes);
-            prop_assert!(events.iter().all(|event| event.1 == Kind::Output));
-            prop_assert_eq!(events.into_iter().map(|event| event.2).collect::<String>(), text);
+            let pieces = record_in_pieces(Channel::Stdout, text.as_bytes(), &sizes).into_iter();
+            let pieces = pieces.map(|piece| String::from_utf8(data_of(piece, StdStream::Stdout)).unwrap());
+            prop_assert_eq!(pieces.collect::<String>(), text);
         }
 
         #[test]
-        fn keeps_binary_data_exactly(bytes in vec(any::<u8>(), 0..64), sizes in vec(1..6_usize, 1..8)) {
-            let (mut events, mut restored) = (record_in_pieces(Channel::Stdin, &bytes, &sizes).into_iter(), Vec::new());
-            while let Some(Event(_, kind, data)) = events.next() {
-                if kind == Kind::Bytes {
-                    restored.extend(BASE64.decode(data.as_bytes()).unwrap());
-                    prop_assert_eq!(events.next().unwrap().1, Kind::Input);
-                } else {
-                    restored.extend(data.bytes());
-                }
+        fn keeps_binary_data_and_its_stream(bytes in vec(any::<u8>(), 0..64), sizes in vec(1..6_usize, 1..8)) {
+            for (channel, stream) in [(Channel::Stdin, StdStream::Stdin), (Channel::Stderr, StdStream::Stderr)] {
+                let pieces = record_in_pieces(channel, &bytes, &sizes).into_iter();
+                prop_assert_eq!(&pieces.flat_map(|piece| data_of(piece, stream)).collect::<Vec<_>>(), &bytes);
             }
-            prop_assert_eq!(restored, bytes);
         }
 
         #[test]
         fn parses_resizes_across_splits(sizes in vec(1..70_usize, 1..8)) {
             let messages = b"{\"Width\":100,\"Height\":50}\n{\"height\":7,\"width\":9}";
-            let events = record_in_pieces(Channel::Resize, messages, &sizes);
-            prop_assert_eq!(events.into_iter().map(|event| event.2).collect::<Vec<_>>(), ["100x50", "9x7"]);
+            let resizes = record_in_pieces(Channel::Resize, messages, &sizes);
+            prop_assert_eq!(resizes, ["100x50", "9x7"].map(|size| Content::Resize(size.into())));
         }
     }
 

@@ -1,17 +1,18 @@
-//! Tests the recorder with an S3 bucket that allows creating objects, but not overwriting them.
+//! Tests the recorder with an S3 bucket that allows creating objects, but not overwriting them: its policy requires `If-None-Match`.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::http::header::ETAG;
+use axum::http::header::{ETAG, IF_NONE_MATCH};
 use axum::http::{Response, StatusCode};
 use futures_util::future::BoxFuture;
 use gatepass_core::shell::frames::Channel;
 use object_store::ClientOptions;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService,
 };
 use tokio::time::sleep;
 
@@ -27,11 +28,19 @@ struct Bucket(Arc<Mutex<State>>);
 struct State {
     keys: Vec<String>,
     loses_next_response: bool,
+    breaks_next_connection: bool,
     forbids_all_writes: bool,
+    /// The response to `If-None-Match` if the server does not support it. Such a server also forbids overwriting without it.
+    unsupported_status: Option<StatusCode>,
+    conditional_writes: usize,
 }
 
 impl Bucket {
     async fn open_shell(&self) -> Fixture {
+        self.open_shell_in(RecordingMode::BestEffort).await
+    }
+
+    async fn open_shell_in(&self, mode: RecordingMode) -> Fixture {
         let client = AmazonS3Builder::new()
             .with_bucket_name("shells")
             .with_region("test")
@@ -40,16 +49,23 @@ impl Bucket {
             .with_secret_access_key("secret")
             .with_http_connector(self.clone());
         let storage = Storage::new(Arc::new(client.build().unwrap()));
-        let shell = Fixture::with_options(RecordingMode::BestEffort, "1Mi", false, Some(storage), None).await;
+        let shell = Fixture::with_options(mode, "1Mi", false, Some(storage), None).await;
         sleep(HOUR).await;
         shell
     }
 
     /// Returns `None` if the response is lost.
-    fn put(&self, key: &str) -> Option<StatusCode> {
+    fn put(&self, key: &str, is_conditional: bool) -> Option<StatusCode> {
         let mut state = self.0.lock().unwrap();
-        if state.forbids_all_writes || state.keys.iter().any(|stored| stored == key) {
-            return Some(StatusCode::FORBIDDEN);
+        state.conditional_writes += usize::from(is_conditional);
+        let exists = state.keys.iter().any(|stored| stored == key);
+        match (state.unsupported_status, is_conditional) {
+            _ if state.forbids_all_writes => return Some(StatusCode::FORBIDDEN),
+            (None, false) => return Some(StatusCode::FORBIDDEN),
+            (None, true) if exists => return Some(StatusCode::PRECONDITION_FAILED),
+            (Some(status), true) => return Some(status),
+            (Some(_), false) if exists => return Some(StatusCode::FORBIDDEN),
+            _ => {}
         }
         state.keys.push(key.to_owned());
         (!std::mem::take(&mut state.loses_next_response)).then_some(StatusCode::OK)
@@ -77,8 +93,18 @@ impl HttpService for Bucket {
         'a: 'future,
         Self: 'future,
     {
-        let status = self.put(request.uri().path());
+        let status = self.put(
+            request.uri().path(),
+            request.headers().contains_key(IF_NONE_MATCH),
+        );
+        let is_broken = std::mem::take(&mut self.0.lock().unwrap().breaks_next_connection);
         Box::pin(async move {
+            if is_broken {
+                return Err(HttpError::new(
+                    HttpErrorKind::Interrupted,
+                    std::io::Error::other("connection reset"),
+                ));
+            }
             let Some(status) = status else {
                 return pending().await;
             };
@@ -90,14 +116,48 @@ impl HttpService for Bucket {
 
 #[tokio::test(start_paused = true)]
 async fn continues_after_timed_out_write_that_was_stored() {
+    for unsupported_status in [None, Some(StatusCode::NOT_IMPLEMENTED)] {
+        let bucket = Bucket::default();
+        bucket.0.lock().unwrap().unsupported_status = unsupported_status;
+        let mut shell = bucket.open_shell().await;
+        bucket.0.lock().unwrap().loses_next_response = true;
+        shell.server_sends(Channel::Stdout, b"first").await;
+        sleep(Duration::from_secs(30)).await;
+        shell.assert_failure_metric("continued");
+        shell.server_sends(Channel::Stdout, b"second").await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(bucket.segment_numbers(), [0, 1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn falls_back_once_without_conditional_writes() {
+    for status in [StatusCode::NOT_IMPLEMENTED, StatusCode::BAD_REQUEST] {
+        let bucket = Bucket::default();
+        bucket.0.lock().unwrap().unsupported_status = Some(status);
+        let mut shell = bucket.open_shell().await;
+        shell.server_sends(Channel::Stdout, b"first").await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(bucket.segment_numbers(), [0, 1]);
+        assert_eq!(bucket.0.lock().unwrap().conditional_writes, 1);
+
+        // The server is upgraded, and its policy now requires the condition.
+        bucket.0.lock().unwrap().unsupported_status = None;
+        shell.server_sends(Channel::Stdout, b"second").await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(bucket.segment_numbers(), [0, 1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn broken_connection_does_not_close_shell() {
     let bucket = Bucket::default();
-    let mut shell = bucket.open_shell().await;
-    bucket.0.lock().unwrap().loses_next_response = true;
-    shell.server_sends(Channel::Stdout, b"first").await;
-    sleep(Duration::from_secs(30)).await;
-    shell.assert_failure_metric("continued");
-    shell.server_sends(Channel::Stdout, b"second").await;
-    sleep(Duration::from_secs(30)).await;
+    let mut shell = bucket.open_shell_in(RecordingMode::Required).await;
+    bucket.0.lock().unwrap().breaks_next_connection = true;
+    for output in [b"one", b"two"] {
+        shell.server_sends(Channel::Stdout, output).await;
+        sleep(Duration::from_secs(30)).await;
+    }
     assert_eq!(bucket.segment_numbers(), [0, 1, 2]);
 }
 

@@ -110,6 +110,7 @@ async fn stores_user_role_and_reason_before_forwarding() {
             "{member}"
         );
     }
+    assert_eq!(metadata["stderrMarked"], true);
     assert_eq!(metadata["sudo"]["role"], "debug");
     assert_eq!(metadata["sudo"]["reason"], final_record["sudo"]["reason"]);
     assert_eq!(upstream_headers["audit-id"][0], final_record["requestId"]);
