@@ -4,21 +4,46 @@
 
 use std::{
     fs,
+    io::{Read as _, Write as _},
+    net::TcpListener,
+    os::unix::fs::DirBuilderExt as _,
     process::{Command, Output},
+    thread,
 };
 
 use serde_json::{Value, json};
 
 /// Runs `doctor` in a temporary home directory, where the fake kubectl returns `kubeconfig`.
 fn run_doctor(kubeconfig: &str, args: &[&str]) -> Output {
+    run_doctor_with_issuers(kubeconfig, &[], args)
+}
+
+/// Also trusts `issuers`. As on macOS, the process may open 256 files.
+fn run_doctor_with_issuers(kubeconfig: &str, issuers: &[Value], args: &[&str]) -> Output {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     fs::create_dir_all(home.join(".config/gatepass")).unwrap();
     fs::write(home.join(".config/gatepass/config.yaml"), "store: file").unwrap();
     fs::write(home.join("kubeconfig"), kubeconfig).unwrap();
+    let state_dir = home.join(".local/state/gatepass");
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&state_dir)
+        .unwrap();
+    fs::write(
+        state_dir.join("accepted.json"),
+        json!({"issuers": issuers}).to_string(),
+    )
+    .unwrap();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake:/usr/bin:/bin");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-gatepass"));
+    let mut command = Command::new("/bin/sh");
     command
+        .args([
+            "-c",
+            r#"ulimit -n 256 && exec "$0" "$@""#,
+            env!("CARGO_BIN_EXE_kubectl-gatepass"),
+        ])
         .arg("doctor")
         .args(args)
         .env_clear()
@@ -113,4 +138,36 @@ fn unparsable_kubeconfig_is_reported_as_unknown() {
         check_states(&output).contains(&("kubeconfig".into(), "unknown".into())),
         "{output:?}"
     );
+}
+
+#[test]
+fn large_fleet_stays_within_file_limit() {
+    const CLUSTERS: usize = 300;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    // The plugin does not retry after a response without TLS.
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.read(&mut [0; 4096]);
+            let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+        }
+    });
+    let issuer = |number| {
+        json!({
+            "url": format!("{url}/{number}"), "clusterId": format!("{number}"), "clusterName": "c",
+            "identityProvider": {"issuer": url, "clientId": "k", "scopes": [], "maxTokenAgeSeconds": 600},
+        })
+    };
+    let issuers: Vec<_> = (0..CLUSTERS).map(issuer).collect();
+    let mut user = valid_user();
+    user["exec"]["provideClusterInfo"] = false.into();
+    let mut config: Value = serde_json::from_str(&kubeconfig(user)).unwrap();
+    let context = |number| json!({"name": format!("c{number}"), "context": {"cluster": "c", "user": "g"}});
+    config["contexts"] = (0..CLUSTERS).map(context).collect();
+
+    let output = run_doctor_with_issuers(&config.to_string(), &issuers, &[]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(text.matches("FAILED   issuer").count(), CLUSTERS, "{text}");
+    assert_eq!(text.matches("FAILED   kubeconfig").count(), CLUSTERS, "{text}");
+    assert!(!text.contains("open files"), "{text}");
 }

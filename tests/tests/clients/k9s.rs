@@ -205,3 +205,20 @@ fn abandoned_login_does_not_open_another_tab() {
     whoami_on_desktop(&alice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 2);
 }
+
+#[test]
+fn opens_three_login_pages_at_most() {
+    let world = World::with_clock(&DIRS, "overnight", 0);
+    let alice = user_machine(&world, "alice", Browser::Denying);
+    let clock = world.clock.as_ref().expect("the test has a fake clock");
+    for (hours, expected) in [
+        (0, "access_denied"),
+        (2, "access_denied"),
+        (4, "access_denied"),
+        (6, "in a terminal, run"),
+    ] {
+        clock.set(hours * 3600);
+        whoami_on_desktop(&alice).expect_refused(&[expected]);
+    }
+    assert_eq!(alice.opened_urls().len(), 3);
+}

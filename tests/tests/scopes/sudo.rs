@@ -286,6 +286,7 @@ fn reports_usage_errors_before_opening_browser() {
 fn cluster_without_roles_has_no_requests() {
     let world = World::with_setup(&DIRS, "no-roles", |issuer| issuer.enable_gateway());
     let (alice, _) = alice_and_bob(&world);
+    alice.whoami();
     let receipt = run_gatepass(&alice, "requests --all-contexts -o json")
         .expect_ok()
         .json();
