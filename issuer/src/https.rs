@@ -1,11 +1,11 @@
 //! The HTTPS client for identity providers, signers, webhooks and the `check` command. It enforces timeouts and does not follow redirects.
 
 use std::error::Error;
-use std::io;
 use std::iter::successors;
 use std::time::Duration;
 
 use gatepass_api::proxy::Proxy;
+pub(crate) use gatepass_http::root_cause;
 use gatepass_http::{CONNECT_TIMEOUT, tls};
 
 /// Timeout for a whole request, including a new connection.
@@ -52,17 +52,6 @@ pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientE
         builder = builder.tls_backend_preconfigured(tls::client_config(pem)?);
     }
     Ok(builder.build()?)
-}
-
-/// Returns the innermost cause. reqwest's own message, "error sending request", does not give the reason.
-pub(crate) fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    // The `source` of an `io::Error` skips the error that it wraps.
-    let cause_of =
-        |&error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
-            Some(wrapped) => Some(wrapped as _),
-            None => error.source(),
-        };
-    successors(Some(error), cause_of).last().unwrap_or(error)
 }
 
 /// Formats an error with all of its causes.

@@ -13,7 +13,7 @@ use gatepass_api::proxy;
 use gatepass_http::{
     CONNECT_TIMEOUT,
     probe::{self, Probe},
-    tls,
+    root_cause, tls,
 };
 use oauth2::http;
 use reqwest::{Client, ClientBuilder, Proxy, Response, Url, redirect};
@@ -148,21 +148,6 @@ fn format_utc(time: &UnixTime) -> String {
         .and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
     let format = format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
     time.and_then(|time| time.format(format).ok()).unwrap_or_default()
-}
-
-fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
-    let mut error: &(dyn std::error::Error + 'static) = error;
-    loop {
-        // The `source` of an `io::Error` skips the error that it wraps.
-        let wrapped = error
-            .downcast_ref::<io::Error>()
-            .and_then(|error| error.get_ref());
-        error = match (wrapped, error.source()) {
-            (Some(wrapped), _) => wrapped,
-            (None, Some(source)) => source,
-            (None, None) => return error,
-        };
-    }
 }
 
 fn certificate_error(error: &reqwest::Error) -> Option<&CertificateError> {

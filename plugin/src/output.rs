@@ -4,7 +4,6 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 use time::OffsetDateTime;
-use unicode_width::UnicodeWidthStr as _;
 
 use crate::{
     cli::OutputFormat,
@@ -44,17 +43,7 @@ pub fn table<const N: usize>(
             }
         })
     });
-    let rows: Vec<_> = [header.map(str::to_owned)].into_iter().chain(rows).collect();
-    let widths: [usize; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].width()).max().unwrap_or(0));
-    for row in rows {
-        let cells = row.iter().zip(widths);
-        let line: String = cells
-            .map(|(cell, width)| cell.clone() + &" ".repeat(width + 3 - cell.width()))
-            .collect();
-        writeln!(out, "{}", line.trim_end())?;
-    }
-    Ok(())
+    write!(out, "{}", gatepass_escape::align_columns(header, rows, 3))
 }
 
 /// Formats a time as `15:04 UTC`.

@@ -5,6 +5,9 @@ pub mod oauth;
 pub mod probe;
 pub mod tls;
 
+use std::error::Error;
+use std::io;
+use std::iter::successors;
 use std::time::Duration;
 
 /// Timeout for the TCP and TLS handshakes with a server whose address is known.
@@ -15,3 +18,14 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Resolvers wait 5 s before they retry or move to the next name server, and they use at most three name servers. A slow lookup can
 /// therefore take 10 s and still succeed.
 pub const CONNECT_TIMEOUT: Duration = HANDSHAKE_TIMEOUT.saturating_add(Duration::from_secs(10));
+
+/// Returns the innermost cause. reqwest's own message, "error sending request", does not give the reason.
+pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    // The `source` of an `io::Error` skips the error that it wraps.
+    let cause_of =
+        |&error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
+            Some(wrapped) => Some(wrapped as _),
+            None => error.source(),
+        };
+    successors(Some(error), cause_of).last().unwrap_or(error)
+}

@@ -42,6 +42,24 @@ pub struct OidcError {
     pub kind: ErrorKind,
     /// The error details, escaped.
     pub problem: String,
+    /// The provider's OAuth error code; empty for other failures.
+    code: Box<str>,
+}
+
+/// An OAuth error response (RFC 6749 sections 4.1.2.1 and 5.2), as the provider sent it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct OauthError {
+    code: String,
+    description: Option<String>,
+}
+
+impl fmt::Display for OauthError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", Escaped(&self.code))?;
+        self.description
+            .iter()
+            .try_for_each(|text| write!(f, ": {}", Escaped(text)))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,12 +101,28 @@ impl OidcError {
             idp: idp.issuer.clone(),
             kind,
             problem: problem.to_string(),
+            code: Box::default(),
         }
     }
 
-    /// The code of an OAuth error.
-    fn code(&self) -> &str {
-        self.problem.split(':').next().unwrap_or_default()
+    fn refused(idp: &PinnedIdp, error: &OauthError) -> Self {
+        Self {
+            code: error.code.as_str().into(),
+            ..Self::new(idp, ErrorKind::Refused, error)
+        }
+    }
+
+    /// Reclassifies the refusal of a login: as [`ErrorKind::Scopes`] if the provider rejected the scopes, and as `kind` otherwise.
+    fn for_login(self, scopes: &[String], kind: ErrorKind) -> Self {
+        match (self.kind, &*self.code) {
+            (ErrorKind::Refused, "invalid_scope" | "not_allowed") => Self {
+                kind: ErrorKind::Scopes,
+                problem: format!("{}: {}", Escaped(scopes.join(" ")), self.problem),
+                ..self
+            },
+            (ErrorKind::Refused, _) => Self { kind, ..self },
+            _ => self,
+        }
     }
 
     /// The suggested next step.
@@ -99,7 +133,7 @@ impl OidcError {
                 "try again. If the problem persists, log in again (kubectl gatepass login), or tell your platform team"
             }
             ErrorKind::Metadata => "send this message to your platform team",
-            ErrorKind::Refused if ["invalid_client", "unauthorized_client"].contains(&self.code()) => {
+            ErrorKind::Refused if ["invalid_client", "unauthorized_client"].contains(&&*self.code) => {
                 "ask your platform team to register Gatepass as a public client at the identity provider: it must work without a secret"
             }
             ErrorKind::Refused => {
@@ -157,7 +191,7 @@ pub struct Authorization {
 #[derive(Debug)]
 pub struct Redirect {
     /// `code`, or `error` and `error_description`.
-    pub outcome: Result<String, String>,
+    pub outcome: Result<String, OauthError>,
     /// `iss` (RFC 9207).
     pub iss: Option<String>,
 }
@@ -178,18 +212,12 @@ impl Redirect {
         let description = parameter("error_description")?;
         let outcome = match (parameter("code")?, parameter("error")?) {
             (Some(code), None) => Ok(code),
-            (None, Some(error)) => Err(describe_error(&error, description.as_deref())),
+            (None, Some(code)) => Err(OauthError { code, description }),
             _ => return None,
         };
         let iss = parameter("iss")?;
         Some(Self { outcome, iss })
     }
-}
-
-/// An OAuth error and its description, escaped.
-fn describe_error(error: &str, description: Option<&str>) -> String {
-    let description = description.map(|text| format!(": {text}")).unwrap_or_default();
-    Escaped(&format!("{error}{description}")).to_string()
 }
 
 impl Provider {
@@ -292,9 +320,10 @@ impl Provider {
             }
             _ => {}
         }
-        let to_login_error =
-            |reason: String| self.login_error(&reason, &authorization.scopes, ErrorKind::Refused);
-        let code = redirect.outcome.map_err(to_login_error)?;
+        let for_login = |error: OidcError| error.for_login(&authorization.scopes, ErrorKind::Refused);
+        let code = redirect
+            .outcome
+            .map_err(|error| for_login(OidcError::refused(&self.idp, &error)))?;
         let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
         let response = self
             .client
@@ -303,27 +332,13 @@ impl Provider {
             .set_pkce_verifier(authorization.verifier)
             .request_async(&|request| transport.send(request))
             .await
-            .map_err(|error| match transport.classify_error(error) {
-                error if error.kind == ErrorKind::Refused => to_login_error(error.problem),
-                error => error,
-            })?;
+            .map_err(|error| for_login(transport.classify_error(error)))?;
         self.validate_tokens(
             &response,
             &authorization.nonce,
             authorization.scopes,
             ErrorKind::Token,
         )
-    }
-
-    /// The error for a login that the provider rejected: [`ErrorKind::Scopes`] if it rejected the scopes, and `kind` otherwise.
-    fn login_error(&self, reason: &str, scopes: &[String], kind: ErrorKind) -> OidcError {
-        match reason.split(':').next() {
-            Some("invalid_scope" | "not_allowed") => {
-                let scopes = Escaped(scopes.join(" "));
-                OidcError::new(&self.idp, ErrorKind::Scopes, format!("{scopes}: {reason}"))
-            }
-            _ => OidcError::new(&self.idp, kind, reason),
-        }
     }
 
     /// Validates the tokens from a login. `missing_nonce_kind` is the error kind to use if the ID token lacks the nonce.

@@ -3,20 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::hmac;
-use data_encoding::{BASE64, HEXLOWER};
+use axum::http::Request;
+use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
-use gatepass_core::encoding::timestamp::rfc3339;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
 use reqwest::RequestBuilder;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tower::BoxError;
+use url::Url;
 use url::form_urlencoded::Serializer;
-use url::{Position, Url};
 
 use super::key_service::{CredentialCache, KeyService, json_string, read_token, response_body};
-use crate::{clock, https};
+use crate::https;
 
 /// An ECC_NIST_P256 key in AWS KMS.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -48,15 +48,7 @@ struct Client {
     kms: Url,
     sts: Url,
     http: reqwest::Client,
-    credentials: CredentialCache<Credentials>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Credentials {
-    access_key_id: String,
-    secret_access_key: String,
-    token: Option<String>,
+    credentials: CredentialCache<AwsCredential>,
 }
 
 impl Aws {
@@ -92,7 +84,7 @@ impl Aws {
             kms: endpoint(&self.url, "kms")?,
             sts: endpoint(&self.sts_url, "sts")?,
             http: https::client(self.certificate_authority.as_deref())?,
-            credentials: CredentialCache::default(),
+            credentials: CredentialCache::new(),
         })
     }
 }
@@ -111,7 +103,7 @@ fn dns_suffix(partition: &str) -> &'static str {
 }
 
 impl Client {
-    async fn log_in(&self) -> Result<Credentials, BoxError> {
+    async fn log_in(&self) -> Result<AwsCredential, BoxError> {
         #[expect(
             clippy::disallowed_methods,
             reason = "AWS passes these to a pod only through the environment"
@@ -124,10 +116,10 @@ impl Client {
         if let Some(role) = &self.aws.role {
             return self.assume_role(role).await;
         }
-        if let Ok(access_key_id) = env_var("AWS_ACCESS_KEY_ID") {
-            return Ok(Credentials {
-                access_key_id,
-                secret_access_key: env_var("AWS_SECRET_ACCESS_KEY")?,
+        if let Ok(key_id) = env_var("AWS_ACCESS_KEY_ID") {
+            return Ok(AwsCredential {
+                key_id,
+                secret_key: env_var("AWS_SECRET_ACCESS_KEY")?,
                 token: env_var("AWS_SESSION_TOKEN").ok(),
             });
         }
@@ -138,12 +130,15 @@ impl Client {
             .build()?
             .get(env_var("AWS_CONTAINER_CREDENTIALS_FULL_URI")?);
         let token = read_token(env_var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?.as_ref())?;
-        Ok(serde_json::from_str(
-            &response_body(request.header(AUTHORIZATION, &*token)).await?,
-        )?)
+        let response = response_body(request.header(AUTHORIZATION, &*token)).await?;
+        Ok(AwsCredential {
+            key_id: json_string(&response, "/AccessKeyId")?,
+            secret_key: json_string(&response, "/SecretAccessKey")?,
+            token: json_string(&response, "/Token").ok(),
+        })
     }
 
-    async fn assume_role(&self, role: &str) -> Result<Credentials, BoxError> {
+    async fn assume_role(&self, role: &str) -> Result<AwsCredential, BoxError> {
         let token = read_token(&self.aws.token_file)?;
         let form = [
             ("Action", "AssumeRoleWithWebIdentity"),
@@ -169,72 +164,27 @@ impl Client {
                 .map(|(content, _)| content.trim().to_owned())
                 .ok_or(format!("the STS response has no {name}"))
         };
-        Ok(Credentials {
-            access_key_id: element_text("AccessKeyId")?,
-            secret_access_key: element_text("SecretAccessKey")?,
+        Ok(AwsCredential {
+            key_id: element_text("AccessKeyId")?,
+            secret_key: element_text("SecretAccessKey")?,
             token: Some(element_text("SessionToken")?),
         })
     }
 
     /// Builds a KMS request and signs it with AWS Signature Version 4.
-    fn signed_request(&self, credentials: &Credentials, action: &str, body: String) -> RequestBuilder {
-        let (time, target) = (
-            rfc3339(clock::now()).replace(['-', ':'], ""),
-            format!("TrentService.{action}"),
-        );
-        // Signature Version 4 requires the headers to be sorted by name.
-        let mut headers = vec![
-            ("content-type", "application/x-amz-json-1.1"),
-            ("host", &self.kms[Position::BeforeHost..Position::AfterPort]),
-            ("x-amz-date", &time),
-        ];
-        headers.extend(
-            credentials
-                .token
-                .as_deref()
-                .map(|token| ("x-amz-security-token", token)),
-        );
-        headers.push(("x-amz-target", &target));
-        let signed_headers = headers
-            .iter()
-            .map(|(name, _)| *name)
-            .collect::<Vec<_>>()
-            .join(";");
-        let canonical_headers: String = headers
-            .iter()
-            .map(|(name, value)| format!("{name}:{value}\n"))
-            .collect();
-        let hash = |text: &str| HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref());
-        let canonical_request = format!(
-            "POST\n{}\n\n{canonical_headers}\n{signed_headers}\n{}",
-            self.kms.path(),
-            hash(&body)
-        );
-        let scope = format!("{}/{}/kms/aws4_request", &time[..8], self.region);
-        let string_to_sign = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(&canonical_request));
-        let mac = |key: Vec<u8>, text: &str| {
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes())
-                .as_ref()
-                .to_vec()
-        };
-        let key = scope
-            .split('/')
-            .fold(format!("AWS4{}", credentials.secret_access_key).into_bytes(), mac);
-        let (id, signature) = (
-            &credentials.access_key_id,
-            HEXLOWER.encode(&mac(key, &string_to_sign)),
-        );
-        let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={signed_headers}, Signature={signature}"
-        );
-        let request = self
-            .http
-            .post(self.kms.clone())
-            .header(AUTHORIZATION, authorization)
-            .body(body);
-        headers
-            .into_iter()
-            .fold(request, |request, (name, value)| request.header(name, value))
+    fn signed_request(
+        &self,
+        credentials: &AwsCredential,
+        action: &str,
+        body: String,
+    ) -> Result<RequestBuilder, BoxError> {
+        let mut request = Request::post(self.kms.as_str())
+            .header(CONTENT_TYPE, "application/x-amz-json-1.1")
+            .header("x-amz-target", format!("TrentService.{action}"))
+            .body(body.clone().into())?;
+        AwsAuthorizer::new(credentials, "kms", &self.region).try_authorize(&mut request, None)?;
+        let headers = request.into_parts().0.headers;
+        Ok(self.http.post(self.kms.clone()).headers(headers).body(body))
     }
 
     /// Calls a KMS action on the key, and decodes the base64 value at `pointer` in the response.

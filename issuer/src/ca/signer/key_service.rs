@@ -124,7 +124,6 @@ pub(crate) async fn create_ca(
 }
 
 /// Caches the issuer's credentials for a key service.
-#[derive(Default)]
 pub(super) struct CredentialCache<T>(Mutex<Option<(Instant, Arc<T>)>>);
 
 impl<T> Debug for CredentialCache<T> {
@@ -134,12 +133,16 @@ impl<T> Debug for CredentialCache<T> {
 }
 
 impl<T> CredentialCache<T> {
+    pub(super) fn new() -> Self {
+        Self(Mutex::default())
+    }
+
     /// Sends a request, logging in first if necessary. A 4xx response may mean that the credentials have expired, so in that case this
     /// method logs in again and retries once.
     pub(super) async fn send<F: Future<Output = Result<T, BoxError>>>(
         &self,
         log_in: impl Fn() -> F,
-        build_request: impl Fn(&T) -> RequestBuilder,
+        build_request: impl Fn(&T) -> Result<RequestBuilder, BoxError>,
     ) -> Result<Zeroizing<String>, BoxError> {
         /// Limits the login rate when a service rejects every request.
         const MIN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -155,11 +158,11 @@ impl<T> CredentialCache<T> {
             *cached = Some((Instant::now(), Arc::clone(&credentials)));
             Ok(credentials)
         };
-        match response_body(build_request(&*get_credentials(Duration::MAX).await?)).await {
+        match response_body(build_request(&*get_credentials(Duration::MAX).await?)?).await {
             Err(RequestError::Status(status, _)) if status.is_client_error() => {}
             response => return Ok(response?),
         }
-        Ok(response_body(build_request(&*get_credentials(MIN_LOGIN_INTERVAL).await?)).await?)
+        Ok(response_body(build_request(&*get_credentials(MIN_LOGIN_INTERVAL).await?)?).await?)
     }
 }
 

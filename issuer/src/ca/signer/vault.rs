@@ -66,7 +66,7 @@ impl Vault {
         Ok(Client {
             vault,
             http: https::client(self.certificate_authority.as_deref())?,
-            credentials: CredentialCache::default(),
+            credentials: CredentialCache::new(),
         })
     }
 
@@ -105,7 +105,8 @@ impl Client {
     /// Calls a transit endpoint for the key, and returns the string at `pointer` in the response.
     async fn call(&self, action: &str, body: Option<Value>, pointer: &str) -> Result<String, BoxError> {
         let path = format!("{}/{action}/{}", self.vault.mount(), self.vault.key);
-        let request = |token: &Zeroizing<String>| self.request(&path, body.as_ref()).bearer_auth(&**token);
+        let request =
+            |token: &Zeroizing<String>| Ok(self.request(&path, body.as_ref()).bearer_auth(&**token));
         json_string(&self.credentials.send(|| self.log_in(), request).await?, pointer)
     }
 }

@@ -99,27 +99,8 @@ impl Summary {
 pub(super) fn table(sessions: &[Summary]) -> String {
     let headings = [
         "ID", "DURATION", "USER", "POD", "RESULT", "ROLE", "REASON", "COMMAND",
-    ]
-    .map(str::to_owned);
-    let rows: Vec<_> = [headings]
-        .into_iter()
-        .chain(sessions.iter().map(Summary::row))
-        .collect();
-    let width = |column: usize| {
-        rows.iter()
-            .map(|row| row[column].chars().count())
-            .max()
-            .unwrap_or(0)
-    };
-    let widths: [usize; 8] = std::array::from_fn(width);
-    let format_row = |row: &[String; 8]| {
-        let cells = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell:width$}"));
-        format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
-    };
-    rows.iter().map(format_row).collect()
+    ];
+    gatepass_escape::align_columns(headings, sessions.iter().map(Summary::row), 2)
 }
 
 /// Formats the session details that are printed before a replay or a text export.

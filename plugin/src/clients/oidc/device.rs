@@ -44,16 +44,9 @@ impl Provider {
             .add_extra_param("nonce", nonce)
             .request_async(&send)
             .await
-            .map_err(|error| {
-                let error = transport.classify_error(error);
-                match error.kind {
-                    // The user has not logged in yet, so the rejection concerns the scopes or the flow.
-                    ErrorKind::Refused => {
-                        self.login_error(&error.problem, &requested.scopes, ErrorKind::Device)
-                    }
-                    _ => error,
-                }
-            })?;
+            .map_err(|error| transport.classify_error(error))
+            // The user has not logged in yet, so a refusal concerns the scopes or the flow.
+            .map_err(|error| error.for_login(&requested.scopes, ErrorKind::Device))?;
         // Accept only verification URLs on the provider's own host. A malicious provider could otherwise relay another provider's device
         // code, and be logged in there as the user once the user approves it.
         let provider_url = Url::parse(&self.idp.issuer).ok();

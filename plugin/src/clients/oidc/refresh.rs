@@ -37,7 +37,7 @@ pub async fn refresh(
     let response = match exchange(scopes).await {
         // Some providers ignore unknown scopes at login but reject them here, so retry without scopes. The rejection does not consume the
         // refresh token.
-        Err(error) if error.code() == "invalid_scope" => exchange(&[]).await,
+        Err(error) if &*error.code == "invalid_scope" => exchange(&[]).await,
         result => result,
     }?;
     Ok(check_token_response(idp, &response, nonce))

@@ -4,7 +4,7 @@ use std::{cell::Cell, fmt::Display};
 
 use oauth2::{ErrorResponseType, RequestTokenError, StandardErrorResponse};
 
-use super::{ErrorKind, OidcError, describe_error};
+use super::{ErrorKind, OauthError, OidcError};
 use crate::{
     config::trusted_issuers::PinnedIdp,
     http::{self, HttpError},
@@ -52,9 +52,9 @@ impl<'a> Transport<'a> {
             RequestTokenError::ServerResponse(response)
                 if is_refusal(status, Some(response.error().as_ref())) =>
             {
-                let description = response.error_description().map(String::as_str);
-                let reason = describe_error(response.error().as_ref(), description);
-                OidcError::new(self.idp, ErrorKind::Refused, reason)
+                let code = response.error().as_ref().to_owned();
+                let description = response.error_description().cloned();
+                OidcError::refused(self.idp, &OauthError { code, description })
             }
             // The body may hold tokens, so the message shows none of it.
             _ => self.outage(format!(

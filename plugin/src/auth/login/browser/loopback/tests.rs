@@ -184,7 +184,10 @@ async fn returns_escaped_error_from_redirect() {
     let (redirect, _) = login
         .complete("/callback?error=access_denied&error_description=no%1b%5B2J&state=right-state")
         .await;
-    assert_eq!(redirect.outcome.unwrap_err(), "access_denied: no\\u{1b}[2J");
+    assert_eq!(
+        redirect.outcome.unwrap_err().to_string(),
+        "access_denied: no\\u{1b}[2J"
+    );
 }
 
 #[tokio::test]
