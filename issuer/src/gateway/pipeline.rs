@@ -54,7 +54,7 @@ impl Pipeline<'_> {
         }
         headers::check_upgrade(request.headers())?;
         let Some(impersonation) = Impersonation::from_headers(request.headers())? else {
-            let identity = headers::for_user(credential)?;
+            let identity = open_request.registration().identity_headers()?;
             return self.forward(request, open_request, identity, None).await;
         };
         let identity = impersonation.identity(credential, &self.info)?;

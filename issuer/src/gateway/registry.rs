@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use axum::http::HeaderMap;
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin, Proof, SigningKeys};
 use tokio::sync::oneshot;
 
+use super::headers;
 use super::rejection::Rejection;
 use crate::server::CancelHandle;
 use crate::sync::lock;
@@ -26,6 +28,8 @@ pub(super) struct Registry {
 struct User {
     /// Sorted by credential. A request is closed only under this lock, because once it is removed, its connection may serve another user.
     requests: Mutex<Vec<Arc<Registration>>>,
+    /// See [`Registration::identity_headers`].
+    identity_headers: Mutex<Option<(Arc<GatewayCredential>, HeaderMap)>>,
     direct_connections: Counter,
     /// The connections of TLS-terminating proxies have a separate limit, so that idle ones never lock a user out.
     shared_connections: Counter,
@@ -176,6 +180,20 @@ impl Counter {
 }
 
 impl Registration {
+    /// The headers that impersonate the user. They are cached for the user's latest credential, and not for each connection, because they
+    /// can list a thousand groups.
+    pub(super) fn identity_headers(&self) -> Result<HeaderMap, Rejection> {
+        let mut cache = lock(&self.user.identity_headers);
+        if let Some((credential, headers)) = &*cache
+            && *credential == self.credential
+        {
+            return Ok(headers.clone());
+        }
+        let headers = headers::for_user(&self.credential)?;
+        *cache = Some((Arc::clone(&self.credential), headers.clone()));
+        Ok(headers)
+    }
+
     /// Records that the API server has responded. From now on, the request can be stopped only by closing its connection.
     pub(super) fn mark_responded(&self) {
         // If a denial was sent just as the response arrived, the handler will not receive it, so close the connection instead.
@@ -267,6 +285,17 @@ mod tests {
             pending_denials.map(|mut denial| denial.try_recv().is_ok()),
             [false, true]
         );
+    }
+
+    #[tokio::test]
+    async fn identity_headers_follow_the_credential() {
+        let registry = Registry::new(None);
+        let mut credential = alice();
+        for group in ["admins", "admins", "dev", "admins"] {
+            credential.identity.groups = vec![group.into()];
+            let (registration, _) = add(&registry, &credential).unwrap();
+            assert_eq!(registration.identity_headers().unwrap()[headers::GROUP], group);
+        }
     }
 
     #[tokio::test]

@@ -32,7 +32,7 @@ pub struct ActivityTracker {
     refusals: Mutex<VecDeque<Refused>>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct SessionActivity {
     credential: Arc<GatewayCredential>,
     addresses: Vec<IpAddr>,
@@ -45,14 +45,19 @@ pub(crate) type OpenPaths = HashMap<String, Vec<String>>;
 impl ActivityTracker {
     /// Records an accepted request.
     pub(crate) fn record_request(&self, credential: &Arc<GatewayCredential>, address: IpAddr, now: i64) {
-        let (session_id, address) = (credential.session_id().to_owned(), address.to_canonical());
+        let address = address.to_canonical();
         let mut sessions = lock(&self.sessions);
-        let activity = sessions.entry(session_id).or_insert_with(|| SessionActivity {
-            credential: Arc::clone(credential),
-            addresses: Vec::new(),
-            last_seen: now,
-        });
-        (activity.credential, activity.last_seen) = (Arc::clone(credential), now);
+        let Some(activity) = sessions.get_mut(credential.session_id()) else {
+            let activity = SessionActivity {
+                credential: Arc::clone(credential),
+                addresses: vec![address],
+                last_seen: now,
+            };
+            sessions.insert(credential.session_id().to_owned(), activity);
+            return;
+        };
+        activity.credential = Arc::clone(credential);
+        activity.last_seen = now;
         if !activity.addresses.contains(&address) {
             activity.addresses.insert(0, address);
             activity.addresses.truncate(MAX_ADDRESSES);
@@ -89,7 +94,8 @@ impl ActivityTracker {
         mut open_paths: OpenPaths,
         is_authorized: impl Fn(&GatewayCredential) -> bool,
     ) -> People {
-        let activities = lock(&self.sessions);
+        // Authorize a copy, because every request needs this lock.
+        let activities = lock(&self.sessions).clone();
         let sessions = activities
             .iter()
             .filter(|(_, activity)| is_authorized(&activity.credential))

@@ -1,13 +1,20 @@
 //! Reads from a socket in large blocks. rustls reads 4 KiB at a time, which would take 250,000 system calls per gigabyte.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice};
+use std::mem;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 const READ_SIZE: usize = 64 * 1024;
+
+thread_local! {
+    /// The empty buffer that this thread's next read uses.
+    static SPARE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Like [`tokio::io::BufReader`], except that an idle connection holds no buffer.
 pub(super) struct ReadAhead<T> {
@@ -33,19 +40,24 @@ impl<T: AsyncRead + Unpin> AsyncRead for ReadAhead<T> {
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        let mut result = Poll::Ready(Ok(()));
         if this.buffer.is_empty() {
-            let mut buffer = Vec::with_capacity(READ_SIZE);
-            ready!(pin!(this.socket.read_buf(&mut buffer)).poll(context))?;
-            this.buffer = buffer;
+            this.buffer = SPARE_BUFFER.take();
+            this.buffer.reserve_exact(READ_SIZE);
+            result = pin!(this.socket.read_buf(&mut this.buffer))
+                .poll(context)
+                .map_ok(drop);
         }
         let unread = &this.buffer[this.consumed..];
         let length = unread.len().min(out.remaining());
         out.put_slice(&unread[..length]);
         this.consumed += length;
         if this.consumed == this.buffer.len() {
-            (this.buffer, this.consumed) = (Vec::new(), 0);
+            this.buffer.clear();
+            this.consumed = 0;
+            SPARE_BUFFER.set(mem::take(&mut this.buffer));
         }
-        Poll::Ready(Ok(()))
+        result
     }
 }
 
@@ -114,5 +126,7 @@ mod tests {
         assert_eq!(reader.buffer.capacity(), 0);
         assert!(reader.read(&mut [0; 100]).now_or_never().is_none());
         assert_eq!(reader.buffer.capacity(), 0);
+        let spare = SPARE_BUFFER.take();
+        assert_eq!((spare.len(), spare.capacity()), (0, READ_SIZE));
     }
 }
