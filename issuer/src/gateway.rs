@@ -272,7 +272,7 @@ fn stream_response(mut response: Response, guard: impl Send + 'static) -> Respon
 
 #[cfg(test)]
 mod tests {
-    use gatepass_core::flows::credential::{AccessDenied, CredentialError};
+    use gatepass_core::flows::credential::{AccessDenied, CredentialError, Login};
     use gatepass_core::token::marker::MacDomain;
     use serde_json::json;
 
@@ -296,31 +296,21 @@ mod tests {
     async fn denies_expired_access_or_removed_provider() {
         let app = TestIssuer::new().app;
         let cluster = Arc::clone(&app.config.load().cluster);
-        let idp = "https://idp.test";
-        let lent = |until: i64| json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
-        for (login_time, provider, scope, expected) in [
-            (NOW - 12 * 3600 + 1, idp, json!(null), Ok(())),
-            (
-                NOW - 12 * 3600,
-                idp,
-                json!(null),
-                Err(AccessDenied::SessionExpired),
-            ),
-            (NOW, idp, lent(NOW + 1), Ok(())),
-            (NOW, idp, lent(NOW), Err(CredentialError::ScopeExpired.into())),
-            (
-                NOW,
-                "https://removed.test",
-                json!(null),
-                Err(AccessDenied::ProviderRemoved),
-            ),
-        ] {
-            let mut credential = credential(&app, login_time);
+        let authorize = |change: &dyn Fn(&mut Login)| {
+            let mut credential = credential(&app, NOW);
             if let Origin::Login(login) = &mut credential.origin {
-                login.provider = provider.into();
-                login.scope = serde_json::from_value(scope).unwrap();
+                change(login);
             }
-            assert_eq!(cluster.authorize(&credential, &app.revocations, NOW), expected);
-        }
+            cluster.authorize(&credential, &app.revocations, NOW)
+        };
+        let aged = |seconds: i64| authorize(&|login| login.login_time -= seconds);
+        assert_eq!(aged(12 * 3600 - 1), Ok(()));
+        assert_eq!(aged(12 * 3600), Err(AccessDenied::SessionExpired));
+        let scope = |until: i64| json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
+        let lent = |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
+        assert_eq!(lent(NOW + 1), Ok(()));
+        assert_eq!(lent(NOW), Err(CredentialError::ScopeExpired.into()));
+        let removed = authorize(&|login| login.provider = "https://removed.test".into());
+        assert_eq!(removed, Err(AccessDenied::ProviderRemoved));
     }
 }

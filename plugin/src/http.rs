@@ -2,16 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    env,
-    error::Error as _,
-    io,
+    env, io,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use gatepass_api::proxy;
 use gatepass_http::{
-    CONNECT_TIMEOUT,
+    CONNECT_TIMEOUT, causes,
     probe::{self, Probe},
     root_cause, tls,
 };
@@ -26,6 +24,15 @@ use rustls::{
 use time::{OffsetDateTime, macros::format_description};
 
 pub use gatepass_http::tls::Trust;
+
+const CONNECTION_FAILURES: [io::ErrorKind; 6] = [
+    io::ErrorKind::BrokenPipe,
+    io::ErrorKind::ConnectionAborted,
+    io::ErrorKind::ConnectionRefused,
+    io::ErrorKind::ConnectionReset,
+    io::ErrorKind::NotConnected,
+    io::ErrorKind::UnexpectedEof,
+];
 
 /// Maximum response size. Metadata and token responses are far smaller.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
@@ -71,39 +78,13 @@ impl HttpError {
     /// errors would recur.
     pub fn is_transient(&self) -> bool {
         let Self::Request(error) = self else { return false };
-        if error.is_timeout() {
-            return false;
-        }
-        let mut source = error.source();
-        while let Some(error) = source {
-            source = error.source();
-            if let Some(error) = error.downcast_ref::<io::Error>() {
-                use io::ErrorKind::{
-                    BrokenPipe, ConnectionAborted, ConnectionRefused, ConnectionReset, NotConnected,
-                    UnexpectedEof,
-                };
-                if matches!(
-                    error.kind(),
-                    BrokenPipe
-                        | ConnectionAborted
-                        | ConnectionRefused
-                        | ConnectionReset
-                        | NotConnected
-                        | UnexpectedEof
-                ) {
-                    return true;
-                }
-                // A socket error during the TLS handshake is wrapped in an outer `io::Error`, and only `get_ref` exposes it.
-                if let Some(inner) = error.get_ref() {
-                    source = Some(inner);
-                }
-            } else if let Some(error) = error.downcast_ref::<hyper::Error>()
-                && (error.is_incomplete_message() || error.is_canceled() || error.is_closed())
-            {
-                return true;
-            }
-        }
-        false
+        let is_io_failure = |error: &io::Error| CONNECTION_FAILURES.contains(&error.kind());
+        let is_closed =
+            |error: &hyper::Error| error.is_incomplete_message() || error.is_canceled() || error.is_closed();
+        !error.is_timeout()
+            && causes(error).any(|cause| {
+                cause.downcast_ref().is_some_and(is_io_failure) || cause.downcast_ref().is_some_and(is_closed)
+            })
     }
 }
 

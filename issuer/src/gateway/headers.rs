@@ -156,25 +156,18 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
     };
     let user = &credential.identity;
     let mut headers = identity_headers(&user.username, &user.uid, &user.groups)?;
-    headers.extend([
-        extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
-        extra_header(EXTRA_SESSION, &login.marker)?,
-    ]);
+    add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
+    add_extra(&mut headers, EXTRA_SESSION, &login.marker)?;
     if let Some(delegation) = credential.delegation() {
-        headers.extend([extra_header(EXTRA_DELEGATION, &delegation::describe(delegation))?]);
+        add_extra(&mut headers, EXTRA_DELEGATION, &delegation::describe(delegation))?;
     }
     if let Some(elevation) = credential.elevation() {
-        let group = HeaderValue::try_from(elevation.group());
-        headers.append(
-            GROUP,
-            group.map_err(|_| Rejection::bad_request("a user attribute contains a control character"))?,
-        );
-        headers.extend([sudo_header(elevation)?]);
+        headers.append(GROUP, attribute_value(&elevation.group())?);
+        add_sudo_extra(&mut headers, elevation)?;
     }
     for (key, values) in &user.extra {
         for value in values {
-            let (name, value) = extra_header(key, value)?;
-            headers.append(name, value);
+            add_extra(&mut headers, key, value)?;
         }
     }
     Ok(headers)
@@ -183,13 +176,11 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
 /// Returns the headers that impersonate a break-glass user. This is the only function that allows a reserved username: [`identity_headers`]
 /// rejects reserved names for every other credential, and for `--as`.
 fn for_break_glass(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
-    let user =
-        HeaderValue::try_from(&credential.identity.username).expect("break-glass names are printable ASCII");
-    Ok(HeaderMap::from_iter([
-        (USER, user),
-        (GROUP, HeaderValue::from_static(BREAK_GLASS_GROUP)),
-        extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
-    ]))
+    let mut headers = HeaderMap::new();
+    headers.insert(USER, attribute_value(&credential.identity.username)?);
+    headers.insert(GROUP, HeaderValue::from_static(BREAK_GLASS_GROUP));
+    add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
+    Ok(headers)
 }
 
 /// Returns the impersonation headers for a request that uses `--as`.
@@ -203,22 +194,17 @@ pub(super) fn for_impersonation(
     let mut groups = groups.to_vec();
     groups.retain(|group| group != "system:authenticated");
     let mut headers = identity_headers(user, uid, &groups)?;
-    headers.extend([
-        extra_header(EXTRA_CREDENTIAL_ID, &credential.credential_id)?,
-        extra_header(EXTRA_IMPERSONATOR, &credential.identity.username)?,
-    ]);
-    headers.extend(credential.elevation().map(sudo_header).transpose()?);
+    add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
+    add_extra(&mut headers, EXTRA_IMPERSONATOR, &credential.identity.username)?;
+    if let Some(elevation) = credential.elevation() {
+        add_sudo_extra(&mut headers, elevation)?;
+    }
     Ok(headers)
 }
 
-fn sudo_header(elevation: &Elevation) -> Result<(HeaderName, HeaderValue), Rejection> {
-    let Elevation {
-        role,
-        request,
-        reason,
-        ..
-    } = elevation;
-    extra_header(EXTRA_SUDO, &format!("{role}, request {request}: {reason}"))
+fn add_sudo_extra(headers: &mut HeaderMap, sudo: &Elevation) -> Result<(), Rejection> {
+    let value = format!("{}, request {}: {}", sudo.role, sudo.request, sudo.reason);
+    add_extra(headers, EXTRA_SUDO, &value)
 }
 
 /// Adds a sudo hint to a `Forbidden` response if the user may request a role. kubectl prints warnings with code 299.
@@ -271,12 +257,14 @@ fn name_header_value(name: &str) -> Result<HeaderValue, Rejection> {
     })
 }
 
-fn extra_header(key: &str, value: &str) -> Result<(HeaderName, HeaderValue), Rejection> {
+fn add_extra(headers: &mut HeaderMap, key: &str, value: &str) -> Result<(), Rejection> {
     let name = format!("{IMPERSONATE_PREFIX}extra-{}", key.replace('/', "%2f"));
     let name = HeaderName::try_from(name).expect("extra keys are valid header names");
+    headers.append(name, attribute_value(value)?);
+    Ok(())
+}
+
+fn attribute_value(value: &str) -> Result<HeaderValue, Rejection> {
     let value = HeaderValue::from_bytes(value.as_bytes());
-    Ok((
-        name,
-        value.map_err(|_| Rejection::bad_request("a user attribute contains a control character"))?,
-    ))
+    value.map_err(|_| Rejection::bad_request("a user attribute contains a control character"))
 }

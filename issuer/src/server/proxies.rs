@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use axum::http::HeaderMap;
 use ipnet::IpNet;
 use tokio_rustls::rustls::ServerConfig;
+
+use crate::sync::lock;
 
 /// Maximum number of request bodies that are read into memory at once for one client address behind a terminating proxy.
 pub(super) const MAX_BODIES_PER_CLIENT: usize = 64;
@@ -86,22 +88,18 @@ pub struct BodySlot(BodySlots, IpAddr);
 
 impl BodySlots {
     pub(super) fn try_acquire(&self, client: IpAddr) -> Option<BodySlot> {
-        let mut counts = self.lock();
+        let mut counts = lock(&self.0);
         let count = counts.entry(client).or_default();
         (*count < MAX_BODIES_PER_CLIENT).then(|| {
             *count += 1;
             BodySlot(self.clone(), client)
         })
     }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for BodySlot {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut count) = self.0.lock().entry(self.1) {
+        if let Entry::Occupied(mut count) = lock(&self.0.0).entry(self.1) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();
@@ -168,6 +166,6 @@ mod tests {
     fn removes_client_when_last_slot_is_dropped() {
         let slots = BodySlots::default();
         drop([(); 2].map(|()| slots.try_acquire([192, 0, 2, 1].into())));
-        assert!(slots.lock().is_empty());
+        assert!(lock(&slots.0).is_empty());
     }
 }

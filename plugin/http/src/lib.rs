@@ -19,13 +19,17 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// therefore take 10 s and still succeed.
 pub const CONNECT_TIMEOUT: Duration = HANDSHAKE_TIMEOUT.saturating_add(Duration::from_secs(10));
 
-/// Returns the innermost cause. reqwest's own message, "error sending request", does not give the reason.
-pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    // The `source` of an `io::Error` skips the error that it wraps.
-    let cause_of =
-        |&error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
+/// Iterates over an error and its causes. The `source` of an `io::Error` skips the error that it wraps, but this does not.
+pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    successors(Some(error), |&error| {
+        match error.downcast_ref().and_then(io::Error::get_ref) {
             Some(wrapped) => Some(wrapped as _),
             None => error.source(),
-        };
-    successors(Some(error), cause_of).last().unwrap_or(error)
+        }
+    })
+}
+
+/// Returns the innermost cause. reqwest's own message, "error sending request", does not give the reason.
+pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    causes(error).last().unwrap_or(error)
 }

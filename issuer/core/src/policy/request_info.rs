@@ -178,71 +178,36 @@ mod tests {
 
     #[test]
     fn parses_requests_like_apiserver() {
-        for (request, expected) in [
-            ("GET /api/v1/pods", "list,,v1,,pods,,"),
-            ("GET /api/v1/pods?watch=1", "watch,,v1,,pods,,"),
-            (
-                "GET /api/v1/pods?watch=1;&watch=1%zz&watch=1%2",
-                "list,,v1,,pods,,",
-            ),
-            ("GET /api/v1/pods?watch=False&watch=1", "list,,v1,,pods,,"),
-            ("GET /api/v1/watch/namespaces/a/pods", "watch,,v1,a,pods,,"),
-            ("GET /api/v1/namespaces/a/pods/b?watch=1", "get,,v1,a,pods,b,"),
-            ("GET /api/v1/namespaces/a/secrets%2Fb", "get,,v1,a,secrets,b,"),
-            (
-                "POST /api/v1/namespaces/a/pods/b/exec?x",
-                "create,,v1,a,pods,b,exec",
-            ),
-            (
-                "PUT /api/v1/namespaces/a/finalize",
-                "update,,v1,a,namespaces,a,finalize",
-            ),
-            ("PATCH /api/v1/namespaces/a", "patch,,v1,a,namespaces,a,"),
-            ("GET /api/v1/namespaces", "list,,v1,,namespaces,,"),
-            (
-                "DELETE /apis/apps/v1/namespaces/a/deployments",
-                "deletecollection,apps,v1,a,deployments,,",
-            ),
-            (
-                "DELETE /apis/apps/v1/namespaces/a/deployments/b/",
-                "delete,apps,v1,a,deployments,b,",
-            ),
+        // The request, then its verb and group/version/namespace/resource/name/subresource.
+        for case in [
+            "GET /api/v1/pods => list /v1//pods//",
+            "GET /api/v1/pods?watch=1 => watch /v1//pods//",
+            "GET /api/v1/pods?watch=1;&watch=1%zz&watch=1%2 => list /v1//pods//",
+            "GET /api/v1/pods?watch=False&watch=1 => list /v1//pods//",
+            "GET /api/v1/watch/namespaces/a/pods => watch /v1/a/pods//",
+            "GET /api/v1/namespaces/a/pods/b?watch=1 => get /v1/a/pods/b/",
+            "GET /api/v1/namespaces/a/secrets%2Fb => get /v1/a/secrets/b/",
+            "POST /api/v1/namespaces/a/pods/b/exec?x => create /v1/a/pods/b/exec",
+            "PUT /api/v1/namespaces/a/finalize => update /v1/a/namespaces/a/finalize",
+            "PATCH /api/v1/namespaces/a => patch /v1/a/namespaces/a/",
+            "GET /api/v1/namespaces => list /v1//namespaces//",
+            "DELETE /apis/apps/v1/namespaces/a/deployments => deletecollection apps/v1/a/deployments//",
+            "DELETE /apis/apps/v1/namespaces/a/deployments/b/ => delete apps/v1/a/deployments/b/",
         ] {
+            let (request, expected) = case.split_once(" => ").unwrap();
             let review = parse(request, |info| info.impersonation_review("mode"));
-            let attributes = [
-                "verb",
-                "group",
-                "version",
-                "namespace",
-                "resource",
-                "name",
-                "subresource",
-            ];
-            let attributes = attributes.map(|name| review["resourceAttributes"][name].as_str().unwrap());
-            assert_eq!(
-                attributes.join(","),
-                format!("impersonate-on:mode:{expected}"),
-                "{request}"
-            );
+            let attribute = |name| review["resourceAttributes"][name].as_str().unwrap();
+            let names = ["group", "version", "namespace", "resource", "name", "subresource"];
+            let actual = format!("{} {}", attribute("verb"), names.map(attribute).join("/"));
+            assert_eq!(actual, format!("impersonate-on:mode:{expected}"), "{request}");
         }
-        for path in [
-            "/",
-            "/api",
-            "/api/v1",
-            "/apis/apps/v1",
-            "/version",
-            "/openapi/v3/apis/apps/v1",
-        ] {
-            assert!(
-                !parse(&format!("POST {path}"), |info| info.is_discovery()),
-                "{path}"
-            );
-            parse(&format!("GET {path}"), |info| {
-                assert_eq!(info.is_discovery(), path != "/", "{path}");
-                let expected =
-                    json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:user-info:get"}});
-                assert_eq!(info.impersonation_review("user-info"), expected);
-            });
+        for path in "/ /api /api/v1 /apis/apps/v1 /version /openapi/v3/apis/apps/v1".split(' ') {
+            let is_discovery = |method| parse(&format!("{method} {path}"), |info| info.is_discovery());
+            assert_eq!(["GET", "POST"].map(is_discovery), [path != "/", false], "{path}");
+            let review = parse(&format!("GET {path}"), |info| info.impersonation_review("mode"));
+            let expected =
+                json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:mode:get"}});
+            assert_eq!(review, expected);
         }
     }
 
@@ -279,11 +244,8 @@ mod tests {
         ];
         for request in [&streams[..], &documents, &neither].concat() {
             let kind = parse(request, |info| (info.is_stream(), info.returns_one_document()));
-            assert_eq!(
-                kind,
-                (streams.contains(&request), documents.contains(&request)),
-                "{request}"
-            );
+            let expected = (streams.contains(&request), documents.contains(&request));
+            assert_eq!(kind, expected, "{request}");
         }
     }
 
@@ -293,10 +255,7 @@ mod tests {
             ("GET /api/v1/namespaces/a/pods/b/%70roxy/", (true, false)),
             ("GET /api/v1/namespaces/a%2Fsecrets/pods/b/proxy", (false, false)),
             ("GET /api/v1/nodes/a/proxy", (false, false)),
-            (
-                "POST /apis/%61uthorization.k8s.io/v1/subjectaccessreviews",
-                (false, true),
-            ),
+            ("POST /apis/%61uthorization.k8s.io/v1/reviews", (false, true)),
             ("POST /apis/authorization.k8s.io/v1", (false, false)),
         ] {
             let kind = parse(request, |info| (info.is_pod_or_service_proxy(), info.is_review()));

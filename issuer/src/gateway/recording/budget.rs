@@ -1,7 +1,9 @@
 //! Limits the memory that recorded shells use, so that they cannot cause a replica to be OOM-killed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use crate::sync::lock;
 
 /// The memory, in bytes, that a shell with continuous output needs for its buffers.
 const BYTES_PER_SHELL: usize = 2 << 20;
@@ -38,7 +40,7 @@ pub(crate) struct Reservation {
 impl Budget {
     /// Reserves the maximum amount of memory that one shell can use for buffers.
     pub(crate) fn reserve(&self, username: &str) -> Result<Reservation, Limit> {
-        let mut by_user = self.lock();
+        let mut by_user = lock(&self.0);
         if by_user.get(username).copied().unwrap_or(0) + BYTES_PER_SHELL
             > MAX_SHELLS_PER_USER * BYTES_PER_SHELL
         {
@@ -54,10 +56,6 @@ impl Budget {
             len: BYTES_PER_SHELL,
         })
     }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Reservation {
@@ -65,7 +63,7 @@ impl Reservation {
     pub(super) fn shrink_to(&mut self, len: usize) {
         let released = self.len.saturating_sub(len);
         self.len -= released;
-        let mut by_user = self.budget.lock();
+        let mut by_user = lock(&self.budget.0);
         if let Some(reserved) = by_user.get_mut(&self.username) {
             *reserved -= released;
             if *reserved == 0 {
@@ -101,6 +99,6 @@ mod tests {
         reservations[1].shrink_to(BYTES_PER_SHELL / 2);
         assert!(budget.reserve("alice").is_ok());
         drop(reservations);
-        assert!(budget.lock().is_empty());
+        assert!(lock(&budget.0).is_empty());
     }
 }

@@ -107,11 +107,8 @@ impl Cluster {
         if self.idps().all(|idp| idp.issuer != login.provider) {
             return Err(AccessDenied::ProviderRemoved);
         }
-        if now
-            >= login
-                .login_time
-                .saturating_add_unsigned(self.lifetimes.session.as_secs())
-        {
+        let max_age = self.lifetimes.session.as_secs();
+        if now >= login.login_time.saturating_add_unsigned(max_age) {
             return Err(AccessDenied::SessionExpired);
         }
         Ok(())

@@ -96,15 +96,15 @@ fn context_json(scope: serde_json::Value) -> String {
         .to_string()
 }
 
+fn unscoped_token(fixture: &Fixture) -> String {
+    let context = context_json(json!(null));
+    signed_token(fixture, &fixture.cluster, &[(CONTEXT_OID, &context, false)])
+}
+
 #[test]
 fn authenticates_certificate_as_token() {
     let local = fixture();
-    let unscoped_context = context_json(json!(null));
-    let credential = local.cluster.authenticate_token(&signed_token(
-        &local,
-        &local.cluster,
-        &[(CONTEXT_OID, &unscoped_context, false)],
-    ));
+    let credential = local.cluster.authenticate_token(&unscoped_token(&local));
     let credential = credential.expect("a credential");
     let login = credential.login().expect("a login");
     assert_eq!(credential.identity.username, "alice");
@@ -121,19 +121,9 @@ fn authenticates_certificate_as_token() {
 
     let delegated_context =
         context_json(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
-    let credential = local.cluster.authenticate_token(&signed_token(
-        &local,
-        &local.cluster,
-        &[(CONTEXT_OID, &delegated_context, true)],
-    ));
-    assert_eq!(
-        credential
-            .expect("a credential")
-            .delegation()
-            .expect("a delegation")
-            .by,
-        "claude"
-    );
+    let token = signed_token(&local, &local.cluster, &[(CONTEXT_OID, &delegated_context, true)]);
+    let credential = local.cluster.authenticate_token(&token).expect("a credential");
+    assert_eq!(credential.delegation().expect("a delegation").by, "claude");
 }
 
 #[test]
@@ -203,16 +193,10 @@ fn rejects_altered_or_reencoded_certificate() {
             .is_ok()
     };
     // Use a signature whose last bit is 0. DER allows such a bit to be marked as unused, which gives an attacker another encoding to try.
-    let valid_der = std::iter::repeat_with(|| {
-        signed_token(
-            &local,
-            &local.cluster,
-            &[(CONTEXT_OID, &context_json(json!(null)), false)],
-        )
-    })
-    .map(|text| BASE64URL_NOPAD.decode(text.as_bytes()).expect("base64url"))
-    .find(|der| der[der.len() - 1] & 1 == 0)
-    .expect("half of all signatures end with a 0 bit");
+    let valid_der = std::iter::repeat_with(|| unscoped_token(&local))
+        .map(|text| BASE64URL_NOPAD.decode(text.as_bytes()).expect("base64url"))
+        .find(|der| der[der.len() - 1] & 1 == 0)
+        .expect("half of all signatures end with a 0 bit");
     assert!(is_accepted(&valid_der));
     for bit in 0..8 * valid_der.len() {
         let mut mutated_der = valid_der.clone();
@@ -231,11 +215,7 @@ fn rejects_altered_or_reencoded_certificate() {
 fn trusts_previous_signer_until_it_expires() {
     let mut local = fixture();
     local.cluster.trust.ca_keys[0].1 = NOW + 10;
-    let token = signed_token(
-        &local,
-        &local.cluster,
-        &[(CONTEXT_OID, &context_json(json!(null)), false)],
-    );
+    let token = unscoped_token(&local);
     let credential = local.cluster.authenticate_token(&token).expect("a credential");
     assert_eq!(
         [9, 10].map(|offset| credential.check(Some(&credential.key), NOW + offset)),
@@ -246,8 +226,7 @@ fn trusts_previous_signer_until_it_expires() {
 #[test]
 fn open_requests_outlive_only_scheduled_end_of_trust() {
     let mut local = fixture();
-    let context = context_json(json!(null));
-    let certificate = signed_token(&local, &local.cluster, &[(CONTEXT_OID, &context, false)]);
+    let certificate = unscoped_token(&local);
     let trust_until = |cluster: &mut Cluster, time| {
         cluster.trust.ca_keys[0].1 = time;
         cluster.trust.mac_tokens_until = time;
@@ -275,11 +254,7 @@ fn open_requests_outlive_only_scheduled_end_of_trust() {
 #[test]
 fn revocation_matches_both_forms_of_a_signature() {
     let local = fixture();
-    let token = signed_token(
-        &local,
-        &local.cluster,
-        &[(CONTEXT_OID, &context_json(json!(null)), false)],
-    );
+    let token = unscoped_token(&local);
     let der = BASE64URL_NOPAD.decode(token.as_bytes()).expect("base64url");
     let negated = certificate::with_negated_signature(&der).expect("ECDSA with P-256");
     let forms = [der, negated].map(|der| {
@@ -307,11 +282,7 @@ fn revocation_matches_both_forms_of_a_signature() {
 
 /// A gateway token of `deploy`, who is in the group `dev`.
 fn mac_token(cluster: &Cluster) -> String {
-    let marker = format!(
-        "gatepass:session:{SESSION}:{NOW}:{}:{}",
-        NOW + 600,
-        "a".repeat(26)
-    );
+    let marker = (cluster.hmac_keys).create(&cluster.id, "deploy", ["dev"], SESSION, NOW, NOW + 600);
     let claims = json!({
         "provider": "", "username": "deploy", "uid": "", "groups": ["dev"], "marker": marker, "credentialId": "", "bound": true, "key": "old",
     });
