@@ -38,7 +38,7 @@ use axum::extract::Request;
 use axum::http::header::UPGRADE;
 use axum::http::{Extensions, HeaderMap};
 use axum::response::Response;
-use gatepass_api::people::People;
+use gatepass_api::people::Activity;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
@@ -207,7 +207,7 @@ impl Gateway {
     }
 
     /// Returns the active sessions and recent refusals on this replica.
-    pub(crate) fn activity(&self) -> People {
+    pub(crate) fn activity(&self) -> Activity {
         let (config, now) = (self.app.config.load(), (self.app.clock)());
         let open_paths = self.registry.open_paths();
         self.app.activity.forget_idle(&open_paths, now);

@@ -40,7 +40,7 @@ pub mod path {
     pub const SUDO: &str = "/v1/sudo";
     /// `POST`: takes the `ticket` of a [`super::sudo::SudoRequest`]. Responds when the role request changes, or after a timeout.
     pub const SUDO_WAIT: &str = "/v1/sudo/wait";
-    /// `GET`, with a gateway token: lists the gateway's users ([`super::people::People`]). Browsers get an HTML page.
+    /// `GET`, with a gateway token: lists the gateway's users ([`super::people::Activity`]). Browsers get an HTML page.
     pub const PEOPLE: &str = "/v1/people";
     /// The prefix of the page where an approver reviews a role request. The request ID follows.
     pub const APPROVE: &str = "/v1/approve/";
@@ -314,7 +314,7 @@ pub struct CertificateRequest {
     pub csr: String,
     /// Requests a delegated token (`lend`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub purpose: Option<Loan>,
+    pub purpose: Option<Delegation>,
     /// Requests the token for the granted [`sudo::SudoRequest`] with this ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sudo: Option<String>,
@@ -323,7 +323,7 @@ pub struct CertificateRequest {
 /// The scope of a delegated token (`lend`): read-only access that excludes Secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Loan {
+pub struct Delegation {
     /// The name of the program that uses the token, for audit records.
     pub by: String,
     /// When the delegation expires, in Unix seconds by the issuer's clock. Renewals do not extend it.
@@ -332,6 +332,9 @@ pub struct Loan {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
 }
+
+/// The former name of [`Delegation`].
+pub type Loan = Delegation;
 
 /// Body of `POST /v1/logout`. The response is 204.
 #[derive(Clone, Debug, Deserialize, Serialize)]

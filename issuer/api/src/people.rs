@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 /// The sessions and refused requests of one replica, or of all replicas combined.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct People {
+pub struct Activity {
     /// Sessions that have an open request or sent one in the last ten minutes.
-    pub sessions: Vec<Present>,
+    pub sessions: Vec<ActiveSession>,
     /// The most recent requests of authenticated users that were refused, newest first.
     pub refused: Vec<Refused>,
     /// The replicas that did not respond, with the reason. Their users are not listed.
@@ -16,7 +16,7 @@ pub struct People {
 /// An active session.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Present {
+pub struct ActiveSession {
     /// The username.
     pub user: String,
     /// The session ID.
@@ -46,7 +46,12 @@ pub struct Refused {
     pub why: String,
 }
 
-impl Present {
+/// The former name of [`Activity`].
+pub type People = Activity;
+/// The former name of [`ActiveSession`].
+pub type Present = ActiveSession;
+
+impl ActiveSession {
     /// Whether the session has an open `exec` or `attach` to a pod.
     pub fn has_shell(&self) -> bool {
         self.open

@@ -22,7 +22,7 @@ use gatepass_core::refusal::Refusal;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
 
-use crate::telemetry::audit::Receipt;
+use crate::telemetry::audit::Audited;
 
 pub use agent::Agent;
 pub use aws::Aws;
@@ -123,7 +123,7 @@ impl From<SignError> for Refusal {
     }
 }
 
-/// A signed certificate. Reading it requires a [`Receipt`], so no certificate is released without an audit record.
+/// A signed certificate. Reading it requires [`Audited`], so no certificate is released without an audit record.
 #[derive(Debug)]
 pub struct SignedCertificate {
     chain: String,
@@ -134,13 +134,13 @@ pub struct SignedCertificate {
 }
 
 impl SignedCertificate {
-    /// Encodes the leaf certificate as a gateway token. The receipt proves that the audit record was written.
-    pub fn to_token(&self, _receipt: &Receipt) -> String {
+    /// Encodes the leaf certificate as a gateway token. `Audited` proves that the audit record was written.
+    pub fn to_token(&self, _audited: &Audited) -> String {
         BASE64URL_NOPAD.encode(&self.der)
     }
 
-    /// The certificate and its intermediates in PEM. The receipt proves that the audit record was written.
-    pub fn into_chain(self, _receipt: Receipt) -> String {
+    /// The certificate and its intermediates in PEM. `Audited` proves that the audit record was written.
+    pub fn into_chain(self, _audited: Audited) -> String {
         self.chain
     }
 }

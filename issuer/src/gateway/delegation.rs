@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::header::UPGRADE;
 use axum::response::{IntoResponse as _, Response};
-use gatepass_api::Loan;
+use gatepass_api::Delegation;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::delegation;
 use gatepass_core::policy::request_info::RequestInfo;
@@ -16,7 +16,7 @@ use super::rejection::Rejection;
 use crate::kubernetes::api_server::ApiServer;
 
 /// Rejects requests that the delegation does not allow.
-pub(super) fn authorize(delegation: &Loan, request: &Request) -> Result<(), Rejection> {
+pub(super) fn authorize(delegation: &Delegation, request: &Request) -> Result<(), Rejection> {
     // The allowlist reads the path as it was sent, to refuse ambiguous spellings. A GET can also open a shell, by upgrading to WebSocket or SPDY.
     let is_allowed = delegation::allows(delegation, request.method().as_str(), request.uri().path())
         && !request.headers().contains_key(UPGRADE)
@@ -37,7 +37,7 @@ pub(super) fn is_access_review(info: &RequestInfo<'_>) -> bool {
 
 /// Forwards an access review, and overrides the result where the delegation is more restrictive.
 pub(super) async fn review_access(
-    delegation: &Loan,
+    delegation: &Delegation,
     api_server: &ApiServer,
     credential: &GatewayCredential,
     request: Request,

@@ -14,7 +14,7 @@ use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
-use crate::telemetry::audit::{Certificate, Event, Receipt, Record, Unavailable};
+use crate::telemetry::audit::{Audited, Certificate, Event, Record, Unavailable};
 
 /// `POST /v1/certificates`.
 pub(super) async fn issue(
@@ -82,16 +82,16 @@ async fn exchange(
         }
         None => None,
     };
-    let receipt = record_issuance(app, context, &approved, &leaf, audit_context).await?;
+    let audited = record_issuance(app, context, &approved, &leaf, audit_context).await?;
     let gateway_token = cluster.has_gateway.then(|| match approved.is_gateway_token() {
-        true => leaf.to_token(&receipt),
+        true => leaf.to_token(&audited),
         false => cluster.issue_token(&approved, &leaf.ids),
     });
     let tls_certificate = placeholder.unwrap_or(leaf);
     let gateway_auth = cluster
         .has_gateway
         .then(|| Authentication::new(!approved.is_scoped(), cluster.bearer_tokens));
-    let response = build_response(&approved, tls_certificate, receipt, gateway_token, now);
+    let response = build_response(&approved, tls_certificate, audited, gateway_token, now);
     Ok(Issued::new(response, gateway_auth, bearer_token))
 }
 
@@ -101,10 +101,10 @@ pub(super) async fn sign(
     context: &RequestContext,
     approved: &ApprovedCertificate,
     audit_context: &AuditContext,
-) -> Result<(SignedCertificate, Receipt), Refusal> {
+) -> Result<(SignedCertificate, Audited), Refusal> {
     let leaf = context.config.signer.sign(approved).await?;
-    let receipt = record_issuance(app, context, approved, &leaf, audit_context).await?;
-    Ok((leaf, receipt))
+    let audited = record_issuance(app, context, approved, &leaf, audit_context).await?;
+    Ok((leaf, audited))
 }
 
 async fn record_issuance(
@@ -113,12 +113,12 @@ async fn record_issuance(
     approved: &ApprovedCertificate,
     leaf: &SignedCertificate,
     audit_context: &AuditContext,
-) -> Result<Receipt, Refusal> {
+) -> Result<Audited, Refusal> {
     let record = Record {
         certificate: Some(Certificate::new(approved, &leaf.serial, &leaf.ids.id)),
         ..context.new_record(app, Event::CertificateIssued, audit_context)
     };
-    let receipt = app
+    let audited = app
         .audit
         .record(&record)
         .await
@@ -127,13 +127,13 @@ async fn record_issuance(
     app.store
         .issued_names
         .add(identity.username(), identity.groups(), (app.clock)());
-    Ok(receipt)
+    Ok(audited)
 }
 
 fn build_response(
     approved: &ApprovedCertificate,
     tls_certificate: SignedCertificate,
-    receipt: Receipt,
+    audited: Audited,
     gateway_token: Option<String>,
     now: i64,
 ) -> CertificateResponse {
@@ -142,7 +142,7 @@ fn build_response(
         not_before: rfc3339(validity.not_before),
         not_after: rfc3339(validity.not_after),
         credential_id: tls_certificate.ids.id.clone(),
-        certificate: tls_certificate.into_chain(receipt),
+        certificate: tls_certificate.into_chain(audited),
         pass: gateway_token,
         username: identity.username().to_owned(),
         uid: identity.uid().to_owned(),

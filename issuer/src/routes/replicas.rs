@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, Request};
 use axum::{Extension, Json};
 use futures_util::future::join_all;
 use gatepass_api::Code;
-use gatepass_api::people::{People, Present};
+use gatepass_api::people::{ActiveSession, Activity};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::token::marker::MacDomain;
 use tokio::net::lookup_host;
@@ -41,7 +41,7 @@ pub(super) async fn local_activity(
     State(app): State<App>,
     Extension(gateway): Extension<Arc<Gateway>>,
     headers: HeaderMap,
-) -> Result<Json<(u64, People)>, Problem> {
+) -> Result<Json<(u64, Activity)>, Problem> {
     let cluster = &app.config.load().cluster;
     let sent_at = headers
         .get(AUTH_HEADER)
@@ -56,7 +56,7 @@ pub(super) async fn local_activity(
 }
 
 /// Returns the combined activity of all replicas.
-pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: i64) -> People {
+pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: i64) -> Activity {
     let (mut addresses, mut unreachable) = (Vec::new(), Vec::new());
     for name in &cluster.replicas.addresses {
         match lookup_host(name).await {
@@ -77,14 +77,18 @@ pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: 
             Err(error) => unreachable.push(format!("{address}: {}", https::root_cause(&*error))),
         }
     }
-    People {
+    Activity {
         missing: unreachable,
         ..merge(replicas.into_values())
     }
 }
 
 /// Queries one replica, and authenticates that replica by its serving certificate.
-async fn fetch_activity(address: SocketAddr, cluster: &Cluster, now: i64) -> Result<(u64, People), BoxError> {
+async fn fetch_activity(
+    address: SocketAddr,
+    cluster: &Cluster,
+    now: i64,
+) -> Result<(u64, Activity), BoxError> {
     let mut config =
         api_server::anonymous_config(&format!("https://{address}"), cluster.replicas.ca.as_deref())?;
     config.tls_server_name = Some(cluster.replicas.server_name.clone());
@@ -98,8 +102,8 @@ async fn fetch_activity(address: SocketAddr, cluster: &Cluster, now: i64) -> Res
 }
 
 /// Merges the replicas' activity into one entry per session, sorted by user.
-fn merge(replicas: impl Iterator<Item = People>) -> People {
-    let (mut sessions, mut refused) = (BTreeMap::<_, Present>::new(), Vec::new());
+fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
+    let (mut sessions, mut refused) = (BTreeMap::<_, ActiveSession>::new(), Vec::new());
     for activity in replicas {
         refused.extend(activity.refused);
         for mut entry in activity.sessions {
@@ -115,7 +119,7 @@ fn merge(replicas: impl Iterator<Item = People>) -> People {
     }
     refused.sort_by(|a, b| b.time.cmp(&a.time));
     refused.dedup_by(|a, b| (&a.user, &a.why) == (&b.user, &b.why));
-    People {
+    Activity {
         sessions: sessions.into_values().collect(),
         refused,
         missing: Vec::new(),

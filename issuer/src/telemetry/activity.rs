@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use gatepass_api::people::{People, Present, Refused};
+use gatepass_api::people::{ActiveSession, Activity, Refused};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
@@ -93,13 +93,13 @@ impl ActivityTracker {
         &self,
         mut open_paths: OpenPaths,
         is_authorized: impl Fn(&GatewayCredential) -> bool,
-    ) -> People {
+    ) -> Activity {
         // Authorize a copy, because every request needs this lock.
         let activities = lock(&self.sessions).clone();
         let sessions = activities
             .iter()
             .filter(|(_, activity)| is_authorized(&activity.credential))
-            .map(|(session, activity)| Present {
+            .map(|(session, activity)| ActiveSession {
                 user: activity.credential.identity.username.clone(),
                 session: session.clone(),
                 by: client_description(&activity.credential),
@@ -108,7 +108,7 @@ impl ActivityTracker {
                 from: activity.addresses.iter().map(IpAddr::to_string).collect(),
                 open: open_paths.remove(session).unwrap_or_default(),
             });
-        People {
+        Activity {
             sessions: sessions.collect(),
             refused: lock(&self.refusals).clone().into(),
             missing: Vec::new(),

@@ -1,4 +1,4 @@
-//! Audit records. Releasing a certificate requires a [`Receipt`], so none is issued without a record.
+//! Audit records. Releasing a certificate requires [`Audited`], so none is issued without a record.
 
 mod rate_limit;
 mod sink;
@@ -22,10 +22,10 @@ const MAX_DETAIL_LEN: usize = 1024;
 
 /// Proof that a record was written. Only [`AuditLog::record`] creates one.
 #[derive(Debug)]
-pub struct Receipt(());
+pub struct Audited(());
 
 #[cfg(test)]
-impl Receipt {
+impl Audited {
     pub(crate) const FOR_TESTS: Self = Self(());
 }
 

@@ -8,7 +8,7 @@ mod refresh;
 use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
-use gatepass_api::{CertificateRequest, Code, Loan, gateway::Issued};
+use gatepass_api::{CertificateRequest, Code, Delegation, gateway::Issued};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
@@ -47,7 +47,7 @@ pub enum Renewal<T = Credential> {
 #[derive(Clone, Copy)]
 pub enum Scope<'a> {
     Standard,
-    Delegated(&'a Loan),
+    Delegated(&'a Delegation),
     /// The permissions of the approved `sudo` request with this ID.
     Elevated(&'a str),
 }

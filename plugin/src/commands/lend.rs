@@ -3,7 +3,7 @@
 
 pub mod ancestor;
 
-use gatepass_api::{CertificateResponse, Loan};
+use gatepass_api::{CertificateResponse, Delegation};
 use time::{Duration, OffsetDateTime};
 
 use crate::{
@@ -41,10 +41,15 @@ impl CommandError for MissingScope {
 
 impl DelegationArgs {
     /// Builds the delegation request for the issuer. `recipient` is a display name, and `until` is the expiry time by the local clock.
-    pub(crate) fn to_request(&self, recipient: &str, until: OffsetDateTime, trusted: &TrustedIssuer) -> Loan {
+    pub(crate) fn to_request(
+        &self,
+        recipient: &str,
+        until: OffsetDateTime,
+        trusted: &TrustedIssuer,
+    ) -> Delegation {
         /// The issuer rejects longer names.
         const MAX_NAME_BYTES: usize = 64;
-        Loan {
+        Delegation {
             by: recipient[..recipient.floor_char_boundary(MAX_NAME_BYTES)].to_owned(),
             until: until.saturating_add(trusted.clock_offset()).unix_timestamp(),
             namespaces: self.namespace.clone(),
@@ -53,9 +58,9 @@ impl DelegationArgs {
 }
 
 /// An active delegation and the state needed to renew it.
-struct Delegation<'a> {
+struct ActiveDelegation<'a> {
     gateway: &'a Gateway<'a>,
-    request: Loan,
+    request: Delegation,
     key: CredentialKey,
     credential_dir: CredentialDir,
     /// When the delegation expires, by the local clock.
@@ -94,7 +99,7 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
         is_for_container: program.is_none(),
     };
     credential_dir.write_all(&kubeconfig, &key, &issued)?;
-    let delegation = Delegation {
+    let delegation = ActiveDelegation {
         gateway,
         request,
         key,
@@ -127,7 +132,7 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
     outcome
 }
 
-impl Delegation<'_> {
+impl ActiveDelegation<'_> {
     fn announce(&self, has_program: bool) {
         let scope = match self.request.namespaces.as_slice() {
             [] => String::new(),

@@ -5,7 +5,7 @@ use std::{
     process::Stdio,
 };
 
-use gatepass_api::{path, people::People};
+use gatepass_api::{path, people::Activity};
 
 use crate::{
     cli::WhoArgs,
@@ -40,7 +40,7 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
         .stderr(Stdio::inherit())
         .output()
         .map_err(WhoError::from)?;
-    let users: People = serde_json::from_slice(&output.stdout).map_err(|_| WhoError::NoList)?;
+    let users: Activity = serde_json::from_slice(&output.stdout).map_err(|_| WhoError::NoList)?;
     for reason in &users.missing {
         ui.say(&format!(
             "kubectl-gatepass: a gateway replica did not respond, so its users are not listed: {}",

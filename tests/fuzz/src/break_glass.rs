@@ -12,9 +12,10 @@ use serde_json::json;
 
 use crate::{Target, assert_terminal_safe, to_seeds};
 
-const SHARE: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/alice.share");
-const REQUEST: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/request.txt");
-const RESPONSE: &str = include_str!("../../../plugin/break-glass/src/tests/first_release/keys/answer.txt");
+const SHARE: &str = include_str!("../../../issuer/shared/break-glass/src/tests/first_release/alice.share");
+const REQUEST: &str = include_str!("../../../issuer/shared/break-glass/src/tests/first_release/request.txt");
+const RESPONSE: &str =
+    include_str!("../../../issuer/shared/break-glass/src/tests/first_release/keys/answer.txt");
 
 static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
 

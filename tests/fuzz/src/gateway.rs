@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use fakes::{CsrKey, b64};
-use gatepass_api::Loan;
+use gatepass_api::Delegation;
 use gatepass_core::flows::credential::{self, GatewayCredential};
 use gatepass_core::policy::delegation;
 use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
@@ -106,7 +106,7 @@ pub(crate) const URLS: Target = Target {
         let attribute = |key| attributes[key].as_str().expect("a string");
         for namespaces in [vec![], vec!["shop".to_owned()]] {
             let (by, until) = (String::new(), NOW);
-            let scope = Loan {
+            let scope = Delegation {
                 by,
                 until,
                 namespaces,

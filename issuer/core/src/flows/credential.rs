@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
-use gatepass_api::{Loan, Marker};
+use gatepass_api::{Delegation, Marker};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
@@ -292,7 +292,7 @@ impl GatewayCredential {
     }
 
     /// The delegation, if this credential comes from `lend`.
-    pub fn delegation(&self) -> Option<&Loan> {
+    pub fn delegation(&self) -> Option<&Delegation> {
         self.login()?.scope.as_ref()?.delegation()
     }
 

@@ -5,7 +5,7 @@
 //!
 //! Only an [`ApprovedCertificate`] can be signed, and only `decide` and [`crate::flows::browser_login`] create one.
 
-use gatepass_api::{Loan, path};
+use gatepass_api::{Delegation, path};
 
 use crate::audit_context::AuditContext;
 use crate::cluster::{Cluster, TrustedKeys};
@@ -41,7 +41,7 @@ pub struct RawRequest<'a> {
 pub struct VerifiedRequest<'a> {
     caller: Caller<'a>,
     csr: VerifiedCsr,
-    delegation: Option<Loan>,
+    delegation: Option<Delegation>,
     sudo_request_id: Option<String>,
     wants_bearer_token: bool,
 }
@@ -289,7 +289,7 @@ impl ApprovedCertificate {
     }
 
     /// The delegation, if the certificate is for `lend`.
-    pub fn delegation(&self) -> Option<&Loan> {
+    pub fn delegation(&self) -> Option<&Delegation> {
         self.scope.as_ref()?.delegation()
     }
 

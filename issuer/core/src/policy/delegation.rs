@@ -3,7 +3,7 @@
 //! This is an allowlist, because a GET can also open a shell in a pod or reach a kubelet. The API server still checks the user's own
 //! permissions.
 
-use gatepass_api::Loan;
+use gatepass_api::Delegation;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -30,7 +30,7 @@ pub enum Error {
 }
 
 /// Validates a requested delegation. `now` is in Unix seconds.
-pub fn validate(delegation: &Loan, now: i64) -> Result<(), Error> {
+pub fn validate(delegation: &Delegation, now: i64) -> Result<(), Error> {
     let is_valid_delegate =
         sanitize(&delegation.by, MAX_DELEGATE_BYTES) == delegation.by && !delegation.by.trim().is_empty();
     let is_namespace = |name: &String| {
@@ -50,7 +50,7 @@ pub fn validate(delegation: &Loan, now: i64) -> Result<(), Error> {
 }
 
 /// Whether a request may be forwarded to the API server.
-pub fn allows(delegation: &Loan, method: &str, path: &str) -> bool {
+pub fn allows(delegation: &Delegation, method: &str, path: &str) -> bool {
     let Some(path) = path.strip_prefix('/') else {
         return false;
     };
@@ -101,7 +101,7 @@ fn is_literal(text: &str) -> bool {
 }
 
 /// Whether the path after the API group and version names a readable resource.
-fn is_readable_path(delegation: &Loan, group: &str, segments: &[&str]) -> bool {
+fn is_readable_path(delegation: &Delegation, group: &str, segments: &[&str]) -> bool {
     let (namespace, resource, subresource) = match segments {
         ["namespaces", name] => (*name, "namespaces", ""),
         // These are subresources of the namespace itself.
@@ -120,7 +120,13 @@ fn is_readable_path(delegation: &Loan, group: &str, segments: &[&str]) -> bool {
         && is_readable(delegation, group, namespace, resource, subresource)
 }
 
-fn is_readable(delegation: &Loan, group: &str, namespace: &str, resource: &str, subresource: &str) -> bool {
+fn is_readable(
+    delegation: &Delegation,
+    group: &str,
+    namespace: &str,
+    resource: &str,
+    subresource: &str,
+) -> bool {
     let is_in_scope =
         delegation.namespaces.is_empty() || delegation.namespaces.iter().any(|name| name == namespace);
     is_in_scope
@@ -139,7 +145,7 @@ fn holds_credentials(group: &str, resource: &str) -> bool {
 }
 
 /// Whether the delegation allows the request that `kubectl auth can-i` checks. `spec` is the spec of a SelfSubjectAccessReview.
-pub fn allows_review(delegation: &Loan, spec: &Value) -> bool {
+pub fn allows_review(delegation: &Delegation, spec: &Value) -> bool {
     let field = |attributes: &Value, key: &str| attributes[key].as_str().unwrap_or_default().to_owned();
     let attributes = &spec["resourceAttributes"];
     if attributes.is_object() {
@@ -158,7 +164,7 @@ pub fn allows_review(delegation: &Loan, spec: &Value) -> bool {
 }
 
 /// Describes a delegation in a denial message, such as `claude, read-only in namespace shop`.
-pub fn describe_for_denial(delegation: &Loan) -> String {
+pub fn describe_for_denial(delegation: &Delegation) -> String {
     match delegation.namespaces.as_slice() {
         [] => format!("{}, read-only", delegation.by),
         [name] => format!("{}, read-only in namespace {name}", delegation.by),
@@ -168,7 +174,7 @@ pub fn describe_for_denial(delegation: &Loan) -> String {
 
 /// Describes a delegation for the user's `extra` attribute `gatepass.dev/lent` and for the list of active users, such as
 /// `claude, for reading in shop`. Audit logs and admission policies see this text.
-pub fn describe(delegation: &Loan) -> String {
+pub fn describe(delegation: &Delegation) -> String {
     match delegation.namespaces.as_slice() {
         [] => format!("{}, for reading", delegation.by),
         names => format!("{}, for reading in {}", delegation.by, names.join(", ")),

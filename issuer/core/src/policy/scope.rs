@@ -1,6 +1,6 @@
 //! Scoped credentials, which have fewer or more permissions than the user's regular credential, or belong to a browser.
 
-use gatepass_api::Loan;
+use gatepass_api::Delegation;
 use gatepass_api::sudo::ROLE_GROUP_PREFIX;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct Scope {
 #[serde(untagged)]
 pub enum ScopeKind {
     /// Read-only access: see [`crate::policy::delegation`].
-    Delegation(Loan),
+    Delegation(Delegation),
     /// A role: see [`crate::policy::sudo`].
     Sudo(Elevation),
     /// A browser's cookie, which has no key: see [`crate::flows::browser_login`].
@@ -53,7 +53,7 @@ impl Scope {
         }
     }
 
-    pub(crate) fn delegation(&self) -> Option<&Loan> {
+    pub(crate) fn delegation(&self) -> Option<&Delegation> {
         match &self.kind {
             ScopeKind::Delegation(delegation) => Some(delegation),
             _ => None,

@@ -8,7 +8,7 @@ use gatepass_core::refusal::Refusal;
 use gatepass_core::token::csr::VerifiedCsr;
 
 use super::*;
-use crate::telemetry::audit::Receipt;
+use crate::telemetry::audit::Audited;
 
 pub(super) fn issuer() -> TestIssuer {
     TestIssuer::configured(|yaml| {
@@ -39,7 +39,7 @@ pub(super) async fn log_in(
     };
     let ca_validity = active.signer.ca().validity();
     let approved = browser_auth.decide(&active.cluster, login, &issuer.app.revocations, ca_validity, NOW)?;
-    Ok(active.signer.sign(&approved).await?.to_token(&Receipt::FOR_TESTS))
+    Ok(active.signer.sign(&approved).await?.to_token(&Audited::FOR_TESTS))
 }
 
 async fn browser_credential(

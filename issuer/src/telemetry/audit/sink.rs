@@ -9,7 +9,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::{LogRateLimiter, Receipt, Record, Unavailable};
+use super::{Audited, LogRateLimiter, Record, Unavailable};
 
 /// The maximum number of queued records. When the queue is full, certificate requests are rejected, which bounds memory use.
 const QUEUE_CAPACITY: usize = 1024;
@@ -82,7 +82,7 @@ impl AuditLog {
     }
 
     /// Writes a record and waits until it is stored.
-    pub async fn record(&self, record: &Record<'_>) -> Result<Receipt, Unavailable> {
+    pub async fn record(&self, record: &Record<'_>) -> Result<Audited, Unavailable> {
         let (result_sender, confirmation) = oneshot::channel();
         let entry = Entry {
             line: record.to_json_line()?,
@@ -91,7 +91,7 @@ impl AuditLog {
         };
         self.queue.try_send(entry).map_err(|_| Unavailable)?;
         match tokio::time::timeout(WRITE_TIMEOUT, confirmation).await {
-            Ok(Ok(true)) => Ok(Receipt(())),
+            Ok(Ok(true)) => Ok(Audited(())),
             _ => Err(Unavailable),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use gatepass_api::{path, people::People};
+use gatepass_api::{path, people::Activity};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -86,7 +86,7 @@ pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result
                 "only a gateway can list active users, but this context connects directly to the API server";
             return Ok(Reply::failure(Outcome::Failed, message.into(), None));
         }
-        let active_users: People = api.get(path::PEOPLE).await?;
+        let active_users: Activity = api.get(path::PEOPLE).await?;
         let missing_replicas = active_users.missing.join("; ");
         let mut reply = Reply::new(Outcome::Listed, active_users);
         if !missing_replicas.is_empty() {
@@ -106,7 +106,7 @@ pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result
     receipt.print(fleet.ui, out, print_user_tables)
 }
 
-fn print_user_tables(rows: &[Row<People>], out: &mut impl Write) -> io::Result<()> {
+fn print_user_tables(rows: &[Row<Activity>], out: &mut impl Write) -> io::Result<()> {
     let sessions = items_by_cluster(rows, |users| &users.sessions).map(|(cluster, session)| {
         let (open_requests, session) = (session.open_in_words(), session.clone());
         [

@@ -2,8 +2,8 @@ use serde_json::json;
 
 use super::*;
 
-fn delegation(namespaces: &[&str]) -> Loan {
-    Loan {
+fn delegation(namespaces: &[&str]) -> Delegation {
+    Delegation {
         by: "claude".into(),
         until: 1000,
         namespaces: namespaces.iter().map(|name| (*name).to_owned()).collect(),
@@ -261,7 +261,7 @@ fn rejects_invalid_delegation() {
     assert_eq!(validate(&delegation(&["shop"; 33]), 999), Err(Error::Namespaces));
     assert_eq!(validate(&delegation(&[]), 1000), Err(Error::Expired));
     for program in ["", " ", "a\u{202e}b", &"x".repeat(65)] {
-        let delegation = Loan {
+        let delegation = Delegation {
             by: program.into(),
             ..delegation(&[])
         };

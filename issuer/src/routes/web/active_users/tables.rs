@@ -1,13 +1,13 @@
 //! The tables of the active-users page. The page runs no script, so the issuer applies the filter.
 
 use gatepass_api::page::text;
-use gatepass_api::people::{Present, Refused};
+use gatepass_api::people::{ActiveSession, Refused};
 use gatepass_break_glass::certificate::USER_PREFIX;
 
 /// Renders all sessions of each user who has a session that matches `filter`. The user's other sessions are shown too, because the *Revoke*
 /// button revokes all of them. `sessions` must be sorted by user.
-pub(super) fn sessions(sessions: &[Present], viewer: &str, filter: &str) -> String {
-    let is_match = |session: &Present| {
+pub(super) fn sessions(sessions: &[ActiveSession], viewer: &str, filter: &str) -> String {
+    let is_match = |session: &ActiveSession| {
         let addresses = session.from.iter();
         matches_filter(filter, addresses.chain([&session.user, &session.by]))
     };
@@ -68,7 +68,7 @@ fn table(label: &str, columns: &[&str], rows: &str, filter: &str) -> String {
 }
 
 /// Renders one row for each of a user's sessions. The cells with the username and the buttons span all of these rows.
-fn user_rows(sessions: &[Present], viewer: &str) -> String {
+fn user_rows(sessions: &[ActiveSession], viewer: &str) -> String {
     let (first, count) = (&sessions[0], sessions.len());
     let other_rows = sessions[1..]
         .iter()
@@ -82,7 +82,7 @@ fn user_rows(sessions: &[Present], viewer: &str) -> String {
     )
 }
 
-fn session_cells(session: &Present) -> String {
+fn session_cells(session: &ActiveSession) -> String {
     let open_requests = Some(session.open_in_words()).filter(|open_requests| !open_requests.is_empty());
     let cells = [
         text(&session.by),
@@ -94,14 +94,14 @@ fn session_cells(session: &Present) -> String {
     format!("<td>{}</td>", cells.join("</td><td>"))
 }
 
-fn actions(sessions: &[Present], viewer: &str) -> String {
+fn actions(sessions: &[ActiveSession], viewer: &str) -> String {
     let user = &sessions[0].user;
     if user == viewer {
         return r#"<span class="soft">You</span>"#.into();
     }
     // Revoking a break-glass user by name would have no effect, so show the command that revokes each certificate instead.
     if user.starts_with(USER_PREFIX) {
-        let command = |session: &Present| {
+        let command = |session: &ActiveSession| {
             let id = text(&session.session);
             format!("<pre>kubectl gatepass revoke --credential-id {id}</pre>")
         };
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn escapes_every_field_of_a_session() {
         for user in ["<i>".to_owned(), format!("{USER_PREFIX}<i>")] {
-            let session = Present {
+            let session = ActiveSession {
                 user,
                 session: "<i>".into(),
                 by: "sudo debug: <i>".into(),

@@ -41,7 +41,7 @@ fn record_with_id<'a>(id: &'a str, audit_context: &'a AuditContext) -> Record<'a
     }
 }
 
-async fn write_record(log: &AuditLog, id: &str) -> Result<Receipt, Unavailable> {
+async fn write_record(log: &AuditLog, id: &str) -> Result<Audited, Unavailable> {
     log.record(&record_with_id(id, &AuditContext::default())).await
 }
 
