@@ -276,6 +276,12 @@ gateway:
   # When to issue bearer tokens: "off", whenNeeded or always. Bearer tokens are not bound to a key. They let long-running programs that
   # are not written in Go renew their credentials. See docs/client-libraries.md.
   bearerTokens: "off"
+  streams:
+    # Close a user's shells and watches within minutes after the account is disabled at the identity provider. A long outage of the
+    # provider then closes them too. See docs/revocation.md.
+    requireRenewal: false
+    # How long a stream outlives its session's newest credential, from 30s to 1h.
+    renewalGrace: 2m
 
 # Direct mode: kubectl connects to the API server at this URL instead of the gateway. Requires API server flags. See docs/direct-mode.md.
 apiServer: ""

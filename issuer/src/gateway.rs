@@ -10,6 +10,7 @@
 //! | `delegation`, `impersonation` | enforces the limits of `lend`; handles `kubectl --as` |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `registry` | tracks, limits and closes open requests |
+//! | `shell_closer` | tells the user why a shell is closed |
 //! | `open_request`, `break_glass` | audit records, metrics and findings |
 //! | `recording` | records `exec` and `attach` |
 //! | `rejection` | errors in the form that kubectl displays |
@@ -25,6 +26,7 @@ mod pipeline;
 mod recording;
 mod registry;
 mod rejection;
+mod shell_closer;
 
 pub(crate) use headers::websocket_accept;
 
@@ -219,6 +221,23 @@ impl Gateway {
         })
     }
 
+    /// Keeps open the requests that a verified renewal applies to, and returns their number.
+    pub(crate) fn renew(&self, renewal: &GatewayCredential) -> usize {
+        self.registry.renew(renewal)
+    }
+
+    /// Closes the open requests that are no longer authorized.
+    pub(crate) fn reauthorize(&self) {
+        let cluster = Arc::clone(&self.app.config.load().cluster);
+        let now = (self.app.clock)();
+        self.registry.reauthorize(now, |credential| {
+            cluster.authorize(credential, &self.app.revocations, now)
+        });
+        if let Some(grace) = cluster.renewal_grace {
+            self.registry.close_unrenewed(grace, now);
+        }
+    }
+
     /// Periodically closes open requests that are no longer authorized. Never returns.
     pub async fn reauthorize_streams(self: Arc<Self>) {
         let (mut reauthorize_timer, mut sweep_timer) =
@@ -226,10 +245,7 @@ impl Gateway {
         let Self { app, registry, .. } = &*self;
         loop {
             tokio::select! {
-                _ = reauthorize_timer.tick() => {
-                    let (cluster, now) = (Arc::clone(&app.config.load().cluster), (app.clock)());
-                    registry.reauthorize(now, |credential| cluster.authorize(credential, &app.revocations, now));
-                }
+                _ = reauthorize_timer.tick() => self.reauthorize(),
                 _ = sweep_timer.tick() => app.activity.forget_idle(&registry.open_paths(), (app.clock)()),
             }
         }

@@ -13,6 +13,7 @@ mod logout;
 mod page;
 mod probe;
 mod problem;
+mod renewals;
 mod replicas;
 mod request_context;
 mod sudo;
@@ -48,7 +49,13 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let routes = match &gateway {
         Some(gateway) => routes
             .route(gatepass_api::gateway::probe::PATH, get(probe::probe))
-            .merge(web::routes().layer(Extension(Arc::clone(gateway)))),
+            .route(
+                gatepass_api::gateway::renewal::PATH,
+                post(renewals::renew_everywhere),
+            )
+            .route(renewals::LOCAL_PATH, post(renewals::renew_locally))
+            .merge(web::routes())
+            .layer(Extension(Arc::clone(gateway))),
         None => routes,
     };
     let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, /v1/certificates, /v1/sudo, /v1/logout and \

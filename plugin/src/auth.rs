@@ -5,9 +5,10 @@
 //!
 //! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login, one renewal and one error message. A
 //! [`batch`] renews the credentials of many clusters at once. On a remote host, `forwarded_sockets` finds the sockets that `kubectl
-//! gatepass ssh` has forwarded.
+//! gatepass ssh` has forwarded. [`streams`] and the [`background`] process keep renewing while shells are open.
 
 pub mod attempts;
+pub mod background;
 pub mod batch;
 pub mod certificate;
 pub mod context;
@@ -16,3 +17,4 @@ pub mod credential;
 pub mod forwarded_sockets;
 pub mod login;
 pub mod renewal;
+pub mod streams;

@@ -129,6 +129,9 @@ pub enum Command {
     /// Prints the cached credential, renewing it first if it expires soon. Opens a browser if a login is required. Because a kubeconfig
     /// may come from an untrusted source, it can set only the options below. All other settings come from ~/.config/gatepass/config.yaml.
     GetCredential(GetCredentialArgs),
+    /// Renew the session for as long as it has open streams (started automatically, in the background)
+    #[command(hide = true)]
+    RenewStreams(TargetArgs),
     /// Print the version
     Version {
         /// Print the path of the executable instead
@@ -157,7 +160,8 @@ impl Command {
             Self::Unrevoke(_) => Some("unrevoke"),
             Self::Revocations(_) => Some("revocations"),
             Self::BreakGlass { command } => Some(command.name()),
-            Self::GetCredential(_) | Self::Version { .. } => None,
+            // `renew-streams` inherits the environment of `get-credential`, and can do nothing that `get-credential` cannot.
+            Self::GetCredential(_) | Self::RenewStreams(_) | Self::Version { .. } => None,
         }
     }
 }

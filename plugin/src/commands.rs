@@ -12,6 +12,7 @@ pub mod get_credential;
 pub mod lend;
 pub mod login;
 pub mod logout;
+pub mod renew_streams;
 pub mod revocation;
 pub mod scoped;
 pub mod setup;

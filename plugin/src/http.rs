@@ -241,7 +241,7 @@ pub fn probe(issuer: &str, route: Option<&Route>, trust: Trust<'_>) -> Result<Pr
 ///
 /// The kubeconfig may be untrusted. Only requests to the issuer take this route, and the issuer's certificate is still verified against
 /// its own host name and the pinned CA, so no intermediary can read them.
-#[derive(Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Route {
     /// `server` in the kubeconfig.
     pub server: Url,

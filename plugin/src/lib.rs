@@ -58,7 +58,7 @@ use crate::{
     commands::{
         completion, doctor,
         fleet::{self, Fleet},
-        get_credential, lend, login, logout, revocation,
+        get_credential, lend, login, logout, renew_streams, revocation,
         scoped::gateway::Gateway,
         setup::{self, fleet::FleetSetup},
         status, sudo, who,
@@ -69,7 +69,7 @@ use crate::{
         clock::{Clock, SystemClock},
         logging,
         paths::Paths,
-        platform::{HOME, reexec_as_home_owner},
+        platform::{HOME, detach, reexec_as_home_owner},
         runtime::block_on,
         terminal::{self, Terminal},
     },
@@ -140,6 +140,10 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
     match command {
         Command::GetCredential(command) => {
             get_credential::get_credential(&command, env, &load_paths()?, clock, out)
+        }
+        Command::RenewStreams(target) => {
+            detach();
+            renew_streams::renew_streams(&target, env, &load_paths()?, clock)
         }
         Command::Setup(command) => {
             let (paths, settings) = paths_and_settings(command.target())?;

@@ -2,6 +2,7 @@
 //! [`NanoIdp`] runs `tests/idp/second-idp.py`, a second implementation that behaves differently.
 
 pub mod ci_platform;
+mod keycloak;
 mod nano;
 
 use std::cell::Cell;
@@ -23,6 +24,7 @@ use crate::system::clock::Clock;
 use crate::system::paths::{asset, node_modules, program};
 use crate::system::process::{ManagedProcess, StopSignal, open_for_append, write_secret};
 
+pub use keycloak::Keycloak;
 pub use nano::NanoIdp;
 
 /// Gatepass's client ID at the provider.

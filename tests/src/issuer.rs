@@ -578,6 +578,11 @@ impl Issuer {
         self.server.wait_until_ready();
     }
 
+    /// Sends all new connections for `url` to the replica with this port.
+    pub fn forward_only_to(&self, port: u16) {
+        self.setup.load_balancer.forward_only_to(port);
+    }
+
     /// Starts a replica behind the same URL. It has the same configuration and keys, but its own listeners.
     pub fn replica(&self, name: &str) -> Replica {
         self.replica_with(name, |_| {})

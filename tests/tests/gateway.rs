@@ -4,6 +4,7 @@ mod audit;
 mod credentials;
 mod diagnosis;
 pub(crate) mod proxies;
+pub(crate) mod renewal;
 mod requests;
 mod watches;
 

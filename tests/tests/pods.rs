@@ -4,5 +4,6 @@ mod mutual_tls;
 mod notifications;
 mod proxies;
 mod recording;
+mod renewal;
 mod scoped_access;
 mod streams;

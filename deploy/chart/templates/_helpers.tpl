@@ -226,10 +226,15 @@ webhooks:
   address: "[::]:8444"
   tls: {certificate: /run/gatepass/webhooks.crt, key: /run/gatepass/webhooks.key}
   clients: {ca: /run/gatepass/webhook-ca.crt, names: [kube-apiserver]}
-{{- else if has (.Values.gateway).bearerTokens (list "whenNeeded" "always") }}
-gateway: {bearerTokens: {{ .Values.gateway.bearerTokens }}}
 {{- else }}
-gateway: {}
+{{- $gateway := dict }}
+{{- if has (.Values.gateway).bearerTokens (list "whenNeeded" "always") }}
+{{- $_ := set $gateway "bearerTokens" .Values.gateway.bearerTokens }}
+{{- end }}
+{{- if ((.Values.gateway).streams).requireRenewal }}
+{{- $_ := set $gateway "streams" .Values.gateway.streams }}
+{{- end }}
+gateway: {{ toJson $gateway }}
 {{- end }}
 authentication:
   jwt:

@@ -3,6 +3,7 @@
 //! The types here add members to the requests and responses of the crate root. Older issuers neither send nor read these members.
 
 pub mod probe;
+pub mod renewal;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,10 @@ pub struct Authentication {
     pub certificate_alone: bool,
     /// Who may use a bearer token.
     pub bearer_tokens: BearerTokens,
+    /// Whether open requests are closed unless their session keeps presenting new tokens: see [`renewal`]. In an [`Issued`] response, this
+    /// is false if the credential is exempt or cannot be renewed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub requires_renewal: bool,
 }
 
 impl Authentication {
@@ -30,6 +35,7 @@ impl Authentication {
         Self {
             certificate_alone,
             bearer_tokens,
+            requires_renewal: false,
         }
     }
 }

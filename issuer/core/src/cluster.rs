@@ -32,6 +32,8 @@ pub struct Cluster {
     pub has_gateway: bool,
     /// Who may use a bearer token at the gateway.
     pub bearer_tokens: BearerTokens,
+    /// If open requests need renewals, the number of seconds for which they outlive their session's newest credential.
+    pub renewal_grace: Option<u32>,
     /// The break-glass kits whose certificates the gateway accepts. Each kit describes one emergency CA.
     pub break_glass: Vec<Kit>,
     pub replicas: Replicas,

@@ -203,6 +203,9 @@ impl RuntimeConfig {
                 issuer_ca: public_ca,
                 api_server: api_server.transpose()?.or(gateway_server),
                 has_gateway: config.gateway.is_some(),
+                renewal_grace: config
+                    .gateway
+                    .and_then(|gateway| gateway.streams.renewal_grace_seconds()),
                 bearer_tokens: match config.gateway.unwrap_or_default().bearer_tokens {
                     file::BearerTokens::Off => BearerTokens::Off,
                     file::BearerTokens::WhenNeeded => BearerTokens::WhenNeeded,

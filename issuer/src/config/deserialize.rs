@@ -7,7 +7,7 @@ use serde_path_to_error::{Error, Path, Segment, deserialize};
 use super::InvalidSetting;
 
 /// Keys whose default can be less secure than the value that the operator forgot to fill in. Each entry is the end of a key's path.
-const NEED_A_VALUE: [&str; 21] = [
+const NEED_A_VALUE: [&str; 23] = [
     ".acr",
     ".approval",
     ".approval.count",
@@ -27,6 +27,8 @@ const NEED_A_VALUE: [&str; 21] = [
     ".only.sudo",
     ".publicAuthority",
     ".reason",
+    ".renewalGrace",
+    ".requireRenewal",
     ".ttl",
     ".userValidationRules",
 ];

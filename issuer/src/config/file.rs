@@ -152,8 +152,8 @@ pub struct Listen {
     /// The IP address and port for /livez, /readyz and /metrics, served over plain HTTP. Changes require a restart.
     #[serde(deserialize_with = "values::address")]
     pub health_address: SocketAddr,
-    /// The HOST:PORT addresses of all replicas, from which `kubectl gatepass who` collects active users. A hostname may resolve to several
-    /// replicas.
+    /// The HOST:PORT addresses of all replicas, which exchange active users and `gateway.streams.requireRenewal` renewals. A hostname may
+    /// resolve to several replicas.
     #[serde(default)]
     pub replicas: Vec<String>,
     /// TLS settings for users' clients or, with `terminatingProxy`, for the proxy's connections to the issuer.
@@ -263,6 +263,25 @@ pub struct Streams {
     /// The maximum duration of a long-running request, from 1m to 720h. By default, a request can stay open until the user's login session
     /// expires.
     pub max_age: Option<BoundedDuration<MINUTE, { 30 * DAY }>>,
+    /// Closes a request `renewalGrace` after its credential expires, unless its session has renewed with the same username and groups.
+    /// Disabling an account at the identity provider then closes its shells, and so does a long outage of the provider. Break-glass and
+    /// workloads are exempt. With several replicas, requires `listen.replicas`. Upgrade all replicas and plugins first. Defaults to false.
+    pub require_renewal: bool,
+    /// The grace period of `requireRenewal`, from 30s to 1h. Defaults to 2m.
+    pub renewal_grace: Option<BoundedDuration<30, HOUR>>,
+}
+
+impl Streams {
+    /// `None` unless renewals are required.
+    pub(super) fn renewal_grace_seconds(&self) -> Option<u32> {
+        let grace = self.renewal_grace.map_or(Duration::from_mins(2), |grace| grace.0);
+        self.require_renewal.then(|| {
+            grace
+                .as_secs()
+                .try_into()
+                .expect("the grace period is at most an hour")
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -20,7 +20,7 @@ use super::registry::Registration;
 use crate::app::App;
 use crate::recordings::storage::RecordingId;
 use crate::server::RemoteAddr;
-use crate::telemetry::audit::{AuthMethod, Event, GatewayDetails, GatewayRequest, PodAccess, Record};
+use crate::telemetry::audit::{AuthMethod, Closed, Event, GatewayDetails, GatewayRequest, PodAccess, Record};
 
 /// Maximum recorded length of a path, in bytes.
 pub(super) const MAX_PATH_LEN: usize = 1024;
@@ -163,6 +163,10 @@ impl OpenRequest {
             path: &self.path,
             status: self.status.map(|status| status.as_u16()),
             seconds: self.started.elapsed().as_secs(),
+            closed: self.registration.close_reason().map(|denied| Closed {
+                reason: denied.label(),
+                message: denied.message(),
+            }),
             pod: self.describe_pod(),
         }
     }
@@ -205,6 +209,9 @@ impl Drop for OpenRequest {
         let app = &self.gateway.app;
         self.registration.remove();
         app.metrics.add_in_flight(-1);
+        if let Some(reason) = self.registration.close_reason() {
+            app.metrics.gateway_closed(reason);
+        }
         let credential = &self.registration.credential;
         let is_audited = match credential.origin {
             // Under sudo, reads are audited too, because the role may allow reading Secrets.

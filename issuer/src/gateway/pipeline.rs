@@ -1,6 +1,7 @@
 //! The steps from an authenticated and registered request to its response. docs/architecture.md describes the whole path.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -9,6 +10,7 @@ use axum::http::{HeaderMap, StatusCode, Version};
 use axum::response::Response;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::request_info::RequestInfo;
+use gatepass_core::shell::target::Target;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
@@ -18,8 +20,8 @@ use tokio_util::io::InspectReader;
 use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
 use super::{
-    CredentialSource, Gateway, Rejection, delegation, headers, recording, stream_response, upstream_failure,
-    with_review_timeout,
+    CredentialSource, Gateway, Rejection, delegation, headers, recording, shell_closer, stream_response,
+    upstream_failure, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, batched};
 use crate::server::Connection;
@@ -163,13 +165,23 @@ impl Pipeline<'_> {
         mut open_request: OpenRequest,
     ) -> Response {
         let upstream_io = hyper::upgrade::on(&mut response);
+        let is_shell = matches!(open_request.target(), Some(Target::Shell(_)))
+            && recording::is_decodable(response.headers());
+        let registration = Arc::clone(open_request.registration());
         self.connection.set_tunnel(Box::pin(async move {
             if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
                 let mut client_io = TokioIo::new(client_io);
                 let mut upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
                     open_request.inspect_output(bytes)
                 });
-                let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
+                if is_shell {
+                    let relay = |mut upstream_io| async move {
+                        let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
+                    };
+                    shell_closer::run(registration, upstream_io, relay).await;
+                } else {
+                    let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
+                }
             }
         }));
         response.map(|_| Body::empty())

@@ -34,12 +34,13 @@ use tokio_util::io::InspectReader;
 use super::open_request::OpenRequest;
 use super::registry::Registration;
 use super::rejection::Rejection;
-use super::{Gateway, stream_response, with_review_timeout};
+use super::{Gateway, shell_closer, stream_response, with_review_timeout};
 use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::recordings::cast::{Header, Metadata, Sudo};
 use crate::recordings::storage::RecordingId;
 use crate::server::Connection;
 pub(crate) use budget::Budget;
+pub(super) use handshake::is_decodable;
 use recorder::Recorder;
 use report::{Failure, Reporter};
 
@@ -204,11 +205,13 @@ impl Session {
         let upstream_io = hyper::upgrade::on(&mut response);
         connection.set_tunnel(Box::pin(async move {
             if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
+                let registration = Arc::clone(open_request.registration());
                 let upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
                     open_request.inspect_output(bytes)
                 });
                 recorder.mark_open();
-                relay::run(TokioIo::new(client_io), upstream_io, &recorder, notice).await;
+                let relay = |upstream_io| relay::run(TokioIo::new(client_io), upstream_io, &recorder, notice);
+                shell_closer::run(registration, upstream_io, relay).await;
                 recorder.finish();
             }
         }));

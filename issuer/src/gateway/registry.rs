@@ -1,12 +1,13 @@
 //! Tracks open requests and closes them when their user loses access. The API server authorizes a request only when it starts.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use axum::http::HeaderMap;
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin, Proof, SigningKeys};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::headers;
 use super::rejection::Rejection;
@@ -48,9 +49,13 @@ pub(super) struct Registration {
     pub(super) stream_path: Option<String>,
     /// When the request started, in Unix seconds.
     opened_at: i64,
+    /// The latest expiry of a renewal that applies to this request, or 0.
+    renewed_until: AtomicI64,
     /// Notifies the request's handler. `None` once the API server has responded or a denial has been sent.
     denial_sender: Mutex<Option<oneshot::Sender<AccessDenied>>>,
     close_reason: OnceLock<AccessDenied>,
+    /// Set if the request closes its own connection when notified. See [`Self::until_closed`].
+    closer: OnceLock<Notify>,
 }
 
 /// Receives the denial of a request to which the API server has not yet responded. It fails once the API server responds.
@@ -101,11 +106,45 @@ impl Registry {
             connection,
             stream_path,
             opened_at: now,
+            renewed_until: AtomicI64::new(0),
             denial_sender: Mutex::new(Some(sender)),
             close_reason: OnceLock::new(),
+            closer: OnceLock::new(),
         });
         requests.insert(index, Arc::clone(&registration));
         Ok((registration, receiver))
+    }
+
+    /// Applies a verified renewal to the user's requests, and returns the number that it keeps open.
+    pub(super) fn renew(&self, renewal: &GatewayCredential) -> usize {
+        let user = self.user(renewal);
+        let mut count = 0;
+        for requests in by_credential(&lock(&user.requests)) {
+            let credential = &requests[0].credential;
+            if let Some(until) = credential.renewed_until(renewal) {
+                count += requests.len();
+                for request in requests {
+                    request.renewed_until.fetch_max(until, Ordering::Relaxed);
+                }
+            } else if credential.has_lost_permissions(renewal) {
+                for request in requests {
+                    request.close(AccessDenied::LostPermissions);
+                }
+            }
+        }
+        count
+    }
+
+    /// Closes the requests whose session has not renewed in time.
+    pub(super) fn close_unrenewed(&self, grace: u32, now: i64) {
+        for user in self.active_users() {
+            for request in lock(&user.requests).iter() {
+                let renewed_until = request.renewed_until.load(Ordering::Relaxed);
+                if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
+                    request.close(denied);
+                }
+            }
+        }
     }
 
     pub(super) fn open_paths(&self) -> OpenPaths {
@@ -211,8 +250,16 @@ impl Registration {
         self.close_reason.get()
     }
 
+    /// Waits until the gateway closes the request. From this call on, the caller is responsible for closing the connection promptly.
+    pub(super) async fn until_closed(&self) {
+        self.closer.get_or_init(Notify::new).notified().await;
+    }
+
     fn close(&self, denied: AccessDenied) {
         self.close_reason.get_or_init(|| denied.clone());
+        if let Some(closer) = self.closer.get() {
+            return closer.notify_one();
+        }
         let sender = lock(&self.denial_sender).take();
         if sender.is_none_or(|sender| sender.send(denied).is_err()) {
             self.connection.cancel();

@@ -40,6 +40,7 @@ impl From<AccessDenied> for Rejection {
             | AccessDenied::ProviderRemoved
             | AccessDenied::SessionExpired
             | AccessDenied::LostPermissions
+            | AccessDenied::NotRenewed
             | AccessDenied::OpenTooLong => Self::unauthorized(denied),
         }
     }

@@ -88,9 +88,12 @@ async fn exchange(
         false => cluster.issue_token(&approved, &leaf.ids),
     });
     let tls_certificate = placeholder.unwrap_or(leaf);
-    let gateway_auth = cluster
-        .has_gateway
-        .then(|| Authentication::new(!approved.is_scoped(), cluster.bearer_tokens));
+    let gateway_auth = cluster.has_gateway.then(|| {
+        let mut gateway = Authentication::new(!approved.is_scoped(), cluster.bearer_tokens);
+        gateway.requires_renewal =
+            cluster.renewal_grace.is_some() && !approved.is_workload() && approved.elevation().is_none();
+        gateway
+    });
     let response = build_response(&approved, tls_certificate, audited, gateway_token, now);
     Ok(Issued::new(response, gateway_auth, bearer_token))
 }

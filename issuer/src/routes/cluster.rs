@@ -48,9 +48,11 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
             max_seconds: cluster.lifetimes.session.as_secs(),
         },
     };
-    let gateway_auth = cluster
-        .has_gateway
-        .then(|| Authentication::new(true, cluster.bearer_tokens));
+    let gateway_auth = cluster.has_gateway.then(|| {
+        let mut gateway = Authentication::new(true, cluster.bearer_tokens);
+        gateway.requires_renewal = cluster.renewal_grace.is_some();
+        gateway
+    });
     Json(Discovery::new(info, gateway_auth))
 }
 

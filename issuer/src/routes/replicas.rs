@@ -1,5 +1,5 @@
-//! Collects the active users from all replicas. Each replica tracks only the users that it serves, so the replica that receives a request
-//! for the list queries the other replicas.
+//! Calls the other replicas. Each replica tracks only the requests that it serves, so the one that is asked for the active users queries
+//! the others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,6 +14,7 @@ use gatepass_api::Code;
 use gatepass_api::people::{ActiveSession, Activity};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::token::marker::MacDomain;
+use serde::de::DeserializeOwned;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tower::BoxError;
@@ -34,7 +35,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A random ID of this process, used to deduplicate responses. Duplicates occur because a replica also queries its own address, and because
 /// a replica may have several addresses.
-static REPLICA_ID: LazyLock<u64> = LazyLock::new(|| HasherRng::new().next_u64());
+pub(super) static REPLICA_ID: LazyLock<u64> = LazyLock::new(|| HasherRng::new().next_u64());
 
 /// `GET /v1/people/here`: returns this replica's ID, active sessions and recent refusals to another replica.
 pub(super) async fn local_activity(
@@ -57,48 +58,52 @@ pub(super) async fn local_activity(
 
 /// Returns the combined activity of all replicas.
 pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: i64) -> Activity {
-    let (mut addresses, mut unreachable) = (Vec::new(), Vec::new());
-    for name in &cluster.replicas.addresses {
-        match lookup_host(name).await {
-            Ok(resolved) => addresses.extend(resolved),
-            Err(error) => unreachable.push(format!("{name}: {error}")),
-        }
-    }
-    let responses = join_all(
-        addresses
-            .iter()
-            .map(|address| fetch_activity(*address, cluster, now)),
-    )
-    .await;
-    let mut replicas = BTreeMap::from([(*REPLICA_ID, gateway.activity())]);
-    for (address, response) in addresses.iter().zip(responses) {
-        match response {
-            Ok(response) => replicas.extend([response]),
-            Err(error) => unreachable.push(format!("{address}: {}", https::root_cause(&*error))),
-        }
-    }
+    let auth = cluster.encode_with_mac(MacDomain::ReplicaRequest, &now);
+    let request = || Request::get(PATH).header(AUTH_HEADER, &auth).body(Vec::new());
+    let (mut replicas, missing) = call_all(cluster, request).await;
+    replicas.insert(*REPLICA_ID, gateway.activity());
     Activity {
-        missing: unreachable,
+        missing,
         ..merge(replicas.into_values())
     }
 }
 
-/// Queries one replica, and authenticates that replica by its serving certificate.
-async fn fetch_activity(
+/// Sends a request to every address in `listen.replicas`. Returns the responses by replica ID, and an error for each failed address.
+pub(super) async fn call_all<T: DeserializeOwned>(
+    cluster: &Cluster,
+    request: impl Fn() -> axum::http::Result<Request<Vec<u8>>>,
+) -> (BTreeMap<u64, T>, Vec<String>) {
+    let (mut addresses, mut missing) = (Vec::new(), Vec::new());
+    for name in &cluster.replicas.addresses {
+        match lookup_host(name).await {
+            Ok(resolved) => addresses.extend(resolved),
+            Err(error) => missing.push(format!("{name}: {error}")),
+        }
+    }
+    let calls: Vec<_> = addresses
+        .iter()
+        .map(|address| call(*address, cluster, request()))
+        .collect();
+    let mut responses = BTreeMap::new();
+    for (address, response) in addresses.iter().zip(join_all(calls).await) {
+        match response {
+            Ok(response) => responses.extend([response]),
+            Err(error) => missing.push(format!("{address}: {}", https::root_cause(&*error))),
+        }
+    }
+    (responses, missing)
+}
+
+/// Calls one replica, and authenticates that replica by its serving certificate.
+async fn call<T: DeserializeOwned>(
     address: SocketAddr,
     cluster: &Cluster,
-    now: i64,
-) -> Result<(u64, Activity), BoxError> {
+    request: axum::http::Result<Request<Vec<u8>>>,
+) -> Result<(u64, T), BoxError> {
     let mut config =
         api_server::anonymous_config(&format!("https://{address}"), cluster.replicas.ca.as_deref())?;
     config.tls_server_name = Some(cluster.replicas.server_name.clone());
-    let request = Request::get(PATH)
-        .header(
-            AUTH_HEADER,
-            cluster.encode_with_mac(MacDomain::ReplicaRequest, &now),
-        )
-        .body(Vec::new())?;
-    Ok(timeout(REQUEST_TIMEOUT, api_server::client(&config)?.request(request)).await??)
+    Ok(timeout(REQUEST_TIMEOUT, api_server::client(&config)?.request(request?)).await??)
 }
 
 /// Merges the replicas' activity into one entry per session, sorted by user.

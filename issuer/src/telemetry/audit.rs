@@ -191,8 +191,17 @@ pub struct GatewayRequest<'a> {
     /// `null` if the client received no response from the API server.
     pub status: Option<u16>,
     pub seconds: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed: Option<Closed>,
     #[serde(flatten)]
     pub pod: Option<PodAccess>,
+}
+
+/// Why the gateway closed a request.
+#[derive(Debug, Serialize)]
+pub struct Closed {
+    pub reason: &'static str,
+    pub message: String,
 }
 
 #[derive(Debug, Serialize)]

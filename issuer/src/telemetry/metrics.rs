@@ -4,6 +4,7 @@
 //! unbounded cardinality.
 
 use gatepass_api::Code;
+use gatepass_core::flows::credential::AccessDenied;
 use gatepass_core::policy::authorize::Decision;
 use gatepass_core::policy::detection::Finding;
 use gatepass_core::policy::mapping::NameKind;
@@ -59,6 +60,7 @@ pub struct Metrics {
     decisions: Counters,
     findings: Counters,
     requests: Counters,
+    closed_requests: Counters,
     notifications: Counters,
     recordings: Counter,
     recording_failures: Counters,
@@ -77,6 +79,7 @@ impl Default for Metrics {
             decisions: Counters::new("decision", ["deny", "no_opinion", "error"]),
             findings: Counters::new("finding", Finding::ALL.map(Finding::name)),
             requests: Counters::new("outcome", ["answered", "refused", "failed"]),
+            closed_requests: Counters::new("reason", AccessDenied::LABELS),
             recordings: Counter::default(),
             recording_failures: Counters::new("outcome", ["refused", "closed", "continued"]),
             notifications: Counters::new("outcome", ["delivered", "retried", "failed"]),
@@ -143,6 +146,11 @@ impl Metrics {
             .increment(if is_failure { "failed" } else { "refused" });
     }
 
+    /// Counts an open request that the gateway closed.
+    pub fn gateway_closed(&self, reason: &AccessDenied) {
+        self.closed_requests.increment(reason.label());
+    }
+
     /// Counts `total` received audit events, of which `unreadable` could not be parsed.
     pub fn audit_events(&self, total: usize, unreadable: usize) {
         self.audit_events.inc_by(total as u64);
@@ -186,6 +194,12 @@ impl Metrics {
         let help =
             "Gateway requests by outcome: answered by the API server, refused by the issuer, or failed";
         registry.register("gateway_requests", help, self.requests.family.clone());
+        let help = "Open requests, such as watches and shells, that the gateway closed, by reason";
+        registry.register(
+            "gateway_closed_requests",
+            help,
+            self.closed_requests.family.clone(),
+        );
         let help = "In-flight gateway requests, including watches and shells";
         registry.register("gateway_open_requests", help, self.in_flight.clone());
         let help = "API server response latency in seconds, excluding long-running requests";

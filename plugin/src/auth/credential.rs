@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     clients::exec_credential::{ExecCredential, ServerKind},
+    http::Route,
     text::escape::Escaped,
 };
 
@@ -31,6 +32,9 @@ pub struct Credential {
     /// A token that authenticates without the key, if the gateway allows that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<Token>,
+    /// The route by which the credential was obtained, if the gateway requires renewals. The background process takes the same route.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<Route>,
     /// The first certificate issued for this key, if `certificate` is a later one.
     #[serde(default)]
     first_certificate: Option<String>,
@@ -123,6 +127,7 @@ impl Credential {
             pass: issued.pass,
             gateway: None,
             bearer_token: None,
+            route: None,
             first_certificate: None,
             login: String::new(),
             ssh_client: String::new(),
@@ -165,6 +170,17 @@ impl Credential {
     /// for a gateway the plugin keeps returning the first certificate, and each new gateway token must be bound to that certificate's key.
     pub fn reuses_key(&self, login: &str) -> bool {
         self.pass.is_some() && self.login == login
+    }
+
+    /// Whether the gateway closes this credential's open requests unless the session keeps renewing.
+    pub fn requires_renewal(&self) -> bool {
+        self.gateway
+            .as_ref()
+            .is_some_and(|gateway| gateway.requires_renewal)
+    }
+
+    pub fn gateway_token(&self) -> Option<&str> {
+        self.pass.as_deref()
     }
 
     /// Whether `kubectl gatepass ssh` forwarded the credential from another machine. Only then does `login` hold the session ID.

@@ -20,6 +20,7 @@ use gatepass_api::{Flow, IdentityProvider, seconds_dated_back};
 
 use crate::{
     auth::{
+        background,
         context::AuthContext,
         credential::Credential,
         renewal::{self, lock_credential},
@@ -141,6 +142,7 @@ pub async fn log_in(
                     .attempts()
                     .record_failure(&context.credential_entry(), error, false)
             })?;
+    background::warn_before_login(context, &trusted).await;
     let (has_prompted, pending) = (Cell::new(false), PendingLogin::new(context, &trusted));
     let login = async {
         let idp = &trusted.identity_provider;
@@ -278,7 +280,7 @@ async fn complete_login(
     let issued = renewal::obtain_credential(context, trusted, &session).await;
     let error = match issued {
         Ok(credential) => {
-            context.save_credential(&credential);
+            background::save_and_start(context, &credential);
             return Ok(credential);
         }
         Err(error) => error,

@@ -12,7 +12,7 @@ use gatepass_api::{CertificateRequest, Code, Delegation, gateway::Issued};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
-    auth::{certificate, context::AuthContext, credential::Credential},
+    auth::{background, certificate, context::AuthContext, credential::Credential},
     clients::{
         issuer::{IssuerError, IssuerRequest, clock_offset},
         ssh_agent::extra_timeout,
@@ -106,7 +106,7 @@ pub async fn renew(
     }
     let request = async |session: &Session| obtain_credential(context, trusted, session).await;
     let renewed = exchange(context, trusted, started, request, |credential| {
-        context.save_credential(credential)
+        background::save_and_start(context, credential)
     })
     .await;
     renewed.inspect_err(|error| context.attempts().record_failure(&entry, error, false))
@@ -352,6 +352,11 @@ pub fn build_credential(
     );
     credential.gateway = issued.gateway;
     credential.bearer_token = issued.bearer_token;
+    credential.route = context
+        .settings
+        .route
+        .clone()
+        .filter(|_| credential.requires_renewal());
     let credential = credential.with_cluster_ca(context.cluster_ca, context.credential().as_ref());
     Ok(credential.with_login(fingerprint, previous))
 }

@@ -8,7 +8,10 @@ use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{
     CertificateRequest, ClusterInfo, Code, LogoutRequest, PROOF_HEADER, Problem, ProofClaims,
-    gateway::{Discovery, IssuanceClaims, Issued},
+    gateway::{
+        Discovery, IssuanceClaims, Issued,
+        renewal::{self, RenewalRequest, RenewalResponse},
+    },
     path,
     sudo::{SudoCall, SudoRequest},
 };
@@ -284,6 +287,16 @@ impl<'a> IssuerClient<'a> {
         let offset = clock_offset(self.clock, &issued.response.server_time)
             .map_err(|problem| self.invalid_response(problem))?;
         Ok((issued, offset))
+    }
+
+    /// Presents a gateway token, which keeps the requests of its session open.
+    pub async fn present_renewal(&self, request: &RenewalRequest) -> Result<RenewalResponse, IssuerError> {
+        let body = serde_json::to_vec(request).expect("a request is plain JSON");
+        let post = async || {
+            self.send(self.json_post_request(renewal::PATH, body.clone()), 200)
+                .await
+        };
+        self.parse_body(&self.with_retries(post).await?)
     }
 
     /// Calls the `sudo` endpoint.

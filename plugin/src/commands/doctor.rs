@@ -8,6 +8,7 @@ mod break_glass;
 mod gateway;
 mod issuers;
 mod kubeconfig;
+mod renewal;
 
 use std::{collections::BTreeMap, io::Write, time::Duration};
 
@@ -124,6 +125,13 @@ pub async fn doctor(
         )),
     }
     let trusted = trusted.as_deref().unwrap_or_default();
+    if let Some(store) = &store {
+        results.extend(
+            trusted
+                .iter()
+                .flat_map(|trusted| renewal::check(trusted, store, now)),
+        );
+    }
     // The kubeconfig check skips issuers without a session, because running kubectl for them would open a browser.
     let logged_in_issuers = trusted
         .iter()

@@ -7,7 +7,7 @@ use gatepass_api::{CertificateResponse, Delegation};
 use time::{Duration, OffsetDateTime};
 
 use crate::{
-    auth::renewal::Scope,
+    auth::{renewal::Scope, streams::needs_user},
     cli::{DelegationArgs, LendArgs},
     commands::scoped::{
         credential_dir::{CredentialDir, KubeconfigSpec},
@@ -108,7 +108,13 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
     };
     delegation.announce(program.is_some());
     let session_id = issued.session.clone();
-    let renewal_loop = delegation.renew_until_expiry(issued);
+    let renewal_loop = async {
+        tokio::select! {
+            result = delegation.renew_until_expiry(issued) => result,
+            // The token is renewed whether or not a request is open, so it only has to be presented.
+            never = gateway.lease.keep_open(&gateway.context, async || Ok(())) => match never {},
+        }
+    };
     let outcome = match program {
         Some(program) => {
             let _lend_lock = ancestor::register(gateway.context.paths);
@@ -172,7 +178,7 @@ impl ActiveDelegation<'_> {
             }
             match self.renew(&current).await {
                 Ok(renewed) => (current, is_failing) = (renewed, false),
-                Err(error) if is_permanent(&error) => return Err(error),
+                Err(error) if needs_user(&error) => return Err(error),
                 Err(_) if is_failing => {}
                 Err(error) => {
                     is_failing = true;
@@ -193,14 +199,5 @@ impl ActiveDelegation<'_> {
             .await?;
         self.credential_dir.renew(current, &new)?;
         Ok(new)
-    }
-}
-
-/// Whether a renewal error is permanent, so that a retry cannot succeed.
-fn is_permanent(error: &Error) -> bool {
-    match error {
-        Error::SessionEnded(_) | Error::RejectedAfterLogin(_) => true,
-        Error::Issuer(error) => error.is_permanent(),
-        _ => false,
     }
 }

@@ -8,6 +8,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use crate::{
     auth::{
         attempts::Attempts,
+        background,
         context::stored_session,
         credential::{Credential, Freshness},
     },
@@ -47,6 +48,9 @@ struct Row {
     /// Why the last renewal failed, if it did.
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
+    /// The process that keeps streams open, if it is running or has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    background_renewal: Option<background::Record>,
 }
 
 #[derive(Default, Serialize)]
@@ -154,6 +158,9 @@ fn build_row(
             stored_in: stored.backend,
         })
     });
+    let background_renewal = background::state(store, &entry).filter(|record| {
+        record.pid.is_some() || record.progress.failure.is_some() && session.renewable.is_some()
+    });
     Row {
         issuer: trusted.url.clone(),
         cluster: Escaped(&trusted.cluster_name).to_string(),
@@ -165,6 +172,7 @@ fn build_row(
         session,
         credential,
         failure: attempts.last_failure(&entry),
+        background_renewal,
     }
 }
 
@@ -229,6 +237,19 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
                 line("session ends", &credential.session_end)?;
                 line("stored in", credential.stored_in)?;
             }
+        }
+        if let Some(background::Record { pid, progress }) = &row.background_renewal {
+            let mut renewal = match pid {
+                Some(pid) => format!(
+                    "in the background (process {pid}), open requests: {}",
+                    progress.open_requests
+                ),
+                None => "stopped".to_owned(),
+            };
+            if let Some(failure) = &progress.failure {
+                renewal.push_str(&format!("; the last attempt failed: {}", failure.message));
+            }
+            line("renewal", &renewal)?;
         }
         writeln!(out)?;
     }

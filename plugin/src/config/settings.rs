@@ -193,6 +193,8 @@ pub struct Settings {
     pub route: Option<Route>,
     /// Whether the caller connects to a gateway with a client library other than client-go.
     pub is_for_library: bool,
+    /// Whether this is the background process that renews while streams are open.
+    pub is_background: bool,
     /// The SSH agent's socket.
     pub ssh_agent: Option<PathBuf>,
     /// The profile name, which selects one of the user's accounts.
@@ -219,6 +221,7 @@ impl Default for Settings {
             proxy_ca: None,
             route: None,
             is_for_library: false,
+            is_background: false,
             ssh_agent: None,
             profile: DEFAULT_PROFILE.into(),
             workload: None,
@@ -330,6 +333,7 @@ impl Settings {
                 .transpose()?,
             route: None,
             is_for_library: false,
+            is_background: false,
             caches_credentials: workload.is_none() || job_profile.is_some(),
             // A separate profile keeps a job from getting the credential of a user or another job.
             profile: job_profile.unwrap_or(profile),

@@ -41,6 +41,8 @@ pub enum LockKind {
     Login,
     /// Asking the SSH agent for a signature. No other lock is taken while this one is held.
     Sign,
+    /// Being the background process that renews a credential. Held for the life of that process, and taken before any other lock.
+    Background,
 }
 
 /// Errors when acquiring a lock.
@@ -113,6 +115,7 @@ impl Locks {
             LockKind::Issue => "issue",
             LockKind::Login => "login",
             LockKind::Sign => "sign",
+            LockKind::Background => "background",
         };
         // Hash the entry name, because it contains URLs and can exceed the file name limit.
         let name = sha256_hex(entry.key(&self.dir).as_bytes());

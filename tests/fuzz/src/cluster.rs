@@ -147,6 +147,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
         issuer_ca: None,
         api_server: None,
         has_gateway: true,
+        renewal_grace: None,
         bearer_tokens: Default::default(),
         break_glass: Vec::new(),
         replicas: gatepass_core::cluster::Replicas::default(),

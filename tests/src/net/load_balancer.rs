@@ -98,6 +98,11 @@ impl LoadBalancer {
             .push(upstream);
     }
 
+    /// Forwards all new connections to this replica's port. Open connections stay with their replica.
+    pub fn forward_only_to(&self, upstream: u16) {
+        *self.upstreams.lock().expect("the mutex is not poisoned") = vec![upstream];
+    }
+
     /// Connections accepted so far.
     pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::SeqCst)

@@ -83,6 +83,11 @@ pub fn headlamp() -> PathBuf {
     env_var("HEADLAMP").map_or_else(|| extended_dependency("headlamp/dist"), PathBuf::from)
 }
 
+/// Keycloak's launcher script.
+pub fn keycloak() -> PathBuf {
+    extended_dependency("keycloak/bin/kc.sh")
+}
+
 pub fn k9s() -> PathBuf {
     extended_dependency("k9s/k9s")
 }

@@ -10,11 +10,14 @@ use e2e::issuer::IssuerSetup;
 use e2e::net::lan::{Host, start_hosts};
 use e2e::system::leaks::{fragments, in_files, in_text};
 use e2e::system::paths::{binary, control_plane, faketime, program, unix_time};
+use e2e::system::process::until;
 use e2e::system::terminal::{Input, Terminal};
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::{Value, json};
 use x509_parser::pem::parse_x509_pem;
+
+use crate::gateway::renewal::{allow_watches, require_renewal};
 
 static DIRS: TestDirs = TestDirs::new("ssh");
 
@@ -151,6 +154,29 @@ fn logged_in_client(world: &World) -> Machine {
     let alice = world.machine("alice");
     assert_eq!(alice.whoami()["username"], "alice");
     alice
+}
+
+#[test]
+#[ignore = "extended: needs root and sshd"]
+fn client_renews_watch_on_host() {
+    let world = World::with_setup(&DIRS, "renews", require_renewal);
+    world.idp.set_user("remote", &json!({}));
+    allow_watches(&world.cluster, "remote");
+    let user = world.machine_via_gateway("remote");
+    user.whoami();
+    // Only `ssh` can renew the delegation, which has its own session ID.
+    let bastion = Bastion::new("renews-bastion", &user, "");
+    let mut watch = Terminal::start(&bastion.ssh(&["--read"], &["kubectl", "get", "configmaps", "--watch"]));
+    watch.wait_for("[yes/no]");
+    watch.type_line("yes");
+    until("the first token and its grace period have expired", || {
+        let issued = world.issuer.audit().into_iter();
+        let delegated =
+            issued.filter(|record| record["lentTo"].is_string() && record["notAfter"].is_string());
+        (delegated.count() > 2).then_some(())
+    });
+    world.cluster.admin_ok(&["create", "configmap", "seen-on-host"]);
+    watch.wait_for("seen-on-host");
 }
 
 #[test]

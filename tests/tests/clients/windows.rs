@@ -51,6 +51,21 @@ fn session_works_from_login_to_logout() {
 
 #[test]
 #[ignore = "extended: needs Wine"]
+fn kubectl_does_not_wait_for_background_renewal() {
+    let world = World::with_setup(&DIRS, "renewal", |setup| {
+        setup.edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
+    });
+    let alice = world.machine_via_gateway("alice");
+    alice.switch_to_windows();
+    assert_eq!(alice.whoami()["username"], "alice");
+    let is_running = || alice.gatepass(&["status"]).stdout.contains("in the background");
+    until("the process outlives kubectl", || is_running().then_some(()));
+    alice.gatepass(&["logout"]).expect_ok();
+    until("the process exits", || (!is_running()).then_some(()));
+}
+
+#[test]
+#[ignore = "extended: needs Wine"]
 fn kubectl_does_not_wait_for_browser_to_exit() {
     let world = World::new(&DIRS, "browser");
     let alice = world.machine("alice");

@@ -289,6 +289,20 @@ fn sidecar_probes_the_configured_key() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
+fn template_requires_renewal() {
+    let config_map = render("ConfigMap", "--set=gateway.streams.requireRenewal=true");
+    let config = config_map["data"]["issuer.yaml"]
+        .as_str()
+        .expect("the configuration");
+    let config: Value = serde_saphyr::from_str(config).expect("YAML");
+    assert_eq!(
+        config["gateway"],
+        json!({"streams": {"requireRenewal": true, "renewalGrace": "2m"}})
+    );
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
 fn template_omits_disabled_bearer_tokens() {
     // Older replicas reject the `bearerTokens` key, so the chart omits it when it is off. Helm reads `off` in a values file as `false`.
     for (mode, expected) in [

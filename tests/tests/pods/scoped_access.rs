@@ -152,6 +152,7 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
         &omar,
         &format!("revoke --session {} --reason enough", request_field("session")),
     );
+    shell.wait_for("Gatepass closed this shell: access was revoked: enough");
     shell.finish();
     println!(
         "the shell closed {:?} after `revoke` was typed",

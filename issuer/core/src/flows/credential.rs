@@ -12,6 +12,7 @@ mod access;
 mod bearer;
 mod break_glass;
 mod certificate;
+mod renewal;
 mod signing_keys;
 
 use std::collections::BTreeMap;

@@ -19,6 +19,10 @@ pub const PROTOCOLS: [&str; 5] = [
 /// A server's (unmasked) frame that closes the connection with status 1000, "normal closure".
 pub const CLOSE_FRAME: [u8; 4] = [0x88, 2, 0x03, 0xe8];
 
+/// When the gateway closes a shell, it first completes the current frame, unless more than this many bytes remain. Kubernetes sends frames
+/// of at most about 32 KiB.
+pub const MAX_LAST_FRAME_LEN: usize = 64 << 10;
+
 /// The size of the chunks in which masked data is unmasked.
 const UNMASK_CHUNK_LEN: usize = 4096;
 
@@ -56,6 +60,16 @@ impl Channel {
         frame.extend(data);
         frame
     }
+}
+
+/// Encodes the frames that end a stream with an error on the status channel, which clients display.
+pub fn error_frames(message: &str) -> Vec<u8> {
+    let status = serde_json::json!({"metadata": {}, "status": "Failure", "message": message});
+    [
+        &Channel::Status.frame(status.to_string().as_bytes())[..],
+        &CLOSE_FRAME,
+    ]
+    .concat()
 }
 
 /// Why a stream is rejected. In each case, Kubernetes might interpret the stream differently than the decoder does.

@@ -105,7 +105,7 @@ pub(super) fn restrict(request: &mut Request) -> bool {
 }
 
 /// Whether the server's response selects WebSocket without extensions, and with a subprotocol that the recorder can decode.
-pub(super) fn is_decodable(response: &HeaderMap) -> bool {
+pub(in crate::gateway) fn is_decodable(response: &HeaderMap) -> bool {
     is_websocket(response)
         && !response.contains_key(SEC_WEBSOCKET_EXTENSIONS)
         && protocols(response).all(|name| name.is_empty() || PROTOCOLS.contains(&name))

@@ -276,8 +276,7 @@ impl Recorder {
             return None;
         }
         if let Some(denied) = self.registration.close_reason() {
-            let message = denied.to_string();
-            let reason = message.trim_start_matches("Gatepass: ");
+            let reason = denied.message();
             return Some(format!("the gateway closed the shell: {reason}"));
         }
         if let Some(message) = state.status.failure() {

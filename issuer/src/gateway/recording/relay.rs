@@ -3,8 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use gatepass_core::shell::frames::{CLOSE_FRAME, Channel, Decoder};
-use serde_json::json;
+use gatepass_core::shell::frames::{Channel, Decoder, MAX_LAST_FRAME_LEN, error_frames};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy, sink, split};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -18,9 +17,6 @@ const BUFFER_LEN: usize = 16 << 10;
 const CLIENT_SETUP_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the connection stays open after a shell is closed, so that the client can read the reason.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// When the gateway closes a shell, it first completes the current frame, unless more than this many bytes remain. Kubernetes sends frames
-/// of at most about 32 KiB.
-const MAX_LAST_FRAME_LEN: usize = 64 << 10;
 
 /// Runs until both sides have closed the stream, or the recorder stops it.
 pub(super) async fn run(
@@ -174,9 +170,7 @@ async fn send(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Resul
 
 /// Ends the stream with an error on the status channel, which clients display.
 async fn close_with_error(client: &mut (impl AsyncWrite + Unpin), message: &str) -> io::Result<()> {
-    let status = json!({"metadata": {}, "status": "Failure", "message": message});
-    let status = Channel::Status.frame(status.to_string().as_bytes());
-    send(client, &[&status[..], &CLOSE_FRAME].concat()).await?;
+    send(client, &error_frames(message)).await?;
     client.shutdown().await
 }
 

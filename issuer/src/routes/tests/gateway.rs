@@ -4,6 +4,7 @@ mod credentials;
 mod delegation;
 mod recording;
 mod records;
+mod renewals;
 mod shared_connection;
 mod streams;
 mod upgrades;

@@ -16,6 +16,7 @@ use crate::{
         context::AuthContext,
         login::{self, PinnedSession},
         renewal::{Renewal, Scope, issue},
+        streams::HeldLease,
     },
     cli::{ContextArgs, TargetArgs},
     clients::{
@@ -42,6 +43,8 @@ pub struct Gateway<'a> {
     /// The selected kubeconfig context, with its cluster and user entries.
     pub entries: Value,
     session: PinnedSession,
+    /// The newest token from [`Gateway::issue_token`].
+    pub lease: HeldLease,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -108,6 +111,7 @@ impl Gateway<'_> {
                 issuer: trusted,
                 entries,
                 session: PinnedSession::default(),
+                lease: HeldLease::default(),
             })
             .await
         })?
@@ -145,6 +149,7 @@ impl Gateway<'_> {
         let request =
             async |session: &Session| issue(&self.context, &self.issuer, session, key.csr()?, scope).await;
         let mut issued = self.with_session(request).await?;
+        self.lease.set(&self.context, &issued);
         if let Some(bearer) = issued.bearer_token {
             issued.response.pass = Some(bearer.expose().to_owned());
         }

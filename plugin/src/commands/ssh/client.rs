@@ -9,19 +9,25 @@ use std::{
     io::{self, IsTerminal as _, Write as _},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
+    pin::pin,
     process::{ExitStatus, Stdio},
     time::Duration,
 };
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::{self, pending},
+    stream::FuturesUnordered,
+};
 use gatepass_api::{CertificateResponse, gateway::Issued};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::{
     io::BufReader,
     net::{UnixListener, UnixStream},
     process::Command,
+    sync::RwLock,
     time::timeout,
 };
 
@@ -33,12 +39,13 @@ use crate::{
         forwarded_sockets::SOCKET_DIR,
         login::{self, PinnedSession},
         renewal::{Renewal, Scope, exchange, issue},
+        streams::HeldLease,
     },
     cli::{DelegationArgs, SshArgs, TargetArgs},
     commands::{lend::ancestor, scoped::program::propagate_exit},
     config::{
         settings::{ConfigFile, Environment, IssuerUrl, Settings},
-        trusted_issuers::{TrustError, TrustedIssuersFile},
+        trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile},
     },
     error::Error,
     keys::random,
@@ -79,15 +86,26 @@ struct Forwarder<'a> {
     paths: &'a Paths,
     clock: &'a dyn Clock,
     store: Store,
-    /// The settings for each issuer that the host may use. With `--read`, the [`PinnedSession`] ensures that all credentials from that
-    /// issuer come from the same session.
-    allowed_issuers: Vec<(Settings, PinnedSession)>,
+    allowed_issuers: Vec<AllowedIssuer>,
     /// With `--confirm`: the program that prompts the user.
     askpass: Option<OsString>,
     /// With `--read`: the scope of the delegation and when it expires.
     read_scope: Option<(DelegationArgs, OffsetDateTime)>,
     /// The number of certificates issued to the host, by cluster.
     issued_counts: RefCell<BTreeMap<String, usize>>,
+    /// Shared by the renewals that are in flight for the host's streams.
+    renewals: RwLock<()>,
+}
+
+/// An issuer that the host may use.
+#[derive(Default)]
+struct AllowedIssuer {
+    settings: Settings,
+    /// With `--read`, ensures that all credentials from this issuer come from the same session.
+    pinned_session: PinnedSession,
+    /// The host's latest CSR, and the newest token for it. Tokens that only keep the host's streams open are never sent to the host.
+    csr: RefCell<String>,
+    lease: HeldLease,
 }
 
 /// Runs ssh with the user's arguments and propagates its exit code.
@@ -115,9 +133,12 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
         let base_settings = load_settings(None)?;
         let trusted = TrustedIssuersFile::new(paths.state_dir());
         let allowed = allowed_issuers(command, &base_settings.profile, &host, &trusted, &ui)?;
-        let allowed = allowed
-            .into_iter()
-            .map(|url| Ok::<_, Error>((load_settings(Some(url))?, PinnedSession::default())));
+        let allowed = allowed.into_iter().map(|url| {
+            Ok::<_, Error>(AllowedIssuer {
+                settings: load_settings(Some(url))?,
+                ..AllowedIssuer::default()
+            })
+        });
         let forwarder = Forwarder {
             host,
             paths,
@@ -130,6 +151,7 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
                 .read
                 .then(|| (command.delegation.clone(), clock.now() + command.delegation.time)),
             issued_counts: RefCell::default(),
+            renewals: RwLock::default(),
         };
         // Prefer a private directory, because /tmp is shared on Linux. With connection sharing (ControlMaster), ssh keeps forwarding to the
         // socket's path after the socket is deleted, and another user could create a new socket there.
@@ -262,6 +284,11 @@ impl Forwarder<'_> {
         ssh.arg("-R").arg(forward_spec).args(arguments);
         let mut ssh = ssh.spawn().map_err(SshError::NoSsh)?;
         let mut in_flight = FuturesUnordered::new();
+        let mut stream_renewals: FuturesUnordered<_> = self
+            .allowed_issuers
+            .iter()
+            .map(|allowed| self.keep_streams_open(allowed))
+            .collect();
         let status = loop {
             tokio::select! {
                 status = ssh.wait() => break status,
@@ -269,12 +296,17 @@ impl Forwarder<'_> {
                     in_flight.push(self.handle_connection(stream));
                 }
                 Some(()) = in_flight.next() => {}
+                Some(_) = stream_renewals.next() => {}
                 signal = signals.next() => signal.forward(&mut ssh),
             }
         };
-        let _ = timeout(SHUTDOWN_TIMEOUT, async {
-            while in_flight.next().await.is_some() {}
-        })
+        let drain = async { tokio::join!(in_flight.count(), self.renewals.write()) };
+        // Keep polling the renewals, which otherwise would never release the lock.
+        let stream_renewals = stream_renewals.count().then(|_| pending::<()>());
+        let _ = timeout(
+            SHUTDOWN_TIMEOUT,
+            future::select(pin!(drain), pin!(stream_renewals)),
+        )
         .await;
         Ok(status.map_err(SshError::NoSsh)?)
     }
@@ -308,22 +340,14 @@ impl Forwarder<'_> {
         request: Request,
         stream: &mut BufReader<UnixStream>,
     ) -> Result<Box<Issued>, Error> {
-        let matches_request = |(settings, _): &&(Settings, _)| {
+        let matches_request = |AllowedIssuer { settings, .. }: &&AllowedIssuer| {
             let issuer = settings.issuer.as_ref().map(IssuerUrl::as_str);
             issuer == Some(&request.issuer) && settings.profile == request.profile
         };
-        let Some((settings, pinned_session)) = self.allowed_issuers.iter().find(matches_request) else {
+        let Some(allowed) = self.allowed_issuers.iter().find(matches_request) else {
             return Err(SshError::NotAllowed(request.issuer, request.profile).into());
         };
-        let ctx = AuthContext {
-            settings,
-            issuer: settings.issuer()?,
-            paths: self.paths,
-            store: &self.store,
-            clock: self.clock,
-            ui: &NO_PROMPTS,
-            cluster_ca: None,
-        };
+        let ctx = self.auth_context(allowed)?;
         let trusted = login::ensure_trusted(&ctx).await?;
         let cluster = Escaped(&trusted.cluster_name).to_string();
         let mut send_wait =
@@ -341,22 +365,7 @@ impl Forwarder<'_> {
             }
         }
         let previous_fingerprint = ctx.session(&trusted)?.map(|session| session.fingerprint());
-        let read_scope = self.read_scope.as_ref();
-        let delegation_request =
-            read_scope.map(|(args, expiry)| args.to_request(&self.host, *expiry, &trusted));
-        let scope = delegation_request
-            .as_ref()
-            .map_or(Scope::Standard, Scope::Delegated);
-        let request_certificate =
-            async |session: &Session| issue(&ctx, &trusted, session, request.csr.clone(), scope).await;
-        let renew = async || match delegation_request {
-            Some(_) => {
-                pinned_session
-                    .exchange(&ctx, &trusted, &request_certificate)
-                    .await
-            }
-            None => exchange(&ctx, &trusted, self.clock.now(), &request_certificate, |_| {}).await,
-        };
+        let renew = async || self.renew(allowed, &trusted, &request.csr).await;
         let mut renewal = renew().await?;
         if let Renewal::LoginNeeded(reason) = &renewal
             && !request.without_login
@@ -375,6 +384,61 @@ impl Forwarder<'_> {
                 Ok(issued)
             }
         }
+    }
+
+    fn auth_context<'a>(&'a self, allowed: &'a AllowedIssuer) -> Result<AuthContext<'a>, Error> {
+        Ok(AuthContext {
+            settings: &allowed.settings,
+            issuer: allowed.settings.issuer()?,
+            paths: self.paths,
+            store: &self.store,
+            clock: self.clock,
+            ui: &NO_PROMPTS,
+            cluster_ca: None,
+        })
+    }
+
+    /// Requests a certificate for the host's key, without a login.
+    async fn renew(
+        &self,
+        allowed: &AllowedIssuer,
+        trusted: &TrustedIssuer,
+        csr: &str,
+    ) -> Result<Renewal<Issued>, Error> {
+        let ctx = self.auth_context(allowed)?;
+        let read_scope = self.read_scope.as_ref();
+        let delegation_request =
+            read_scope.map(|(args, expiry)| args.to_request(&self.host, *expiry, trusted));
+        let scope = delegation_request
+            .as_ref()
+            .map_or(Scope::Standard, Scope::Delegated);
+        let request = async |session: &Session| issue(&ctx, trusted, session, csr.to_owned(), scope).await;
+        let renewal = match delegation_request {
+            Some(_) => allowed.pinned_session.exchange(&ctx, trusted, &request).await?,
+            None => exchange(&ctx, trusted, self.clock.now(), &request, |_| {}).await?,
+        };
+        if let Renewal::Success(issued) = &renewal {
+            allowed.csr.replace(csr.to_owned());
+            allowed.lease.set(&ctx, issued);
+        }
+        Ok(renewal)
+    }
+
+    /// Renews while the host has open streams, if the gateway requires that. The host has no session, so it cannot do so itself.
+    async fn keep_streams_open(&self, allowed: &AllowedIssuer) -> Result<(), Error> {
+        let ctx = self.auth_context(allowed)?;
+        let renew = async || {
+            let _in_flight = self.renewals.read().await;
+            let csr = allowed.csr.borrow().clone();
+            match self
+                .renew(allowed, &login::ensure_trusted(&ctx).await?, &csr)
+                .await?
+            {
+                Renewal::Success(_) => Ok(()),
+                Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
+            }
+        };
+        match allowed.lease.keep_open(&ctx, renew).await {}
     }
 
     /// Records an issued certificate in the log for the user to review.

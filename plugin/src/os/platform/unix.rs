@@ -130,6 +130,35 @@ pub fn launch_browser(program: &str, arguments: &[String], url: &str, timeout: D
     }
 }
 
+/// Runs the plugin again in the background, without this process's stdin, stdout and stderr: kubectl waits until every process has closed
+/// the plugin's output. The new process must call [`detach`].
+pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
+    let mut command = Command::new(current_exe()?);
+    command
+        .args(arguments)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    let mut child = command.spawn()?;
+    thread::spawn(move || child.wait());
+    Ok(())
+}
+
+/// Leaves the terminal's session, and closes the other files that were inherited through kubectl, such as a script's lock or pipe. Call this
+/// before opening any file.
+pub fn detach() {
+    // This fails only if a user has run the command in a shell, where it may as well stay.
+    let _ = process::setsid();
+    let entries = fs::read_dir("/dev/fd").into_iter().flatten().flatten();
+    let descriptors: Vec<i32> = entries
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect();
+    for descriptor in descriptors.into_iter().filter(|descriptor| *descriptor > 2) {
+        // The list includes the directory's own descriptor, which is already closed.
+        let _ = nix::unistd::close(descriptor);
+    }
+}
+
 /// Opens a file without blocking on a pipe. A new file is accessible only to its owner.
 pub fn open_file(path: &Path, options: &mut OpenOptions, follows_links: bool) -> io::Result<File> {
     let mut flags = OFlags::NONBLOCK;

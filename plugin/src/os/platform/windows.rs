@@ -21,6 +21,7 @@ use tokio::{
     process::Child,
     signal::windows::{CtrlC, CtrlClose, ctrl_c, ctrl_close},
 };
+use winsafe::{CreateProcess, STARTUPINFO, co::CREATE};
 
 use super::LineInput;
 
@@ -90,6 +91,37 @@ pub fn launch_browser(program: &str, arguments: &[String], url: &str, _: Duratio
     set_current_dir(original_dir)?;
     opened
 }
+
+/// Runs the plugin again in the background, without a console. `std::process::Command` would pass on kubectl's pipe, and kubectl would wait
+/// until the new process exits. The arguments must contain no spaces or quotes.
+pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
+    let program = current_exe()?;
+    let program = program.to_str().ok_or(io::ErrorKind::InvalidFilename)?;
+    let command_line = format!("\"{program}\" {}", arguments.join(" "));
+    let spawn = |flags| {
+        let mut startup = STARTUPINFO::default();
+        CreateProcess(
+            Some(program),
+            Some(&command_line),
+            None,
+            None,
+            false,
+            flags,
+            &[],
+            None,
+            &mut startup,
+        )
+    };
+    // Leave the terminal's job if it allows that, because other terminals' shells depend on the process too.
+    let flags = CREATE::DETACHED_PROCESS | CREATE::NEW_PROCESS_GROUP;
+    let spawned = spawn(flags | CREATE::BREAKAWAY_FROM_JOB).or_else(|_| spawn(flags));
+    spawned
+        .map(drop)
+        .map_err(|error| io::Error::from_raw_os_error(error.raw().cast_signed()))
+}
+
+/// Not needed on Windows, where [`spawn_detached`] passes nothing on.
+pub fn detach() {}
 
 /// Opens a file, with brief retries: while another process replaces the file, Windows reports it as inaccessible or missing.
 pub fn open_file(path: &Path, options: &mut OpenOptions, _: bool) -> io::Result<File> {

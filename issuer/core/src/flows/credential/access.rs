@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::{CredentialError, GatewayCredential, Login, Origin, Proof};
+use super::{BreakGlassError, CredentialError, GatewayCredential, Login, Origin, Proof};
 use crate::cluster::Cluster;
 use crate::policy::authorize::DenyReason;
 use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache, RevocationView};
@@ -41,6 +41,51 @@ pub enum AccessDenied {
     LostPermissions,
     #[error("the request was open for longer than gateway.streams.maxAge allows; retry it")]
     OpenTooLong,
+    /// See [`GatewayCredential::check_renewed`].
+    #[error(
+        "your session was not renewed in time. Your account may be disabled, you may have logged in again, or your machine may have been \
+         offline; run `kubectl gatepass doctor`. If that has no `renewal` line while a shell is open, upgrade kubectl-gatepass"
+    )]
+    NotRenewed,
+}
+
+impl AccessDenied {
+    /// The values of [`Self::label`].
+    pub const LABELS: [&str; 7] = [
+        "revoked",
+        "not-renewed",
+        "expired",
+        "permissions-changed",
+        "max-age",
+        "no-longer-trusted",
+        "revocations-unavailable",
+    ];
+
+    /// The reason without the program's name, which revocations include for the API server's messages.
+    pub fn message(&self) -> String {
+        self.to_string().trim_start_matches("Gatepass: ").to_owned()
+    }
+
+    /// The kind of reason, for audit records and metrics.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::Revoked { .. } => "revoked",
+            Self::SessionExpired
+            | Self::Credential(
+                CredentialError::Expired
+                | CredentialError::ScopeExpired
+                | CredentialError::BreakGlass(BreakGlassError::Expired),
+            ) => "expired",
+            Self::LostPermissions | Self::RoleUnavailable => "permissions-changed",
+            Self::OpenTooLong => "max-age",
+            Self::NotRenewed => "not-renewed",
+            Self::Credential(_)
+            | Self::BearerTokensDisabled
+            | Self::BrowsersDisabled
+            | Self::ProviderRemoved => "no-longer-trusted",
+            Self::RevocationsUnknown(_) => "revocations-unavailable",
+        }
+    }
 }
 
 impl Cluster {

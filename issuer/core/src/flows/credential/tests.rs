@@ -17,12 +17,12 @@ const NOW: i64 = 1_790_000_000;
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
 
 /// A CA, and the cluster whose gateway tokens it signs.
-struct Fixture {
+pub(super) struct Fixture {
     ca: Issuer<'static, KeyPair>,
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
 }
 
-fn fixture() -> Fixture {
+pub(super) fn fixture() -> Fixture {
     let key = KeyPair::generate().expect("a key");
     let public_key = key.subject_public_key_info();
     let mut params = CertificateParams::default();
@@ -35,6 +35,7 @@ fn fixture() -> Fixture {
         issuer_ca: None,
         api_server: None,
         has_gateway: true,
+        renewal_grace: None,
         bearer_tokens: Default::default(),
         break_glass: Vec::new(),
         download_url: None,
@@ -61,7 +62,11 @@ fn fixture() -> Fixture {
 
 /// A gateway token for alice, signed by the CA of `signer`, with a session marker for `marker_cluster`. Each extension is an OID, a
 /// value and whether it is critical.
-fn signed_token(signer: &Fixture, marker_cluster: &Cluster, extensions: &[(&[u64], &str, bool)]) -> String {
+pub(super) fn signed_token(
+    signer: &Fixture,
+    marker_cluster: &Cluster,
+    extensions: &[(&[u64], &str, bool)],
+) -> String {
     sign(signer, &certificate_params(marker_cluster, extensions))
 }
 
@@ -89,9 +94,9 @@ fn certificate_params(marker_cluster: &Cluster, extensions: &[(&[u64], &str, boo
     params
 }
 
-const CONTEXT_OID: &[u64] = &[1, 3, 6, 1, 4, 1, 32473, 1];
+pub(super) const CONTEXT_OID: &[u64] = &[1, 3, 6, 1, 4, 1, 32473, 1];
 
-fn context_json(scope: serde_json::Value) -> String {
+pub(super) fn context_json(scope: serde_json::Value) -> String {
     json!({"provider": "https://idp.test", "bound": true, "isWorkload": false, "extra": {}, "lent": scope})
         .to_string()
 }

@@ -1,0 +1,166 @@
+//! With `gateway.streams.requireRenewal`, a request stays open only while its session keeps renewing. A renewal needs a recent ID token, so
+//! the requests of an account that the identity provider has disabled are closed.
+//!
+//! A renewal moves only this deadline. [`Cluster::authorize`] still applies to the credential that opened the request.
+
+use std::collections::HashSet;
+
+use super::{AccessDenied, CredentialError, GatewayCredential, Origin, Proof};
+use crate::cluster::Cluster;
+use crate::policy::revocation::RevocationCache;
+
+impl Cluster {
+    /// Verifies a token that is presented as a renewal. It may have expired less than `grace` seconds ago, so that its client can learn
+    /// whether any request is still open.
+    pub fn authenticate_renewal(
+        &self,
+        token: &str,
+        grace: u32,
+        revocations: &RevocationCache,
+        now: i64,
+    ) -> Result<GatewayCredential, AccessDenied> {
+        let renewal = self.authenticate_token(token)?;
+        self.authorize(&renewal, revocations, now)?;
+        match renewal.check_expiry(now) {
+            Err(CredentialError::Expired | CredentialError::NotRenewed(_)) => {
+                renewal.check_expiry(now - i64::from(grace))?
+            }
+            outcome => outcome?,
+        }
+        Ok(renewal)
+    }
+}
+
+impl GatewayCredential {
+    /// If `renewal` keeps this credential's requests open, returns the expiry that it gives them. That is the renewal's own expiry, so
+    /// presenting a token again gains nothing.
+    pub fn renewed_until(&self, renewal: &Self) -> Option<i64> {
+        let (old, new) = (self.login()?, renewal.login()?);
+        // The session ID of a scoped credential depends only on its key, so an hour-long `sudo` token could share it with a delegation.
+        let is_same_kind = old.scope.is_none() && new.scope.is_none()
+            || self.delegation().and(renewal.delegation()).is_some();
+        let has_all_groups = || {
+            let groups: HashSet<_> = renewal.identity.groups.iter().collect();
+            self.identity.groups.iter().all(|group| groups.contains(group))
+        };
+        let is_renewal =
+            old.session == new.session && is_same_kind && self.identity.username == renewal.identity.username;
+        (is_renewal && has_all_groups()).then_some(new.not_after)
+    }
+
+    /// Decides whether a request may stay open. `renewed_until` is the latest result of [`Self::renewed_until`] for that request, or 0.
+    pub fn check_renewed(&self, renewed_until: i64, grace: u32, now: i64) -> Result<(), AccessDenied> {
+        let login = match &self.origin {
+            // Each certificate of a workload is a session of its own, so it cannot be renewed.
+            Origin::Login(login) if login.is_workload => return Ok(()),
+            Origin::Login(login) => login,
+            Origin::Emergency(_) => return Ok(()),
+        };
+        if self.proof == Proof::Cookie && now >= login.not_after {
+            return Err(CredentialError::Expired.into());
+        }
+        if now >= login.not_after.max(renewed_until).saturating_add(grace.into()) {
+            return Err(AccessDenied::NotRenewed);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::super::tests::{CONTEXT_OID, context_json, fixture, signed_token};
+    use super::*;
+
+    /// Alice's credential in `session`, with the groups `dev` and `sre`.
+    fn credential(session: &str, not_after: i64, purpose: Value) -> GatewayCredential {
+        let fixture = fixture();
+        let token = signed_token(
+            &fixture,
+            &fixture.cluster,
+            &[(CONTEXT_OID, &context_json(Value::Null), false)],
+        );
+        let mut credential = fixture.cluster.authenticate_token(&token).unwrap();
+        credential.identity.groups = vec!["dev".into(), "sre".into()];
+        if let Origin::Login(login) = &mut credential.origin {
+            login.session = session.into();
+            login.not_after = not_after;
+            login.scope = serde_json::from_value(json!({"purpose": purpose, "session": "parent"})).ok();
+        }
+        credential
+    }
+
+    #[test]
+    fn renewal_needs_same_session_and_username_and_all_groups() {
+        let opened = credential("laptop", 600, Value::Null);
+        for (session, username, groups, expected) in [
+            ("laptop", "alice", &["sre", "dev"][..], Some(1200)),
+            ("laptop", "alice", &["dev", "new", "sre"], Some(1200)),
+            ("desktop", "alice", &["dev", "sre"], None),
+            ("laptop", "renamed", &["dev", "sre"], None),
+            ("laptop", "alice", &["dev", "new"], None),
+        ] {
+            let mut renewal = credential(session, 1200, Value::Null);
+            renewal.identity.username = username.into();
+            renewal.identity.groups = groups.iter().map(|group| (*group).to_owned()).collect();
+            assert_eq!(opened.renewed_until(&renewal), expected, "{renewal:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_delegation_renews_a_delegation() {
+        let sudo = json!({"role": "admin", "reason": "", "request": "", "approvedBy": [], "until": 3600});
+        let purposes = [
+            Value::Null,
+            json!({"by": "agent", "until": 3600}),
+            sudo,
+            json!({"browser": "web"}),
+        ];
+        let credentials = purposes.map(|purpose| credential("same", 600, purpose));
+        let renews = credentials.each_ref().map(|opened| {
+            credentials
+                .iter()
+                .position(|renewal| opened.renewed_until(renewal).is_some())
+        });
+        assert_eq!(renews, [Some(0), Some(1), None, None]);
+        assert!(credentials[2..].iter().all(|renewal| {
+            credentials
+                .iter()
+                .all(|opened| opened.renewed_until(renewal).is_none())
+        }));
+        assert_eq!(credentials[0].renewed_until(&credentials[1]), None);
+    }
+
+    #[test]
+    fn closes_after_latest_expiry_plus_grace() {
+        let opened = credential("laptop", 600, Value::Null);
+        for (renewed_until, deadline) in [(0, 630), (300, 630), (1200, 1230)] {
+            assert_eq!(opened.check_renewed(renewed_until, 30, deadline - 1), Ok(()));
+            assert_eq!(
+                opened.check_renewed(renewed_until, 30, deadline),
+                Err(AccessDenied::NotRenewed)
+            );
+        }
+    }
+
+    #[test]
+    fn cookie_gets_no_grace() {
+        let mut cookie = credential("browser", 600, json!({"browser": "web"}));
+        cookie.proof = Proof::Cookie;
+        assert_eq!(cookie.check_renewed(0, 30, 599), Ok(()));
+        assert_eq!(
+            cookie.check_renewed(0, 30, 600),
+            Err(CredentialError::Expired.into())
+        );
+    }
+
+    #[test]
+    fn workload_is_exempt() {
+        let mut workload = credential("job", 600, Value::Null);
+        if let Origin::Login(login) = &mut workload.origin {
+            login.is_workload = true;
+        }
+        assert_eq!(workload.check_renewed(0, 30, 86_400), Ok(()));
+    }
+}

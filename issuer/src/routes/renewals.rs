@@ -1,0 +1,97 @@
+//! Renewals of open requests, for `gateway.streams.requireRenewal`. A client presents its newest token to any replica, which forwards it to
+//! the others. Each replica verifies the token itself, so none has to trust another.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::{Extension, Json};
+use gatepass_api::Code;
+use gatepass_api::gateway::renewal::{RenewalRequest, RenewalResponse};
+use gatepass_core::flows::credential::AccessDenied;
+
+use super::problem::Problem;
+use super::replicas::{REPLICA_ID, call_all};
+use super::request_context::RequestContext;
+use crate::app::App;
+use crate::gateway::Gateway;
+
+/// Applies a renewal only to the replica that receives it.
+pub(super) const LOCAL_PATH: &str = "/v1/renewals/here";
+const MEDIA_TYPE: &str = "application/json";
+
+/// `POST /v1/renewals`.
+pub(super) async fn renew_everywhere(
+    State(app): State<App>,
+    Extension(gateway): Extension<Arc<Gateway>>,
+    request: Request,
+) -> Result<Json<RenewalResponse>, Problem> {
+    let context = RequestContext::read(&app, request, MEDIA_TYPE).await?;
+    let (renewal, mut response) = apply(&app, &gateway, &context)?;
+    let cluster = Arc::clone(&context.config.cluster);
+    // Forward only the token, without any padding that the client has added.
+    drop(context);
+    let body = serde_json::to_vec(&renewal).expect("a request is plain JSON");
+    let forwarded = || {
+        Request::post(LOCAL_PATH)
+            .header(CONTENT_TYPE, MEDIA_TYPE)
+            .body(body.clone())
+    };
+    let (mut counts, missing) = call_all::<usize>(&cluster, forwarded).await;
+    if !missing.is_empty()
+        && app
+            .audit
+            .rate_limiter
+            .allow("missed renewal", (app.clock)())
+            .is_some()
+    {
+        tracing::warn!(
+            ?missing,
+            "some of listen.replicas missed a renewal; if this persists, their shells and watches are closed"
+        );
+    }
+    counts.insert(*REPLICA_ID, response.open_requests);
+    response.open_requests = counts.values().sum();
+    response.missing_replicas = missing.len();
+    Ok(Json(response))
+}
+
+/// `POST /v1/renewals/here`: returns this replica's ID and the number of its requests that the renewal keeps open.
+pub(super) async fn renew_locally(
+    State(app): State<App>,
+    Extension(gateway): Extension<Arc<Gateway>>,
+    request: Request,
+) -> Result<Json<(u64, usize)>, Problem> {
+    let context = RequestContext::read(&app, request, MEDIA_TYPE).await?;
+    let (_, response) = apply(&app, &gateway, &context)?;
+    Ok(Json((*REPLICA_ID, response.open_requests)))
+}
+
+fn apply(
+    app: &App,
+    gateway: &Gateway,
+    context: &RequestContext,
+) -> Result<(RenewalRequest, RenewalResponse), Problem> {
+    let cluster = &context.config.cluster;
+    let grace = cluster
+        .renewal_grace
+        .ok_or_else(|| Problem::new(Code::NotFound, "this gateway does not require renewals"))?;
+    // Discard the parser's error, which could quote the token.
+    let request: RenewalRequest = serde_json::from_slice(&context.body).map_err(|_| {
+        Problem::new(
+            Code::MalformedRequest,
+            "the body must be a JSON object with only the member `token`",
+        )
+    })?;
+    let renewal =
+        cluster.authenticate_renewal(request.token.expose(), grace, &app.revocations, (app.clock)());
+    let renewal = renewal.map_err(|denied| match denied {
+        AccessDenied::RevocationsUnknown(_) => Problem::new(Code::RevocationViewStale, denied),
+        AccessDenied::Revoked { .. } => Problem::new(Code::Revoked, denied),
+        _ => Problem::new(Code::NotPermitted, denied),
+    })?;
+    let mut response = RenewalResponse::default();
+    response.open_requests = gateway.renew(&renewal);
+    response.grace_seconds = grace;
+    Ok((request, response))
+}

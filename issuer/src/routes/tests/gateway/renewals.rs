@@ -1,0 +1,210 @@
+//! `gateway.streams.requireRenewal`. Alice opens a watch with a token that expires after 600 s, and the grace period is 30 s.
+
+use gatepass_api::revocation::RevocationSpec;
+use gatepass_core::policy::revocation::ValidRevocation;
+
+use super::*;
+
+const PATHS: [&str; 2] = ["/v1/renewals", "/v1/renewals/here"];
+const REQUIRED: &str = "gateway: {streams: {requireRenewal: true, renewalGrace: 30s}}\n";
+
+struct Watch {
+    fixture: GatewayFixture,
+    login: ExchangeRequest,
+    connection: Connection,
+    response: Response,
+}
+
+impl Watch {
+    async fn open() -> Self {
+        Self::open_with(|yaml| yaml + REQUIRED).await
+    }
+
+    async fn open_with(change: impl Fn(String) -> String) -> Self {
+        let mut fixture =
+            GatewayFixture::with_issuer(TestIssuer::configured(change), |_| Router::new()).await;
+        let login = ExchangeRequest::new();
+        let issued = fixture.issuer.exchange(&login).await;
+        fixture.gateway_token = issued.assert_issued()["pass"].as_str().unwrap().into();
+        let connection = connection_with_key(Some(&fixture.key_id));
+        let request = Request::get("/api/v1/pods?watch=1")
+            .header("authorization", format!("Bearer {}", fixture.gateway_token));
+        let response = fixture.send_on(request, connection.clone(), Body::empty()).await;
+        assert_eq!(response.status(), 200);
+        Self {
+            fixture,
+            login,
+            connection,
+            response,
+        }
+    }
+
+    /// Sets the clock to this many seconds after the watch was opened, and returns whether the watch is still open.
+    fn is_open_at(&self, seconds: i64) -> bool {
+        self.fixture.issuer.clock.store(NOW + seconds, Ordering::Relaxed);
+        self.fixture.issuer.app.revocations.mark_synced(NOW + seconds);
+        self.fixture.gateway.reauthorize();
+        !self.connection.cancel_handle().is_cancelled()
+    }
+
+    /// Obtains a token for `self.login` at this time.
+    async fn token_at(&mut self, seconds: i64) -> String {
+        assert!(self.is_open_at(seconds));
+        self.login.claims["iat"] = json!(NOW + seconds);
+        self.login.proof_claims = json!({"iat": NOW + seconds});
+        let issued = self.fixture.issuer.exchange(&self.login).await;
+        issued.assert_issued()["pass"].as_str().unwrap().into()
+    }
+
+    async fn present(&self, path: &str, token: &str) -> (u16, Value) {
+        let request = Request::post(path).header("content-type", "application/json");
+        let body = Body::from(json!({"token": token}).to_string());
+        read_json(
+            self.fixture
+                .send_on(request, connection_with_key(None), body)
+                .await,
+        )
+        .await
+    }
+
+    /// Asserts that the token gets this status from a client and from a peer, and does not move the deadline.
+    async fn assert_no_renewal(&self, token: &str, status: u16) {
+        for path in PATHS {
+            let (actual, body) = self.present(path, token).await;
+            assert_eq!(actual, status, "{path}: {body}");
+        }
+        assert!(!self.is_open_at(630));
+    }
+
+    fn revoke(&self, target: Value) {
+        let spec: RevocationSpec = serde_json::from_value(json!({"target": target})).unwrap();
+        let revocation = ValidRevocation::new(&spec, Some(NOW)).unwrap();
+        self.fixture
+            .issuer
+            .app
+            .revocations
+            .update(|view| view.insert("revocation", &revocation));
+    }
+}
+
+#[tokio::test]
+async fn closes_unrenewed_request_and_says_why() {
+    let watch = Watch::open().await;
+    assert!(watch.is_open_at(629));
+    assert!(!watch.is_open_at(630));
+    watch.is_open_at(0);
+    drop(watch.response);
+    let record = watch.fixture.take_records().await.pop().unwrap();
+    assert_eq!(record["closed"]["reason"], "not-renewed");
+    assert!(record["closed"]["message"].as_str().unwrap().contains("upgrade"));
+    let app = &watch.fixture.issuer.app;
+    let metrics = app.metrics.render(&app.revocations, NOW);
+    assert!(metrics.contains(r#"gatepass_gateway_closed_requests_total{reason="not-renewed"} 1"#));
+}
+
+#[tokio::test]
+async fn renewal_from_client_or_peer_moves_deadline() {
+    for path in PATHS {
+        let mut watch = Watch::open().await;
+        let token = watch.token_at(500).await;
+        assert_eq!(watch.present(path, &token).await.0, 200);
+        assert!(watch.is_open_at(1129));
+        assert!(!watch.is_open_at(1130));
+    }
+}
+
+#[tokio::test]
+async fn reports_open_requests_and_missing_replicas() {
+    let watch = Watch::open_with(|yaml| {
+        yaml.replace("\nlisten:", "\nlisten:\n  replicas: ['127.0.0.1:1']") + REQUIRED
+    })
+    .await;
+    let (_, response) = watch.present(PATHS[0], &watch.fixture.gateway_token).await;
+    assert_eq!(
+        response,
+        json!({"openRequests": 1, "missingReplicas": 1, "graceSeconds": 30})
+    );
+}
+
+#[tokio::test]
+async fn replayed_token_neither_extends_nor_shortens() {
+    let mut watch = Watch::open().await;
+    let renewed = watch.token_at(100).await;
+    assert!(watch.is_open_at(629));
+    for token in [&renewed, &renewed, &watch.fixture.gateway_token] {
+        assert_eq!(watch.present(PATHS[0], token).await.0, 200);
+    }
+    assert!(watch.is_open_at(729));
+    assert_eq!(watch.present(PATHS[0], &watch.fixture.gateway_token).await.0, 403);
+    assert!(!watch.is_open_at(730));
+}
+
+#[tokio::test]
+async fn other_session_does_not_renew() {
+    let mut watch = Watch::open().await;
+    watch.login = ExchangeRequest::new();
+    let token = watch.token_at(500).await;
+    watch.assert_no_renewal(&token, 200).await;
+}
+
+#[tokio::test]
+async fn renewal_with_fewer_groups_closes_request() {
+    let mut watch = Watch::open().await;
+    watch.login.claims["groups"] = json!(["dev"]);
+    let token = watch.token_at(500).await;
+    assert_eq!(watch.present(PATHS[0], &token).await.1["openRequests"], 0);
+    assert!(!watch.is_open_at(500));
+}
+
+#[tokio::test]
+async fn scoped_token_does_not_renew_its_parent() {
+    let mut watch = Watch::open().await;
+    watch.login.members = json!({"purpose": {"by": "agent", "until": NOW + 3000}});
+    let token = watch.token_at(500).await;
+    watch.assert_no_renewal(&token, 200).await;
+}
+
+#[tokio::test]
+async fn forged_token_does_not_renew() {
+    let mut watch = Watch::open().await;
+    let token = watch.token_at(500).await;
+    let (claims, _) = token.rsplit_once('.').unwrap();
+    let (_, old_mac) = watch.fixture.gateway_token.rsplit_once('.').unwrap();
+    watch.assert_no_renewal(&format!("{claims}.{old_mac}"), 403).await;
+}
+
+#[tokio::test]
+async fn revoked_token_does_not_renew() {
+    let mut watch = Watch::open().await;
+    let token = watch.token_at(500).await;
+    let renewal = watch
+        .fixture
+        .issuer
+        .app
+        .config
+        .load()
+        .cluster
+        .authenticate_token(&token)
+        .unwrap();
+    watch.revoke(json!({"credentialId": renewal.credential_id}));
+    watch.assert_no_renewal(&token, 403).await;
+}
+
+#[tokio::test]
+async fn renewal_does_not_outlast_revocation_of_first_credential() {
+    let mut watch = Watch::open().await;
+    let token = watch.token_at(500).await;
+    let cluster = Arc::clone(&watch.fixture.issuer.app.config.load().cluster);
+    watch.revoke(json!({"credentialId": cluster.authenticate_token(&watch.fixture.gateway_token).unwrap().credential_id}));
+    assert_eq!(watch.present(PATHS[0], &token).await.0, 200);
+    assert!(!watch.is_open_at(500));
+}
+
+#[tokio::test]
+async fn is_off_by_default() {
+    let watch = Watch::open_with(|yaml| yaml + "gateway: {}\n").await;
+    let issued = watch.fixture.issuer.exchange(&watch.login).await;
+    assert!(issued.assert_issued()["gateway"]["requiresRenewal"].is_null());
+    assert_eq!(watch.present(PATHS[0], &watch.fixture.gateway_token).await.0, 404);
+    assert!(watch.is_open_at(11 * 3600));
+}

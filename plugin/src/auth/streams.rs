@@ -1,0 +1,249 @@
+//! Keeps a session's shells, port forwards and watches open at a gateway that requires renewals.
+//!
+//! No Kubernetes client runs the plugin while a stream is open, so something else must renew: the [`background`](super::background) process
+//! for the stored credential, and `lend` and `ssh` for the tokens that they hand out.
+
+use std::{cell::RefCell, convert::Infallible};
+
+use gatepass_api::{
+    Token,
+    gateway::{
+        Issued,
+        renewal::{RenewalRequest, RenewalResponse},
+    },
+};
+use serde::{Deserialize, Serialize};
+use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use tokio::sync::Notify;
+
+use crate::{
+    auth::{
+        context::AuthContext,
+        credential::{Credential, Freshness},
+    },
+    clients::issuer::IssuerClient,
+    config::trusted_issuers::TrustError,
+    error::Error,
+    http::Route,
+    os::clock::sleep,
+};
+
+/// The grace period to assume until the gateway has responded.
+const DEFAULT_GRACE: Duration = Duration::minutes(2);
+const MAX_INTERVAL: Duration = Duration::minutes(1);
+/// The interval after a failure. It leaves room for several attempts within the shortest grace period.
+const RETRY_INTERVAL: Duration = Duration::seconds(5);
+
+/// A gateway token that keeps requests open. Times are by the local clock.
+#[derive(Clone)]
+pub struct Lease {
+    token: Token,
+    route: Option<Route>,
+    renew_at: OffsetDateTime,
+    expires: OffsetDateTime,
+}
+
+impl Lease {
+    /// `None` unless the gateway requires renewals for this credential.
+    pub fn from_credential(credential: &Credential, now: OffsetDateTime) -> Option<Self> {
+        let token = credential
+            .gateway_token()
+            .filter(|_| credential.requires_renewal())?;
+        let expires = now.saturating_add(credential.remaining(now));
+        Some(Self {
+            token: Token::new(token.to_owned()),
+            route: credential.route.clone(),
+            renew_at: if credential.freshness(now) == Freshness::Fresh {
+                expires
+            } else {
+                now
+            },
+            expires,
+        })
+    }
+
+    fn from_response(context: &AuthContext<'_>, issued: &Issued) -> Option<Self> {
+        let parse = |time| OffsetDateTime::parse(time, &Rfc3339).ok();
+        let lifetime = parse(&issued.response.not_after)? - parse(&issued.response.server_time)?;
+        let now = context.clock.now();
+        Some(Self {
+            token: Token::new(issued.response.pass.clone()?),
+            route: context.settings.route.clone(),
+            renew_at: now.saturating_add(lifetime * 3 / 4),
+            expires: now.saturating_add(lifetime),
+        })
+    }
+
+    /// Presents the token to the gateway.
+    pub async fn present(&self, context: &AuthContext<'_>) -> Result<RenewalResponse, Error> {
+        let trusted = context.trusted_issuers().find(context.issuer)?;
+        let trusted = trusted.ok_or_else(|| TrustError::NotTrusted(context.issuer.clone()))?;
+        let trust = context.settings.trust(trusted.certificate_authority.as_deref());
+        let client = IssuerClient::new(context.issuer, trust, self.route.as_ref(), context.clock)?;
+        let request = RenewalRequest {
+            token: self.token.clone(),
+        };
+        Ok(client.present_renewal(&request).await?)
+    }
+}
+
+/// The result of the latest round of [`keep_open`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Progress {
+    pub open_requests: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub message: String,
+    pub hint: Option<String>,
+}
+
+impl Failure {
+    fn new(message: &str, hint: &str) -> Self {
+        Self {
+            message: message.into(),
+            hint: Some(hint.into()),
+        }
+    }
+}
+
+/// Presents the `latest` token regularly, and calls `renew` when that token is due and a request is open. Returns when there is no token,
+/// when it has expired and no request is open, or when it cannot be renewed without a login.
+pub async fn keep_open(
+    context: &AuthContext<'_>,
+    latest: impl Fn() -> Option<Lease>,
+    renew: impl AsyncFn() -> Result<(), Error>,
+    report: impl Fn(&Progress),
+) {
+    let mut progress = Progress::default();
+    let mut grace = DEFAULT_GRACE;
+    // The expiry of the last token that the gateway acknowledged.
+    let mut acknowledged = OffsetDateTime::UNIX_EPOCH;
+    let mut finished: Option<Token> = None;
+    // Look for a newer token just before returning, because the command that obtained it relies on this loop.
+    let is_finished = |lease: &Lease, finished: &Option<Token>| {
+        finished
+            .as_ref()
+            .is_some_and(|token| token.expose() == lease.token.expose())
+    };
+    while let Some(mut lease) = latest().filter(|lease| !is_finished(lease, &finished)) {
+        if context.clock.now() > lease.expires.saturating_add(grace) {
+            if progress.open_requests > 0 {
+                progress.open_requests = 0;
+                progress.failure.get_or_insert(Failure::new(
+                    "this machine was asleep for longer than the credential was valid",
+                    "open your shells again",
+                ));
+                report(&progress);
+            }
+            finished = Some(lease.token);
+            continue;
+        }
+        let mut outcome = lease.present(context).await;
+        let open_requests = match &outcome {
+            Ok(response) => {
+                acknowledged = lease.expires;
+                grace = Duration::seconds(response.grace_seconds.into());
+                response.open_requests
+            }
+            Err(_) if context.clock.now() <= acknowledged.saturating_add(grace) => progress.open_requests,
+            Err(_) => 0,
+        };
+        if open_requests > 0 && context.clock.now() >= lease.renew_at {
+            outcome = match renew().await {
+                Ok(()) => {
+                    lease = latest().unwrap_or(lease);
+                    lease.present(context).await
+                }
+                Err(error) => {
+                    finished = needs_user(&error).then(|| lease.token.clone());
+                    Err(error)
+                }
+            };
+        }
+        progress = Progress {
+            open_requests,
+            failure: failure(&outcome),
+        };
+        report(&progress);
+        let remaining = lease.expires - context.clock.now();
+        if progress == Progress::default() && !remaining.is_positive() {
+            finished = Some(lease.token.clone());
+        }
+        if !is_finished(&lease, &finished) {
+            sleep(context.clock, delay(&progress, grace, remaining)).await;
+        }
+    }
+}
+
+fn failure(outcome: &Result<RenewalResponse, Error>) -> Option<Failure> {
+    match outcome {
+        Ok(response) if response.missing_replicas == 0 => None,
+        Ok(_) => Some(Failure::new(
+            "the issuer cannot reach all of its replicas",
+            "if this persists, ask your platform team to check the issuer's log and `listen.replicas`",
+        )),
+        Err(error) => Some(Failure {
+            message: error.to_string(),
+            hint: error.hint(),
+        }),
+    }
+}
+
+/// Whether only a login or an operator can make a renewal succeed again.
+pub fn needs_user(error: &Error) -> bool {
+    match error {
+        Error::LoginRequired { .. } | Error::SessionEnded(_) | Error::RejectedAfterLogin(_) => true,
+        Error::Issuer(error) => error.is_permanent(),
+        _ => false,
+    }
+}
+
+/// The time until the next round. A request that was opened with an older token just after this round must see the next one within the
+/// grace period.
+fn delay(progress: &Progress, grace: Duration, remaining: Duration) -> Duration {
+    if progress.failure.is_some() {
+        return RETRY_INTERVAL;
+    }
+    (grace / 2_i32).min(remaining).clamp(RETRY_INTERVAL, MAX_INTERVAL)
+}
+
+/// The newest token that a running command has handed out.
+#[derive(Default)]
+pub struct HeldLease {
+    lease: RefCell<Option<Lease>>,
+    changed: Notify,
+}
+
+impl HeldLease {
+    /// Does nothing unless the gateway requires renewals for this token.
+    pub fn set(&self, context: &AuthContext<'_>, issued: &Issued) {
+        if issued
+            .gateway
+            .as_ref()
+            .is_some_and(|gateway| gateway.requires_renewal)
+        {
+            self.lease.replace(Lease::from_response(context, issued));
+            self.changed.notify_one();
+        }
+    }
+
+    /// Runs [`keep_open`] whenever there is a new token. `renew` must call [`Self::set`].
+    pub async fn keep_open(
+        &self,
+        context: &AuthContext<'_>,
+        renew: impl AsyncFn() -> Result<(), Error>,
+    ) -> Infallible {
+        loop {
+            self.changed.notified().await;
+            keep_open(context, || self.lease.borrow().clone(), &renew, |_| {}).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,127 @@
+use std::{
+    cell::Cell,
+    sync::atomic::{AtomicI64, Ordering},
+};
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{
+    os::clock::Clock,
+    tests::{fake_home::FakeHome, fake_issuer::fake_server},
+};
+
+/// Stands still, except that it jumps ahead when the loop sleeps after a round.
+#[derive(Default)]
+struct SteppingClock {
+    seconds: AtomicI64,
+    readings_until_step: AtomicI64,
+}
+
+/// The length of a round.
+const STEP: i64 = 60;
+
+impl Clock for SteppingClock {
+    fn now(&self) -> OffsetDateTime {
+        if self.readings_until_step.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.seconds.fetch_add(STEP, Ordering::Relaxed);
+        }
+        OffsetDateTime::UNIX_EPOCH + Duration::seconds(self.seconds.load(Ordering::Relaxed))
+    }
+}
+
+fn response(open_requests: usize, missing_replicas: usize) -> (u16, Value) {
+    (
+        200,
+        json!({"openRequests": open_requests, "missingReplicas": missing_replicas, "graceSeconds": 120}),
+    )
+}
+
+/// Runs the loop with tokens that last 100 s and are due after 50 s. Returns the tokens that the gateway received, and the last report.
+async fn run(
+    responses: Vec<(u16, Value)>,
+    renewal_error: impl Fn() -> Option<Error>,
+) -> (Vec<Value>, Progress) {
+    let gateway = fake_server(responses);
+    let home = FakeHome::new(&gateway.url, false);
+    home.trust(|trusted| trusted.certificate_authority = Some(gateway.ca.clone()));
+    let clock = SteppingClock::default();
+    let context = AuthContext {
+        clock: &clock,
+        ..home.context()
+    };
+    let issued_at = Cell::new(clock.now());
+    let latest = || {
+        Some(Lease {
+            token: Token::new(issued_at.get().unix_timestamp().to_string()),
+            route: None,
+            renew_at: issued_at.get() + Duration::seconds(50),
+            expires: issued_at.get() + Duration::seconds(100),
+        })
+    };
+    let renew = async || match renewal_error() {
+        Some(error) => Err(error),
+        None => {
+            issued_at.set(clock.now());
+            Ok(())
+        }
+    };
+    let last_report = RefCell::default();
+    let report = |progress: &Progress| {
+        last_report.replace(progress.clone());
+        // The loop reads the clock once more, and `sleep` once before it starts to wait.
+        clock.readings_until_step.store(3, Ordering::Relaxed);
+    };
+    keep_open(&context, latest, renew, report).await;
+    let requests = gateway.requests.try_iter();
+    let tokens =
+        requests.map(|request| serde_json::from_slice::<Value>(&request.body).unwrap()["token"].take());
+    (tokens.collect(), last_report.take())
+}
+
+#[tokio::test]
+async fn does_not_renew_without_open_requests() {
+    let (tokens, progress) = run(vec![response(0, 0); 4], || panic!("no request is open")).await;
+    assert_eq!(tokens, ["0", "0", "0"]);
+    assert_eq!(progress, Progress::default());
+}
+
+#[tokio::test]
+async fn renews_until_last_request_is_closed() {
+    let responses = [vec![response(1, 0); 5], vec![response(0, 0); 3]].concat();
+    let (tokens, _) = run(responses, || None).await;
+    assert_eq!(tokens, ["0", "0", "60", "60", "120", "120", "120"]);
+}
+
+#[tokio::test]
+async fn waits_for_missing_replica_until_grace_period_ends() {
+    let (tokens, progress) = run(vec![response(0, 1); 6], || panic!("no request is open")).await;
+    assert_eq!(tokens.len(), 4);
+    assert!(progress.failure.unwrap().message.contains("replicas"));
+}
+
+#[tokio::test]
+async fn stops_when_login_is_needed() {
+    let (tokens, progress) = run(vec![response(1, 0); 6], || {
+        Some(Error::SessionEnded("disabled".into()))
+    })
+    .await;
+    assert_eq!(tokens, ["0", "0"]);
+    assert!(progress.failure.unwrap().message.contains("disabled"));
+}
+
+#[tokio::test]
+async fn retries_failed_renewal() {
+    let has_failed = Cell::new(false);
+    let fail_once = || (!has_failed.replace(true)).then_some(Error::LoginTimeout(1));
+    let responses = [vec![response(1, 0); 4], vec![response(0, 0); 2]].concat();
+    let (tokens, progress) = run(responses, fail_once).await;
+    assert_eq!(tokens, ["0", "0", "0", "120", "120", "120"]);
+    assert_eq!(progress, Progress::default());
+}
+
+#[test]
+fn presents_twice_in_each_grace_period() {
+    let delay = |grace| delay(&Progress::default(), Duration::seconds(grace), Duration::HOUR).whole_seconds();
+    assert_eq!([0, 30, 120, 3600].map(delay), [5, 15, 60, 60]);
+}

@@ -1,0 +1,56 @@
+//! Checks the background process that keeps shells open at gateways that require renewals.
+
+use time::OffsetDateTime;
+
+use super::{CheckResult, CheckStatus, sessions_by_profile};
+use crate::{
+    auth::{
+        background::{self, Record},
+        credential::{Credential, Freshness},
+    },
+    config::trusted_issuers::TrustedIssuer,
+    store::Store,
+};
+
+const CHECK: &str = "renewal";
+
+pub(super) fn check(trusted: &TrustedIssuer, store: &Store, now: OffsetDateTime) -> Vec<CheckResult> {
+    let url = &trusted.url;
+    let check_profile = |profile: &str| {
+        let entry = trusted.credential_entry(profile);
+        let Record { pid, progress } = background::state(store, &entry)?;
+        if let Some(failure) = progress.failure {
+            let message = format!(
+                "shells and watches at {url} cannot be kept open: {}",
+                failure.message
+            );
+            return Some(CheckResult::new(
+                CHECK,
+                CheckStatus::Warning,
+                message,
+                failure.hint,
+            ));
+        }
+        if let Some(pid) = pid {
+            return Some(CheckResult::ok(
+                CHECK,
+                format!("process {pid} keeps shells and watches at {url} open"),
+            ));
+        }
+        let credential = Credential::read(&store.load(&entry).ok()??)?;
+        (credential.requires_renewal() && credential.freshness(now) != Freshness::Expired).then(|| {
+            CheckResult::warning(
+                CHECK,
+                format!("the process that keeps shells and watches at {url} open is not running"),
+                format!(
+                    "run in another terminal: kubectl gatepass {}",
+                    background::arguments(url, profile).join(" ")
+                ),
+            )
+        })
+    };
+    sessions_by_profile(trusted, Some(store), now)
+        .into_keys()
+        .filter_map(check_profile)
+        .collect()
+}

@@ -1,0 +1,190 @@
+//! The background process of `gateway.streams.requireRenewal`, and offboarding at a real Keycloak. `pods/renewal.rs` has shells and replicas.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use e2e::client::machine::{Machine, kubeconfig};
+use e2e::idp::Keycloak;
+use e2e::issuer::{Issuer, IssuerSetup};
+use e2e::system::paths::unix_time;
+use e2e::system::process::{until, within};
+use e2e::system::test_dirs::TestDirs;
+use e2e::world::World;
+use serde_json::{Value, json};
+
+use crate::gateway::open_requests;
+
+static DIRS: TestDirs = TestDirs::new("stream_renewal");
+
+/// The documented bound for [`require_renewal`]: `maxTokenAge` + `certificate.ttl` + `renewalGrace`, in seconds.
+pub(crate) const BOUND: u64 = 60 + 60 + 30;
+
+/// Requires renewals, with the shortest lifetimes.
+pub(crate) fn require_renewal(setup: &IssuerSetup) {
+    setup.edit(|config| {
+        config["gateway"] = json!({"streams": {"requireRenewal": true, "renewalGrace": "30s"}});
+        config["certificate"]["ttl"] = "1m".into();
+        config["authentication"]["jwt"][0]["maxTokenAge"] = "1m".into();
+    });
+}
+
+fn renewal_status(user: &Machine) -> Value {
+    user.gatepass(&["status", "-o", "json"]).expect_ok().json()[0]["backgroundRenewal"].take()
+}
+
+/// Waits for the user's background process, and returns its ID.
+pub(crate) fn background_process(user: &Machine) -> u64 {
+    until("the background process runs", || {
+        renewal_status(user)["pid"].as_u64()
+    })
+}
+
+/// Whether a process is running. A zombie has no command line.
+pub(crate) fn is_running(pid: u64) -> bool {
+    fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command_line| !command_line.is_empty())
+}
+
+pub(crate) fn kill(pid: u64) {
+    let status = Command::new("sh")
+        .args(["-c", &format!("kill -KILL {pid}")])
+        .status();
+    assert!(status.expect("sh runs").success());
+    until("the process has exited", || (!is_running(pid)).then_some(()));
+}
+
+/// Waits until the gateway has closed one of the user's requests, and returns the reason. Fails if that happens more than [`BOUND`] after
+/// `since`.
+pub(crate) fn close_reason(issuer: &Issuer, user: &str, since: i64) -> Value {
+    let limit = (since + BOUND.cast_signed() - unix_time()).max(0).unsigned_abs();
+    within(
+        Duration::from_secs(limit),
+        &format!("{user}'s request is closed"),
+        || {
+            let mut records = issuer.audit().into_iter();
+            records.find(|record| record["username"] == user && !record["closed"].is_null())
+        },
+    )["closed"]["reason"]
+        .take()
+}
+
+pub(crate) fn allow_watches(cluster: &e2e::kubernetes::cluster::Cluster, user: &str) {
+    let binding =
+        format!("create clusterrolebinding renewal-{user} --clusterrole=cluster-admin --user={user}");
+    cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
+}
+
+pub(crate) const WATCH: [&str; 3] = ["get", "configmaps", "--watch"];
+
+#[test]
+fn background_process_runs_from_login_to_logout() {
+    let world = World::with_setup(&DIRS, "lifecycle", |setup| {
+        setup.edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
+    });
+    world.idp.set_user("wanda", &json!({}));
+    allow_watches(&world.cluster, "wanda");
+    let wanda = world.machine_via_gateway("wanda");
+    // The process must not keep a file that the caller passed to kubectl.
+    wanda
+        .start("sh", &["-c", "kubectl auth whoami 7>inherited"])
+        .finish(&wanda)
+        .expect_ok();
+    let first = background_process(&wanda);
+    let files = fs::read_dir(format!("/proc/{first}/fd")).expect("the process runs");
+    let mut files = files
+        .flatten()
+        .filter_map(|entry| fs::read_link(entry.path()).ok());
+    assert!(!files.any(|path| path.ends_with("inherited")));
+    assert!(
+        wanda
+            .gatepass(&["status"])
+            .stdout
+            .contains(&format!("in the background (process {first})"))
+    );
+
+    kill(first);
+    assert!(wanda.gatepass(&["doctor"]).stdout.contains("open is not running"));
+    assert!(renewal_status(&wanda).is_null(), "the cached path starts nothing");
+
+    wanda.forget_credential();
+    let _watch = wanda.start_kubectl(&WATCH);
+    until("the watch is open", || {
+        world
+            .issuer
+            .audit()
+            .into_iter()
+            .find(|record| record["event"] == "gateway.opened")
+    });
+    background_process(&wanda);
+    let login = wanda.gatepass(&["login"]).expect_ok();
+    assert!(
+        login
+            .stderr
+            .contains("will be closed within minutes: 1 in cluster lifecycle"),
+        "{}",
+        login.stderr
+    );
+
+    let last = background_process(&wanda);
+    wanda.gatepass(&["logout"]).expect_ok();
+    within(Duration::from_secs(45), "the process exits", || {
+        (!is_running(last)).then_some(())
+    });
+    assert!(wanda.stored_sessions().is_empty());
+}
+
+#[test]
+fn starts_no_process_unless_required() {
+    let world = World::behind_gateway(&DIRS, "off");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    assert!(!alice.gatepass(&["doctor"]).stdout.contains("shells and watches"));
+    assert!(renewal_status(&alice).is_null());
+}
+
+#[test]
+#[ignore = "extended: needs Keycloak"]
+fn keycloak_offboarding_closes_watches() {
+    let names = ["kc-entitled", "kc-disabled", "kc-demoted"];
+    let dir = DIRS.dir("keycloak");
+    let cluster = DIRS.shared_cluster();
+    let keycloak = Keycloak::start(&dir.join("idp"), &names);
+    let setup = IssuerSetup::init(&dir.join("issuer"), "keycloak", &keycloak);
+    require_renewal(&setup);
+    let issuer = setup.for_cluster(cluster).serve();
+    let users = names.map(|name| {
+        allow_watches(cluster, name);
+        let user = Machine::without_desktop(&dir.join(name), name, &keycloak, None);
+        user.trust_issuer(&issuer);
+        user.write_kubeconfig(&kubeconfig(vec![issuer.gateway_entry("here")]));
+        user.whoami();
+        user
+    });
+    let [mut entitled_watch, _disabled_watch, _demoted_watch] =
+        users.each_ref().map(|user| user.start_kubectl(&WATCH));
+    until("the watches are open", || {
+        let opened = issuer
+            .audit()
+            .into_iter()
+            .filter(|record| record["event"] == "gateway.opened");
+        (opened.count() == 3).then_some(())
+    });
+
+    keycloak.disable("kc-disabled");
+    keycloak.remove_from_group("kc-demoted");
+    let since = unix_time();
+    assert_eq!(close_reason(&issuer, "kc-demoted", since), "permissions-changed");
+    assert_eq!(close_reason(&issuer, "kc-disabled", since), "not-renewed");
+    let doctor = users[1].gatepass(&["doctor"]).stdout;
+    assert!(
+        doctor.contains("cannot be kept open") && doctor.contains("User disabled"),
+        "{doctor}"
+    );
+    assert_eq!(
+        users[1].opened_urls().len(),
+        1,
+        "the background process opens no browser"
+    );
+    assert!(entitled_watch.exit_status().is_none());
+    assert_eq!(open_requests(&issuer.metrics()), 1);
+}
