@@ -169,10 +169,10 @@ fn backup_restores_keys() {
             commands.replace("--namespace gatepass", "--namespace restore")
         )
     });
-    release.idp.set_user("ruth", &json!({"groups": []}));
+    release.idp.set_user("rhea", &json!({"groups": []}));
     let check = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
-    let ruth = set_up_user(&release, "ruth", &release.kubectl(check));
-    ruth.whoami();
+    let rhea = set_up_user(&release, "rhea", &release.kubectl(check));
+    rhea.whoami();
     let keys = release.keys();
     release.shell(&backup);
 
@@ -187,6 +187,6 @@ fn backup_restores_keys() {
     release.kubectl("rollout status deployment gatepass --timeout=180s");
     release.wait_for_pods(1);
     assert_eq!(release.keys(), keys);
-    assert_eq!(ruth.whoami()["username"], "ruth");
-    assert_eq!(ruth.opened_urls().len(), 1, "the session survives");
+    assert_eq!(rhea.whoami()["username"], "rhea");
+    assert_eq!(rhea.opened_urls().len(), 1, "the session survives");
 }
