@@ -90,7 +90,7 @@ impl Gateway {
         max_connections: usize,
         max_stream_age: Option<Duration>,
     ) -> Result<Self, kube::Error> {
-        app.store.issued_names.mark_enforced();
+        app.store.mark_enforced();
         Ok(Self {
             app,
             api_server: ApiServer::new(config)?,
@@ -172,6 +172,9 @@ impl Gateway {
         let (cluster, now) = (Arc::clone(&self.app.config.load().cluster), (self.app.clock)());
         let (connection, RemoteAddr(remote)) = peer(extensions)?;
         let credential = source.credential(headers, &connection, &cluster, now)?;
+        if connection.take_credential_change() {
+            self.app.store.record_credential(&credential, &cluster);
+        }
         match credential.origin {
             Origin::Login(_) => {}
             Origin::Emergency(_) => break_glass::report_use(&self.app, &credential, headers, remote, now),

@@ -168,15 +168,15 @@ fn reauthentication() {
 #[test]
 fn revocations_and_limits() {
     use Refusal::*;
+    let user = r#"{"user": "alice", "uid": "", "groups": [], "session": "", "loginTime": 0}"#;
+    let revoked = |reason: Option<&str>| Revoked {
+        reason: reason.map(str::to_owned),
+        login_after: None,
+        user: serde_json::from_str(user).unwrap(),
+    };
     let refusals = [
-        Revoked {
-            reason: None,
-            login_after: None,
-        },
-        Revoked {
-            reason: Some("laptop stolen".into()),
-            login_after: None,
-        },
+        revoked(None),
+        revoked(Some("laptop stolen")),
         TooManyGroups { count: 2000, kib: 70 },
         ForeignToken,
         TooManyLogouts,

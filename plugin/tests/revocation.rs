@@ -22,9 +22,20 @@ struct CommandOutput {
 
 impl OperatorHome {
     fn new() -> Self {
-        Self {
+        let home = Self {
             dir: tempfile::tempdir().unwrap(),
-        }
+        };
+        home.set_conditions(&[("Accepted", "Checked", "")]);
+        home
+    }
+
+    /// Sets the status that kubectl returns for a revocation. Each condition is a type, a reason and a message.
+    fn set_conditions(&self, conditions: &[(&str, &str, &str)]) {
+        let conditions = conditions.iter().map(
+            |(kind, reason, message)| json!({"type": kind, "status": "True", "reason": reason, "message": message}),
+        );
+        let object = json!({"status": {"conditions": conditions.collect::<Value>()}});
+        self.write("list", &object.to_string());
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -94,7 +105,7 @@ fn revoke_waits_until_revocation_is_accepted() {
     assert_eq!(item["spec"]["reason"], "it's $(gone)");
     let name = item["metadata"]["name"].as_str().unwrap();
     let calls = home.kubectl_calls();
-    let [create, wait] = &calls[..] else {
+    let [create, wait, get] = &calls[..] else {
         panic!("{calls:?}")
     };
     let connection_flags = ["--context=--as=root", "--as-group=a b"];
@@ -103,11 +114,11 @@ fn revoke_waits_until_revocation_is_accepted() {
         [&connection_flags[..], &["create", "--validate=strict", "-f"]].concat()
     );
     assert_eq!(wait[..2], connection_flags);
+    assert_eq!(get[..2], connection_flags);
     assert!(wait.contains(&"--for=condition=Accepted".into()) && wait.ends_with(&[name.into()]));
     for expected in [
         "The revocation is in effect",
         "with --block",
-        "Open watches and shells are closed",
         &format!("kubectl gatepass unrevoke {name}\n"),
     ] {
         assert!(run.stdout.contains(expected), "{expected}: {}", run.stdout);
@@ -116,21 +127,48 @@ fn revoke_waits_until_revocation_is_accepted() {
 }
 
 #[test]
-fn warns_when_revoking_unknown_user() {
+fn unknown_target_warns_or_fails_on_request() {
     let home = OperatorHome::new();
-    let warning =
-        "No certificate with this name was issued since 2026-12-17T09:00:00Z. Similar names: alice.";
-    home.write("doubt", &format!("UnknownName: {warning}"));
+    home.set_conditions(&[("Accepted", "UnknownName", "Similar names: alice.")]);
     let run = home.run(&["revoke", "--user=alcie", "-o", "name"]);
     assert_eq!((run.code, run.stdout.as_str()), (Some(0), "created\n"));
-    let name = &home.manifest()["items"][0]["metadata"]["name"];
+    assert_eq!(run.stderr.matches("WARNING").count(), 1, "{}", run.stderr);
+    assert!(run.stderr.contains("Similar names: alice."), "{}", run.stderr);
     assert_eq!(
-        run.stderr,
-        format!(
-            "WARNING: {warning}\n  next: if the name is wrong, revoke the right one; then undo this revocation: kubectl gatepass unrevoke {}\n",
-            name.as_str().unwrap()
-        )
+        home.run(&["revoke", "--user=alcie", "--require-known"]).code,
+        Some(1)
     );
+}
+
+#[test]
+fn other_spelling_fails_with_a_quoted_command() {
+    let home = OperatorHome::new();
+    let spellings = ("OtherSpellings", "NotRevoked", r#"[{"user": "$(x):bob"}]"#);
+    home.set_conditions(&[("Accepted", "Checked", ""), spellings]);
+    let run = home.run(&["revoke", "--user=bob", "--block", "--for=1h", "--context=a b"]);
+    assert_eq!((run.code, run.stdout.as_str()), (Some(1), "created\n"));
+    let command = r#"kubectl gatepass revoke --user='$(x):bob' --block --for=3600s --exact --context="a b""#;
+    assert!(run.stderr.trim_end().ends_with(command), "{}", run.stderr);
+    assert_eq!(home.run(&["revoke", "--user=bob", "--exact"]).code, Some(0));
+}
+
+#[test]
+fn fails_if_nothing_enforces_revocation() {
+    let home = OperatorHome::new();
+    home.set_conditions(&[("Accepted", "NotAsked", "No API server has called")]);
+    let run = home.run(&["revoke", "--user=alice"]);
+    assert_eq!((run.code, run.stdout.as_str()), (Some(1), "created\n"));
+    assert!(run.stderr.contains("No API server has called"), "{}", run.stderr);
+}
+
+#[test]
+fn refuses_break_glass_name_without_creating_anything() {
+    let home = OperatorHome::new();
+    let user = format!("--user={}alice", gatepass_break_glass::certificate::USER_PREFIX);
+    let run = home.run(&["revoke", &user]);
+    assert_eq!(run.code, Some(1));
+    assert!(run.stderr.contains("--credential-id"), "{}", run.stderr);
+    assert!(home.kubectl_calls().is_empty());
 }
 
 #[test]
@@ -144,6 +182,7 @@ fn output_flag_prints_only_kubectl_output() {
 #[test]
 fn fails_if_no_issuer_confirms_revocation() {
     let home = OperatorHome::new();
+    home.set_conditions(&[]);
     home.write("fail-wait", "error: timed out waiting for the condition");
     for args in [
         &["revoke", "--user=alice"][..],
@@ -153,7 +192,7 @@ fn fails_if_no_issuer_confirms_revocation() {
         assert_eq!((run.code, run.stdout.as_str()), (Some(1), "created\n"));
         for expected in [
             "timed out waiting",
-            "the user may still have access: no issuer has confirmed the revocation user-",
+            "the user may still have access: no issuer has confirmed the revocation",
             "next: check its status: kubectl describe revocations.gatepass.dev user-",
         ] {
             assert!(run.stderr.contains(expected), "{expected}: {}", run.stderr);

@@ -56,8 +56,8 @@ fn text(value: &Value) -> &str {
 }
 
 /// Lets a group manage revocations, and waits until the permission takes effect.
-fn allow_revoking(cluster: &Cluster, group: &str) {
-    let binding = format!("{group}-may-revoke");
+pub(crate) fn allow_revoking(cluster: &Cluster, group: &str) {
+    let binding = format!("{}-may-revoke", group.replace('/', "-"));
     cluster.admin_ok(&[
         "create",
         "clusterrolebinding",
@@ -271,6 +271,29 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     );
     run(&bob, "kubectl gatepass who --contexts direct").expect_refused(&["no context direct"]);
     assert_eq!(unrelated_server.connections(), 0);
+    // A wrapped plugin is still used. A context whose plugin arguments are hidden fails.
+    let with_command = |command: &str, args: &[&str]| {
+        let mut config: Value = serde_saphyr::from_str(&before).expect("valid YAML");
+        let exec = &mut config["users"][1]["user"]["exec"];
+        let own_args = exec["args"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .filter(|_| command == "env");
+        exec["args"] = args
+            .iter()
+            .map(|arg| json!(arg))
+            .chain(own_args.cloned())
+            .collect();
+        exec["command"] = command.into();
+        write_atomically(&bob.dir.join("home/edited"), &config.to_string());
+        outcomes(&run(&bob, &format!("{revoke} --kubeconfig edited")))
+    };
+    assert_eq!(
+        with_command("env", &["TZ=UTC", "kubectl-gatepass"]),
+        "direct-gatepass=validated"
+    );
+    assert_eq!(with_command("./login.sh", &[]), "direct-gatepass=failed");
     // A program under `lend` must not get the user's full permissions. The plugin recognizes `lend` by an ancestor process's arguments,
     // so `sh lend --read` can stand in for it.
     let script_named_lend = bob.dir.join("home/lend");

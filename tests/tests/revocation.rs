@@ -1,5 +1,8 @@
 //! Revocation objects, and their enforcement through the authorization webhook.
 
+mod names;
 mod partition;
+mod pipeline;
 pub(crate) mod store;
+mod targets;
 mod webhook;

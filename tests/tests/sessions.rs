@@ -5,4 +5,4 @@ mod isolation;
 mod keyring;
 mod logout;
 mod renewal;
-mod termination;
+pub(crate) mod termination;

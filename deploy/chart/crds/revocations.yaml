@@ -42,9 +42,14 @@ spec:
       priority: 1
       jsonPath: .status.conditions[?(@.type=="Accepted")].reason
       description: >-
-        The status that the issuer reports. Checked: the revocation is in effect. UnknownName: it is in effect, but its target matches no
-        recently issued certificate. NotAsked: it might not be enforced, because no API server calls the issuer's authorization webhook.
-        Refused: it is invalid, and the issuer ignores it.
+        The status that the issuer reports. Checked: the revocation is in effect. UnknownName: it is in effect, but no issuer has seen its
+        target. NotAsked: it might not be enforced, because no API server calls the issuer's authorization webhook. Refused: it is invalid,
+        and the issuer ignores it.
+    - name: Accounts
+      type: string
+      priority: 1
+      jsonPath: .status.conditions[?(@.type=="AccountsRevoked")].message
+      description: The UIDs of the accounts that the revocation also applies to.
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema:
       openAPIV3Schema:
@@ -187,11 +192,38 @@ spec:
             type: object
             description: The status that the issuer reports.
             properties:
+              accounts:
+                type: array
+                description: The accounts that were seen with the blocked username or the revoked UID. The revocation also applies to them.
+                maxItems: 20
+                items: &account
+                  type: object
+                  required: [provider, subjectId, uid, seen]
+                  properties:
+                    provider:
+                      type: string
+                      description: The provider's OIDC issuer URL.
+                    subjectId:
+                      type: string
+                      description: The hash of the provider's URL and the `sub` claim. Each session ID of the account starts with it.
+                    uid:
+                      type: string
+                    seen:
+                      type: string
+                      format: date-time
+              renamedAccounts:
+                type: array
+                description: >-
+                  Accounts that had the blocked username, but were seen with another one before the revocation was created. It does not
+                  apply to them.
+                maxItems: 20
+                items: *account
               conditions:
                 type: array
                 description: >-
-                  The only condition is `Accepted`. It is `False` if the issuer ignores this revocation, and its message says why. The
-                  reason `UnknownName` means that the target matches no recently issued certificate; the message lists similar names.
+                  `Accepted` is `False` if the issuer ignores this revocation, and its message says why. The reason `UnknownName` means
+                  that no issuer has seen the target; the message lists similar names. `OtherSpellings` lists, as JSON, other spellings of
+                  the target that were not revoked as strictly. `AccountsRevoked` is `False` if there are too many accounts.
                 maxItems: 8
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]

@@ -1,5 +1,8 @@
 //! The Kubernetes object `Revocation` (`deploy/chart/crds/revocations.yaml`).
 
+pub mod status;
+pub mod verdict;
+
 use serde::{Deserialize, Serialize};
 
 /// The API group of the custom resource.
@@ -14,13 +17,13 @@ pub const KIND: &str = "Revocation";
 pub const PLURAL: &str = "revocations";
 /// To allow for clock skew, logins up to this many seconds after `loggedInBefore` are also denied.
 pub const LOGIN_LEEWAY: i64 = 60;
-/// The reason of the `Accepted` status condition if the revocation is in effect, but its target matches no recently issued certificate and
-/// may be misspelled. The condition's message has the details.
+/// The reason of the `Accepted` status condition if the revocation is in effect, but no replica has seen its target, which may be
+/// misspelled. The condition's message has the details.
 pub const UNKNOWN_NAME: &str = "UnknownName";
 /// The reason of the `Accepted` status condition if no API server calls the issuer's webhook, which means that the revocation might not be
 /// enforced.
 pub const NOT_ASKED: &str = "NotAsked";
-/// The reason of the `Accepted` status condition if the revocation is in effect and there is no warning.
+/// The reason of the `Accepted` status condition if the revocation is in effect and a replica has seen its target.
 pub const CHECKED: &str = "Checked";
 
 /// The fields of a `Revocation` object that Gatepass uses. All others are ignored.
@@ -147,6 +150,18 @@ impl Target {
             Self::Group(_) => "group",
             Self::Session(_) => "session",
             Self::CredentialId(_) => "credentialId",
+        }
+    }
+
+    /// The name or ID. For a subject, this is the `sub` claim.
+    pub fn value(&self) -> &str {
+        match self {
+            Self::Subject(subject) => &subject.subject,
+            Self::User(value)
+            | Self::Uid(value)
+            | Self::Group(value)
+            | Self::Session(value)
+            | Self::CredentialId(value) => value,
         }
     }
 

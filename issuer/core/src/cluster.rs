@@ -84,6 +84,18 @@ impl Cluster {
         self.authenticators.iter().map(|authenticator| &authenticator.idp)
     }
 
+    /// The configured prefixes of usernames and groups.
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        let mappings = self
+            .authenticators
+            .iter()
+            .map(|authenticator| &authenticator.mapping);
+        mappings
+            .flat_map(|mapping| mapping.groups.iter().chain([&mapping.username]))
+            .filter_map(|source| source.prefix())
+            .filter(|prefix| !prefix.is_empty())
+    }
+
     /// The configuration that sudo requests are checked against.
     pub fn sudo_policy(&self) -> SudoPolicy<'_> {
         SudoPolicy {

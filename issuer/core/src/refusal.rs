@@ -4,6 +4,7 @@ use gatepass_api::{Code, limit};
 
 use crate::encoding::request_body;
 use crate::policy::revocation::StaleView;
+use crate::policy::user::UserSession;
 use crate::policy::{delegation, mapping, sudo};
 use crate::token::id_token::LoginTokenError;
 use crate::token::{binding, csr, id_token, logout_token, proof};
@@ -45,6 +46,8 @@ pub enum Refusal {
         reason: Option<String>,
         /// The time after which a new login is accepted, in Unix seconds; `None` if new logins are also refused.
         login_after: Option<i64>,
+        /// The user who was refused.
+        user: Box<UserSession>,
     },
     #[error("nothing was revoked: this token belongs to another account")]
     ForeignToken,

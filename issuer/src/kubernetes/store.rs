@@ -1,5 +1,6 @@
 //! Reads and writes `Revocation` objects. Every replica watches them, and the replica that handles a logout creates one.
-//! `sudo_requests.rs` stores `SudoRequest` objects, and `resource.rs` has the client for both kinds.
+//! `report.rs` writes their status, `sudo_requests.rs` stores `SudoRequest` objects, and `resource.rs` has the client for both
+//! kinds.
 //!
 //! A watch without events is indistinguishable from a dead connection. The issuer therefore considers its revocation cache up to date only
 //! after it has confirmed two conditions:
@@ -12,9 +13,12 @@
 mod claim;
 #[cfg(test)]
 pub(crate) mod fake;
-mod issued_names;
+mod report;
 mod resource;
 mod revocation_object;
+mod seen;
+mod spelling;
+mod status;
 mod sudo_requests;
 mod sweep;
 mod write;
@@ -28,7 +32,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
-use kube::api::{ListParams, Patch, PatchParams, WatchParams};
+use kube::api::{ListParams, WatchParams};
 use kube::config::Kubeconfig;
 use kube::{Client, Config};
 use tokio::sync::mpsc;
@@ -38,12 +42,13 @@ use tower::util::rng::{HasherRng, Rng as _};
 use crate::clock::Clock;
 use crate::https::error_chain;
 use crate::kubernetes::api_server;
-use issued_names::IssuedNames;
+use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
 use revocation_object::RevocationObject;
 use sudo_requests::SudoRequests;
 
 pub(crate) use claim::Claim;
 pub(crate) use resource::{ResourceClient, WatchChange};
+pub(crate) use seen::Sighting;
 pub(crate) use sudo_requests::{StoredRequest, WriteOutcome};
 pub use write::WriteError;
 
@@ -68,11 +73,6 @@ const LARGE_LIST: usize = 2000;
 const LOG_DELAY: Duration = Duration::from_secs(5);
 /// The maximum number of attempts for a write that conflicts with concurrent updates.
 pub(crate) const MAX_WRITE_ATTEMPTS: usize = 5;
-/// The maximum number of queued status updates. If an update is dropped, it is queued again when its object is next read.
-const STATUS_QUEUE_SIZE: usize = 1024;
-/// The delay that staggers status updates across replicas. A replica that has issued a certificate for the revoked name writes immediately.
-/// A replica that has issued one for a similar name waits this long, and all others wait twice as long.
-const STATUS_STAGGER: Duration = Duration::from_secs(1);
 
 /// Gatepass's objects in the cluster.
 pub struct Store {
@@ -81,8 +81,7 @@ pub struct Store {
     pub(crate) sudo_requests: SudoRequests,
     revocations: Arc<RevocationCache>,
     clock: Clock,
-    /// The names in certificates that this replica has issued.
-    pub(crate) issued_names: IssuedNames,
+    observations: Observations,
     /// Revocations that this replica writes during a relist. `None` at other times.
     pending_writes: Mutex<Option<Vec<RevocationObject>>>,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one user take the same lock.
@@ -105,9 +104,6 @@ pub enum ConnectError {
     #[error("cannot set up the connection to the API server: {0}")]
     Client(#[from] kube::Error),
 }
-
-/// The queue of revocations whose status may need an update, each with the time at which it was read.
-type StatusQueue = mpsc::Sender<(Instant, RevocationObject)>;
 
 /// State that persists across reconnects to the API server.
 struct RetryState {
@@ -149,7 +145,7 @@ impl Store {
             resource: ResourceClient::gatepass(client.clone(), KIND),
             sudo_requests: SudoRequests::new(client),
             revocations,
-            issued_names: IssuedNames::new(clock()),
+            observations: Observations::new(clock()),
             clock,
             pending_writes: Mutex::default(),
             logout_locks: Default::default(),
@@ -251,10 +247,13 @@ impl Store {
         let started_at = (self.clock)();
         *self.pending_writes() = Some(Vec::new());
         let (mut view, mut invalid_names) = (RevocationView::default(), HashSet::new());
+        let mut outdated = Vec::new();
         let listing = self.resource.list(ListParams::default(), |object| {
             let revocation = RevocationObject::new(object);
             apply_to_view(&revocation, &mut view, &mut invalid_names);
-            queue_status(revocation, status_queue);
+            if outdated.len() < STATUS_QUEUE_SIZE && self.may_need_status(&revocation) {
+                outdated.push(revocation);
+            }
         });
         let version = listing.await?;
         // Writes also take this lock, so a concurrent write cannot be lost when the cache's contents are replaced.
@@ -269,6 +268,10 @@ impl Store {
         self.revocations.update(|old| std::mem::swap(old, &mut view));
         self.revocations.set_invalid_count(invalid_names.len());
         self.revocations.mark_synced(started_at);
+        // Queue these only now, because a status must not confirm a revocation before it is in effect.
+        for revocation in outdated {
+            queue_status(revocation, status_queue);
+        }
         Ok((version, invalid_names))
     }
 
@@ -318,44 +321,6 @@ impl Store {
         tokio::time::sleep(WATCH_LAG).await;
         Ok(parse_version(&version.unwrap_or_default()))
     }
-
-    /// Updates the status of each queued revocation to show whether it is in effect and, if not, why. The watch does not wait for these
-    /// updates.
-    async fn write_statuses(&self, mut receiver: mpsc::Receiver<(Instant, RevocationObject)>) {
-        let mut is_error_logged = false;
-        while let Some((read_at, revocation)) = receiver.recv().await {
-            let Some(patch) = revocation.status_patch(&self.issued_names, (self.clock)()) else {
-                continue;
-            };
-            let name = &revocation.name;
-            if let Err(problem) = revocation.validate() {
-                tracing::error!(name, %problem, "ignoring an invalid revocation");
-            }
-            // Let replicas that have issued a certificate for the target write first. If one does, this patch fails with a conflict.
-            let rank = revocation
-                .target()
-                .map_or(0, |target| self.issued_names.status_rank(target));
-            tokio::time::sleep_until(read_at + STATUS_STAGGER * rank).await;
-            let result = self
-                .resource
-                .api
-                .patch_status(name, &PatchParams::default(), &Patch::Merge(patch))
-                .await;
-            match result {
-                Ok(_) => is_error_logged = false,
-                // Another replica wrote the status first, or the object was changed or deleted.
-                Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
-                Err(error) => {
-                    if !std::mem::replace(&mut is_error_logged, true) {
-                        tracing::warn!(
-                            error = error_message(&error),
-                            "failed to update the status of revocations; they are still enforced"
-                        );
-                    }
-                }
-            }
-        }
-    }
 }
 
 /// Parses a resource version. Returns 0 if it is not a number.
@@ -364,9 +329,7 @@ fn parse_version(version: &str) -> u64 {
 }
 
 fn queue_status(revocation: RevocationObject, status_queue: &StatusQueue) {
-    if !revocation.is_confirmed() {
-        let _full = status_queue.try_send((Instant::now(), revocation));
-    }
+    let _full = status_queue.try_send((Instant::now(), revocation));
 }
 
 /// Adds a revocation to `view`, replacing any earlier version, or records its name in `invalid_names` if it is invalid. The earlier

@@ -14,6 +14,7 @@ use super::problem::Problem;
 use super::request_context::RequestContext;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
+use crate::kubernetes::store::Sighting;
 use crate::telemetry::audit::{Audited, Certificate, Event, Record, Unavailable};
 
 /// `POST /v1/certificates`.
@@ -127,9 +128,18 @@ async fn record_issuance(
         .await
         .map_err(|Unavailable| Refusal::Audit)?;
     let identity = approved.identity();
+    let sighting = Sighting {
+        provider: approved.provider(),
+        username: identity.username(),
+        uid: identity.uid(),
+        groups: identity.groups(),
+        is_workload: approved.is_workload(),
+        session: approved.session(),
+        login_time: approved.login_time(),
+        issued_at: (app.clock)(),
+    };
     app.store
-        .issued_names
-        .add(identity.username(), identity.groups(), (app.clock)());
+        .record_issuance(&leaf.ids.id, &sighting, &context.config.cluster);
     Ok(audited)
 }
 

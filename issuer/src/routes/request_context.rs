@@ -16,6 +16,7 @@ use super::body;
 use super::problem::{Problem, RequestId};
 use crate::app::App;
 use crate::config::active::ActiveConfig;
+use crate::kubernetes::store::Sighting;
 use crate::server::{Connection, RemoteAddr};
 use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
@@ -146,6 +147,20 @@ impl RequestContext {
         audit_context: &AuditContext,
         refusal: Refusal,
     ) -> Problem {
+        if let (Refusal::Revoked { user, .. }, Some(idp)) = (&refusal, audit_context.idp) {
+            let cluster = &self.config.cluster;
+            let sighting = Sighting {
+                provider: &cluster.authenticators[idp].idp.issuer,
+                username: user.username(),
+                uid: user.uid(),
+                groups: &[],
+                is_workload: audit_context.subject_kind() == Some(SubjectKind::Workload),
+                session: user.session(),
+                login_time: user.login_time(),
+                issued_at: (app.clock)(),
+            };
+            app.store.record_refused_user(&sighting, cluster);
+        }
         let problem = Problem::from(refusal);
         let (code, detail) = (&problem.code, &problem.detail);
         // Show only notable refusals on the active-users page. Omit routine ones, such as a stale token that the plugin replaces

@@ -41,6 +41,8 @@ struct State {
     certificate: Option<ClientCertificate>,
     /// See [`Connection::credential`].
     credential: Mutex<Option<CachedCredential>>,
+    /// See [`Connection::take_credential_change`].
+    is_credential_changed: AtomicBool,
     /// The connection's slot in the listener's or the gateway's connection limit.
     slot: Mutex<Option<OwnedSemaphorePermit>>,
     /// A clone of the counter of the user's connections. `None` if the user had no free slot.
@@ -119,6 +121,7 @@ impl Connection {
         let state = Arc::new(State {
             certificate,
             credential: Mutex::default(),
+            is_credential_changed: AtomicBool::new(false),
             slot: Mutex::new(slot),
             user_slot: Mutex::new(Some(Arc::default())),
             tunnel: Mutex::default(),
@@ -182,7 +185,13 @@ impl Connection {
             token.map(str::to_owned),
             Arc::clone(&credential),
         ));
+        self.state.is_credential_changed.store(true, Ordering::Relaxed);
         Ok(credential)
+    }
+
+    /// Whether [`Self::credential`] has verified a credential since the last call.
+    pub(crate) fn take_credential_change(&self) -> bool {
+        self.state.is_credential_changed.swap(false, Ordering::Relaxed)
     }
 
     pub fn cancel_handle(&self) -> &CancelHandle {

@@ -37,6 +37,13 @@ pub struct RevokeArgs {
     /// Reason to show to the user; visible to anyone who can list revocations
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
+    /// Succeed even if the issuer has seen the name in another case, with another prefix, or with or without @domain, because that is
+    /// another user
+    #[arg(long)]
+    pub exact: bool,
+    /// Fail if no selected cluster has seen the target; the revocation is still created
+    #[arg(long, conflicts_with = "dry_run")]
+    pub require_known: bool,
     /// Validate the revocation on the API server without creating it
     #[arg(long)]
     pub dry_run: bool,
@@ -66,7 +73,9 @@ Choosing a target:
 A revocation applies to all logins made before it. New logins still work unless you add --block.
 
 This command runs kubectl to create a Revocation object, so you need the ClusterRole
-gatepass-revoker. The exit code is 0 once an issuer has confirmed that the revocation is in effect.
+gatepass-revoker. The exit code is 0 only if an issuer enforces the revocation, and has not seen
+another spelling of the name that still has access. --block on a username also blocks the accounts
+that the issuer has seen with it, even if they are renamed.
 
 Service account tokens are not affected. In gateway mode, open connections are closed. In direct
 mode, watches continue for up to an hour, and exec and port-forward until they are closed.

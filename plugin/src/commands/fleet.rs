@@ -8,6 +8,7 @@ mod api;
 mod contexts;
 mod list;
 mod receipt;
+mod recognition;
 mod requests;
 mod revocation;
 

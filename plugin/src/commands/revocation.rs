@@ -4,6 +4,7 @@
 //! operator's own kubeconfig and permissions, and show kubectl's output.
 
 mod certificate;
+pub mod report;
 
 use std::{
     io::{self, Write},
@@ -13,18 +14,26 @@ use std::{
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
-use gatepass_api::revocation::{CHECKED, Revocation, RevocationSpec, Subject, Target, UNKNOWN_NAME};
+use gatepass_api::revocation::{
+    Revocation, RevocationSpec, Subject, Target,
+    status::Status,
+    verdict::{AccountReport, CONFIRMATION_TIMEOUT, SETTLE_TIME, Verdict},
+};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, UnrevokeArgs},
-    error::{CommandError, Error},
+    error::{CommandError, Error, with_hint},
     keys::random,
     os::{clock::Clock, terminal::Ui},
+    text::escape::Escaped,
 };
+use report::{NOT_SEEN, Report};
 
 const RESOURCE: &str = "revocations.gatepass.dev";
+const STREAMS_NOTE: &str = "A gateway closes open watches and shells. Direct mode does not.";
 /// Default duration of a user or group revocation.
 const DEFAULT_DURATION: Duration = Duration::days(30);
 
@@ -34,9 +43,16 @@ pub enum RevocationError {
     NoKubectl(#[source] io::Error),
     #[error("kubectl failed; see its error above")]
     Kubectl,
-    /// The revocation was created, but no issuer has confirmed it.
-    #[error("the user may still have access: no issuer has confirmed the revocation {0}")]
-    Unconfirmed(String),
+    #[error("nothing was revoked: {0}")]
+    Refused(String),
+    /// The revocations were created, but nothing is known to enforce them.
+    #[error("the user may still have access: {}", Escaped(why))]
+    Unconfirmed { why: String, names: String },
+    #[error("{}", Escaped(message))]
+    ProbablyMissed { message: String, hint: String },
+    /// No issuer has seen the target. This is a warning unless `--require-known` is set.
+    #[error("{NOT_SEEN}. {}", Escaped(note))]
+    NotSeen { note: String, names: String },
     /// No revocation has the given target.
     #[error("nothing was deleted: there is no such revocation")]
     NothingMatches,
@@ -59,9 +75,13 @@ impl CommandError for RevocationError {
     fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NoKubectl(_) => "install kubectl in a directory of PATH".into(),
-            Self::Unconfirmed(names) => format!(
+            Self::Unconfirmed { names, .. } => format!(
                 "check its status: kubectl describe {RESOURCE} {names}; if the status is empty, check that the cluster's issuer is running"
             ),
+            Self::ProbablyMissed { hint, .. } => hint.clone(),
+            Self::NotSeen { names, .. } => {
+                format!("if the target is wrong, revoke the right one; then undo this revocation: kubectl gatepass unrevoke {names}")
+            }
             Self::NothingMatches => "list the revocations: kubectl gatepass revocations".into(),
             Self::NoToken(_) => {
                 "use --user NAME or --session ID instead; the ID is in the audit log and in `kubectl gatepass requests -o json`".into()
@@ -70,13 +90,12 @@ impl CommandError for RevocationError {
             Self::Kubectl => {
                 "if you lack permission, ask your platform team for the ClusterRole whose name ends in -revoker".into()
             }
-            Self::NoCertificate(_) | Self::File { .. } => return None,
+            Self::Refused(_) | Self::NoCertificate(_) | Self::File { .. } => return None,
         })
     }
 }
 
-/// Creates revocations and waits until an issuer confirms that they are in effect. Prints the issuer's warning if no recent certificate had
-/// the target's name, or if no API server calls the issuer's authorization webhook.
+/// Creates revocations, and succeeds only if the issuer confirms that they had the intended effect.
 pub fn revoke(
     command: &RevokeArgs,
     clock: &dyn Clock,
@@ -84,23 +103,14 @@ pub fn revoke(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let targets = targets(&command.target)?;
+    if let Some(why) = report::refusal(&targets) {
+        return Err(RevocationError::Refused(why).into());
+    }
     let revocations = targets
         .iter()
         .map(|target| build_revocation(command, target, clock.now()))
         .collect::<Result<Vec<_>, _>>()?;
-    // Pass a file instead of standard input, because kubectl needs the terminal if the operator must log in first.
-    let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": revocations}))?;
-    let mut create = kubectl(&command.connection, &["create", "--validate=strict", "-f"]);
-    create.arg(file.path());
-    let output = match command.dry_run {
-        true => {
-            create.arg("--dry-run=server");
-            Some(command.output.as_deref().unwrap_or("yaml"))
-        }
-        false => command.output.as_deref(),
-    };
-    create.args(output.map(|output| format!("--output={output}")));
-    run_kubectl(&mut create)?;
+    create(command, &revocations)?;
     if command.dry_run {
         return Ok(());
     }
@@ -108,60 +118,79 @@ pub fn revoke(
         .iter()
         .map(|revocation| revocation.metadata.name.as_str())
         .collect();
-    let wait_args = ["wait", "--for=condition=Accepted", "--timeout=10s", RESOURCE];
-    let warning_filter = format!(r#".status.conditions[?(@.reason!="{CHECKED}")]"#);
-    let output_flag =
-        format!("--output=jsonpath={{range {warning_filter}}}{{.reason}}: {{.message}}{{\"\\n\"}}{{end}}");
-    let mut wait = kubectl(&command.connection, &wait_args);
-    let Ok(warning) = run_kubectl(wait.arg(output_flag).args(&names).stdout(Stdio::piped())) else {
-        return Err(RevocationError::Unconfirmed(names.join(" ")).into());
+    let statuses = settled_statuses(&command.connection, &names);
+    let names = names.join(" ");
+    let Report { verdict, accounts } = Report::new(&revocations, &statuses, command.exact);
+    let not_seen = match verdict {
+        Verdict::Revoked => None,
+        Verdict::NotSeen(note) => Some(RevocationError::NotSeen {
+            note,
+            names: names.clone(),
+        }),
+        Verdict::ProbablyMissed(others) => {
+            let message = report::missed_message(&others);
+            let hint =
+                report::missed_hint(command, &others, |line| line.with_connection(&command.connection));
+            return Err(RevocationError::ProbablyMissed { message, hint }.into());
+        }
+        Verdict::Unconfirmed(why) => return Err(RevocationError::Unconfirmed { why, names }.into()),
+        Verdict::Refused(why) => return Err(RevocationError::Refused(why).into()),
     };
-    let undo_command = format!("kubectl gatepass unrevoke {}", names.join(" "));
-    if command.output.is_none() {
-        writeln!(
-            out,
-            "The revocation is in effect. To undo it: {undo_command}\n\
-             {}\n\
-             Open watches and shells are closed. (In direct mode, open watches continue for up to an hour, and exec and port-forward \
-             connections continue until the client closes them.)",
-            new_logins_note(&targets, command.block),
-        )
-        .map_err(Error::Output)?;
+    match not_seen {
+        Some(error) if command.require_known => return Err(error.into()),
+        Some(warning) => ui.say(&format!("WARNING: {}", with_hint(&warning, warning.hint()))),
+        None => {}
     }
-    // `--certificate` can create several revocations with the same warning, so print only the first.
-    let warning = String::from_utf8_lossy(&warning);
-    if let Some((reason, warning)) = warning
-        .lines()
-        .next()
-        .and_then(|warning| warning.split_once(": "))
-    {
-        let hint = match reason {
-            UNKNOWN_NAME => {
-                format!(
-                    "\n  next: if the name is wrong, revoke the right one; then undo this revocation: {undo_command}"
-                )
-            }
-            _ => String::new(),
-        };
-        ui.say(&format!("WARNING: {warning}{hint}"));
+    let mut lines = vec![
+        format!("The revocation is in effect. To undo it: kubectl gatepass unrevoke {names}"),
+        report::new_logins_note(&targets, command.block).into(),
+    ];
+    match accounts {
+        AccountReport::Notes(notes) => lines.extend(notes.iter().map(|note| Escaped(note).to_string())),
+        AccountReport::Warning(warning) => ui.say(&format!("WARNING: {warning}")),
+    }
+    lines.push(STREAMS_NOTE.into());
+    if command.output.is_none() {
+        writeln!(out, "{}", lines.join("\n")).map_err(Error::Output)?;
     }
     Ok(())
 }
 
-/// Tells the operator whether the target can still log in or get a certificate, and how to prevent that.
-pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
-    match targets.last() {
-        _ if block => "New logins are blocked.",
-        Some(Target::Session(_)) => {
-            "New logins still work. To block them: kubectl gatepass revoke --user NAME --block"
-        }
-        Some(Target::CredentialId(_)) => {
-            "The certificate's session can still get a new certificate. To prevent that: kubectl gatepass revoke --session ID"
-        }
-        _ => {
-            "New logins (kubectl gatepass login) are allowed again after one minute. To block them, repeat the command with --block"
-        }
+fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), RevocationError> {
+    // Pass a file instead of standard input, because kubectl needs the terminal if the operator must log in first.
+    let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": revocations}))?;
+    let mut create = kubectl(&command.connection, &["create", "--validate=strict", "-f"]);
+    create.arg(file.path());
+    let mut output = command.output.as_deref();
+    if command.dry_run {
+        create.arg("--dry-run=server");
+        output = output.or(Some("yaml"));
     }
+    create.args(output.map(|output| format!("--output={output}")));
+    run_kubectl(&mut create).map(drop)
+}
+
+/// Reads the statuses once the replicas have written them. A status that cannot be read is empty, and kubectl prints why.
+fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> {
+    let timeout = format!("--timeout={}s", CONFIRMATION_TIMEOUT.as_secs());
+    let mut wait = kubectl(
+        connection,
+        &["wait", "--for=condition=Accepted", &timeout, RESOURCE],
+    );
+    // This also fails if the issuer ignores a revocation. The status then says why.
+    drop(run_kubectl(wait.args(names).stdout(Stdio::null())));
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a replica with nothing to add gives no sign"
+    )]
+    std::thread::sleep(SETTLE_TIME);
+    let read_status = |name: &&str| {
+        let mut get = kubectl(connection, &["get", RESOURCE, name, "--output=json"]);
+        let object = run_kubectl(get.stdout(Stdio::piped())).unwrap_or_default();
+        let object: Value = serde_json::from_slice(&object).unwrap_or_default();
+        Status::deserialize(&object["status"]).unwrap_or_default()
+    };
+    names.iter().map(read_status).collect()
 }
 
 /// Deletes the named revocations, or all revocations of one target.

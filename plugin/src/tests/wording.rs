@@ -200,7 +200,14 @@ fn revocation_errors() {
     let errors = [
         NoKubectl(permission_denied()),
         Kubectl,
-        Unconfirmed("user-6k5wm5tr".into()),
+        Unconfirmed {
+            why: "no issuer has confirmed the revocation".into(),
+            names: "user-6k5wm5tr".into(),
+        },
+        NotSeen {
+            note: "Not seen here since 2026-09-21T14:13:20Z. Similar names: dana.".into(),
+            names: "user-6k5wm5tr".into(),
+        },
         NothingMatches,
         NoCertificate(path()),
         NoToken(path()),

@@ -328,36 +328,16 @@ fn logout_revokes_stolen_certificates() {
 }
 
 #[test]
-fn revoking_unknown_name_suggests_similar_ones() {
+fn revoke_fails_until_an_api_server_calls_the_webhook() {
     let world = World::with_webhooks(&DIRS, "unknown", |_| {});
     let operator = Operator::new(&world);
-    // `revoke --certificate` creates two revocations, for the certificate and for its session, but must warn only once that no API
-    // server has called the webhook.
-    let credential = world
-        .machine("bob")
-        .get_credential(&world.issuer)
-        .expect_ok()
-        .json();
-    let certificate = credential["status"]["clientCertificateData"]
-        .as_str()
-        .expect("PEM");
-    let file = world.dir.join("bob.crt");
-    std::fs::write(&file, certificate).expect("the scratch directory is writable");
-    let file = file.display().to_string();
-    let output = operator
-        .run(&["revoke", "--certificate", &file])
-        .expect_ok()
-        .stderr;
-    assert_eq!(output.matches("No API server has called").count(), 1, "{output}");
-    let output = operator.run(&["revoke", "--user", "bob"]).expect_ok().stderr;
-    assert!(
-        output.contains("No API server has called this issuer"),
-        "{output}"
-    );
+    operator
+        .run(&["revoke", "--user", "bob"])
+        .expect_refused(&["No API server has called this issuer"]);
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
-    // The suggestion must appear although this second replica, which also watches revocations, has seen no usernames.
+    // This second replica also watches revocations, but has seen no usernames and no webhook calls.
     let _other_replica = world.issuer.replica("other");
-    let output = operator.run(&["revoke", "--user", "Alice"]).expect_ok().stderr;
+    let output = operator.run(&["revoke", "--user", "alcie"]).expect_ok().stderr;
     assert!(output.contains("Similar names: alice.\n"), "{output}");
     let output = operator.run(&["revoke", "--user", "alice"]).expect_ok().stderr;
     assert_eq!(output, "");

@@ -18,8 +18,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("termination");
-const LEND: &[&str] = &["lend", "--read", "--for=8h"];
-const SUDO: &[&str] = &["sudo", "--reason=test"];
+pub(crate) const LEND: &[&str] = &["lend", "--read", "--for=8h"];
+pub(crate) const SUDO: &[&str] = &["sudo", "--reason=test"];
 
 /// Configures a gateway with the `sudo` role `admin`, which needs neither approval nor a recent login.
 fn with_role(setup: &IssuerSetup) {
@@ -54,15 +54,15 @@ fn reset_login_rate_limit(machine: &Machine) {
 }
 
 /// A `lend` or `sudo` process. Its program copies the credential directory and then waits until stdin is closed.
-struct ScopedCommand<'a> {
+pub(crate) struct ScopedCommand<'a> {
     machine: &'a Machine,
     process: Child,
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     copy: PathBuf,
 }
 
 impl<'a> ScopedCommand<'a> {
-    fn start(machine: &'a Machine, command: &[&str]) -> Self {
+    pub(crate) fn start(machine: &'a Machine, command: &[&str]) -> Self {
         let script = r#"
             at=${KUBECONFIG%/*}; rm -rf copy; cp -r "$at" copy; sed -i "s|$at/||g" copy/config
             for signal in TERM HUP INT; do trap "kubectl get pods && echo $signal >cleaned-up; exit 7" $signal; done

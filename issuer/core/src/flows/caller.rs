@@ -172,6 +172,7 @@ pub(crate) fn check_not_revoked(
         Some(IssuanceDenial { reason, login_after }) => Err(Refusal::Revoked {
             reason: reason.map(|reason| sanitize(&reason, MAX_REASON_BYTES).into_owned()),
             login_after,
+            user: Box::new(user.clone()),
         }),
     }
 }

@@ -76,6 +76,7 @@ pub struct ApprovedCertificate {
     identity: Identity,
     is_bound: bool,
     session: String,
+    login_time: i64,
     session_end: i64,
     marker: String,
     validity: Validity,
@@ -201,6 +202,7 @@ impl Cluster {
             is_workload: caller.is_workload(),
             identity,
             is_bound: binding.is_bound(),
+            login_time: binding.login_time(),
             session_end: binding.session_end(),
             session,
             marker,
@@ -272,6 +274,11 @@ impl ApprovedCertificate {
     /// The session ID.
     pub fn session(&self) -> &str {
         &self.session
+    }
+
+    /// When the user logged in, in Unix seconds.
+    pub fn login_time(&self) -> i64 {
+        self.login_time
     }
 
     /// When the session expires, in Unix seconds.

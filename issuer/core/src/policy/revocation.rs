@@ -8,7 +8,8 @@ mod view;
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use gatepass_api::revocation::{RevocationSpec, TargetError};
+use gatepass_api::revocation::status::Account;
+use gatepass_api::revocation::{MAX_REASON, RevocationSpec, Target, TargetError};
 
 use crate::encoding::timestamp::parse_rfc3339;
 
@@ -58,12 +59,12 @@ pub struct ValidRevocation<'a> {
     spec: &'a RevocationSpec,
     logged_in_before: i64,
     expires_at: Option<i64>,
+    accounts: &'a [Account],
 }
 
 impl<'a> ValidRevocation<'a> {
     /// Validates a `spec`. `created` is the object's creation time by the API server's clock, in Unix seconds.
     pub fn new(spec: &'a RevocationSpec, created: Option<i64>) -> Result<Self, SpecError> {
-        use gatepass_api::revocation::{MAX_REASON, Target};
         spec.target.check()?;
         if spec
             .reason
@@ -91,7 +92,27 @@ impl<'a> ValidRevocation<'a> {
             spec,
             logged_in_before: logged_in_before.or(created).ok_or(SpecError::NoLoggedInBefore)?,
             expires_at: expires_at.or(session_end),
+            accounts: &[],
         })
+    }
+
+    /// Whether the revocation extends to the accounts that were seen with its target. A block on a username does, because an account can be
+    /// renamed. So does the revocation of a UID, because an account may have another UID in its older credentials, or none at an API server
+    /// before Kubernetes 1.33.
+    pub fn follows_accounts(&self) -> bool {
+        match self.spec.target {
+            Target::User(_) => self.spec.block_issuance,
+            Target::Uid(_) => true,
+            Target::Subject(_) | Target::Group(_) | Target::Session(_) | Target::CredentialId(_) => false,
+        }
+    }
+
+    /// Extends the revocation to the accounts in its status, if it [follows accounts](Self::follows_accounts).
+    pub fn with_accounts(mut self, accounts: &'a [Account]) -> Self {
+        if self.follows_accounts() {
+            self.accounts = accounts;
+        }
+        self
     }
 
     pub fn spec(&self) -> &'a RevocationSpec {
@@ -185,6 +206,11 @@ impl RevocationCache {
     /// suspicious use.
     pub fn is_credential_revoked(&self, credential_id: &str, now: i64) -> bool {
         self.state().view.denies_credential(credential_id, now).is_some()
+    }
+
+    /// Reads the view even if it is stale. Use this only to report on revocations, never to authorize.
+    pub fn inspect<T>(&self, read: impl FnOnce(&RevocationView) -> T) -> T {
+        read(&self.state().view)
     }
 
     /// The names of expired revocations.

@@ -18,6 +18,24 @@ pub struct UserSession {
 }
 
 impl UserSession {
+    pub fn username(&self) -> &str {
+        &self.user
+    }
+
+    pub fn uid(&self) -> &str {
+        &self.uid
+    }
+
+    /// The ID of the login session.
+    pub fn session(&self) -> &str {
+        &self.session
+    }
+
+    /// The login time, in Unix seconds.
+    pub fn login_time(&self) -> i64 {
+        self.login_time
+    }
+
     /// The ID of the user's account at the identity provider.
     pub fn subject_id(&self) -> &str {
         self.session.split('-').next().unwrap_or_default()

@@ -113,6 +113,7 @@ impl FakeState {
         if self.broken {
             return failure_status(500, "revocations are broken");
         }
+        let path = path.trim_end_matches("/status");
         let name = path.rsplit('/').next().unwrap().to_owned();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         self.requests.push(format!("{method} {name}"));
@@ -134,6 +135,13 @@ impl FakeState {
                 (201, self.insert(&name, body))
             }
             ("GET", Some(existing)) => (200, existing),
+            ("PATCH", Some(mut existing)) => {
+                if body["metadata"]["resourceVersion"] != existing["metadata"]["resourceVersion"] {
+                    return failure_status(409, "Conflict");
+                }
+                merge_status(&mut existing, &body);
+                (200, self.insert(&name, existing))
+            }
             ("PUT" | "DELETE", Some(existing)) => {
                 if self.conflicts > 0 {
                     self.conflicts -= 1;
@@ -159,6 +167,15 @@ impl FakeState {
             _ => failure_status(404, "NotFound"),
         }
     }
+}
+
+/// Applies a merge patch to the status, whose fields are all lists.
+pub(crate) fn merge_status(object: &mut Value, patch: &Value) {
+    for (field, value) in patch["status"].as_object().unwrap() {
+        object["status"][field] = value.clone();
+    }
+    let status = object["status"].as_object_mut().unwrap();
+    status.retain(|_, value| !value.is_null());
 }
 
 fn failure_status(code: u16, reason: &str) -> (u16, Value) {

@@ -1,16 +1,12 @@
-//! A `Revocation` object as the API server returns it, and its status.
+//! A `Revocation` object as the API server returns it.
 
-use gatepass_api::revocation::{CHECKED, NOT_ASKED, RevocationSpec, Target, UNKNOWN_NAME};
+use gatepass_api::revocation::status::Status;
+use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::policy::revocation::{SpecError, ValidRevocation};
 use kube::api::{DynamicObject, Preconditions};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::issued_names::IssuedNames;
-
-/// Type of the only condition in the status.
-const ACCEPTED: &str = "Accepted";
 /// The maximum number of bytes shown of a parser error, which may quote the object.
 const MAX_ERROR_LEN: usize = 300;
 
@@ -20,10 +16,11 @@ pub(super) struct RevocationObject {
     pub(super) name: String,
     uid: String,
     pub(super) version: String,
-    generation: Option<i64>,
-    created_at: Option<i64>,
+    pub(super) generation: Option<i64>,
+    /// Unix seconds.
+    pub(super) created_at: Option<i64>,
     spec: Result<RevocationSpec, String>,
-    pub(super) status: Value,
+    pub(super) status: Status,
 }
 
 impl RevocationObject {
@@ -37,7 +34,7 @@ impl RevocationObject {
             generation: metadata.generation,
             created_at: metadata.creation_timestamp.map(|time| time.0.as_second()),
             spec: serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}")),
-            status: take("status"),
+            status: serde_json::from_value(take("status")).unwrap_or_default(),
         }
     }
 
@@ -47,7 +44,9 @@ impl RevocationObject {
             .spec
             .as_ref()
             .map_err(|error| sanitize(error, MAX_ERROR_LEN).into_owned())?;
-        ValidRevocation::new(spec, self.created_at).map_err(|error: SpecError| error.to_string())
+        let revocation = ValidRevocation::new(spec, self.created_at);
+        let revocation = revocation.map_err(|error: SpecError| error.to_string())?;
+        Ok(revocation.with_accounts(&self.status.accounts))
     }
 
     /// Returns the target, even if the revocation fails validation.
@@ -61,58 +60,5 @@ impl RevocationObject {
             uid: Some(self.uid.clone()),
             resource_version: Some(self.version.clone()),
         }
-    }
-
-    fn condition(&self) -> &Value {
-        let mut conditions = self.status["conditions"].as_array().into_iter().flatten();
-        conditions
-            .find(|condition| condition["type"] == ACCEPTED)
-            .unwrap_or(&Value::Null)
-    }
-
-    /// Whether the status already confirms that the revocation is enforced, so that no replica needs to update it.
-    pub(super) fn is_confirmed(&self) -> bool {
-        self.condition()["reason"] == CHECKED && self.validate().is_ok()
-    }
-
-    /// Returns the patch that updates the status, or `None` if it is up to date. The patch fails if the object has changed.
-    ///
-    /// Each replica remembers only the names in the certificates that it has issued. A replica that has issued one for the target
-    /// overwrites another replica's warning, but a warning never overwrites a confirmation.
-    pub(super) fn status_patch(&self, names: &IssuedNames, now: i64) -> Option<Value> {
-        let old_condition = self.condition();
-        let target = self.validate().map(|validated| &validated.spec().target);
-        let (status, reason, message) = match (target, names.unenforced_warning()) {
-            (Err(problem), _) => (
-                "False",
-                "Refused",
-                format!("The revocation is ignored: {problem}."),
-            ),
-            (Ok(target), None) if names.contains(target) => (
-                "True",
-                CHECKED,
-                "The revocation is enforced until it expires or is deleted.".to_owned(),
-            ),
-            (Ok(_), _) if old_condition["status"] == "True" => return None,
-            (Ok(_), Some(warning)) => ("True", NOT_ASKED, warning),
-            (Ok(target), None) => ("True", UNKNOWN_NAME, names.unknown_name_warning(target, now)),
-        };
-        // The message is not compared: replicas of different releases word it differently, and would overwrite each other in a loop.
-        let is_current = old_condition["observedGeneration"].as_i64() == self.generation;
-        if is_current && old_condition["status"] == status && old_condition["reason"] == reason {
-            return None;
-        }
-        let transition_time = if old_condition["status"] == status {
-            old_condition["lastTransitionTime"].clone()
-        } else {
-            rfc3339(now).into()
-        };
-        let mut condition = json!({
-            "type": ACCEPTED, "status": status, "reason": reason, "message": message, "lastTransitionTime": transition_time,
-        });
-        if let Some(generation) = self.generation {
-            condition["observedGeneration"] = generation.into();
-        }
-        Some(json!({"metadata": {"resourceVersion": self.version}, "status": {"conditions": [condition]}}))
     }
 }

@@ -53,9 +53,9 @@ impl Store {
         Ok(self.sudo_requests.sweep(now).await?)
     }
 
-    /// Deletes expired revocations, and forgets the names in old certificates.
+    /// Deletes expired revocations, and forgets users who were not seen for a week.
     pub(super) async fn sweep(&self) -> Result<(), SweepError> {
-        self.issued_names.forget_old((self.clock)());
+        self.observations.seen().forget_old((self.clock)());
         let now = self.verified_server_time().await?;
         for name in self.revocations.expired_names(now) {
             let Some(object) = self.resource.api.get_opt(&name).await? else {

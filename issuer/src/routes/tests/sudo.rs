@@ -498,10 +498,7 @@ async fn revoked_user_is_not_a_valid_approver() {
     );
     bob.approve(&first_id).await.assert_state("granted");
     issuer.revoke(Target::User("idp:bob".into())).await;
-    bob.approve(&second_id).await.assert_denied(Refusal::Revoked {
-        reason: None,
-        login_after: None,
-    });
+    bob.approve(&second_id).await.assert_denied("access was revoked");
     alice
         .request_token(&first_id)
         .await

@@ -12,8 +12,8 @@ use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, 
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_api::page::text;
-use gatepass_api::revocation::{API_VERSION, KIND, Target};
-use gatepass_break_glass::certificate::USER_PREFIX;
+use gatepass_api::revocation::verdict::{AccountReport, Verdict};
+use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
 use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_escape::argument;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ const LINK_TO_LIST: &str = r#"<a class="button" href="/v1/people">Open the list 
 /// Returns HTML to browsers and JSON to kubectl.
 pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     if !CredentialSource::has_credential(&browser.context.head.headers, &browser.context.head.extensions) {
-        return render_page(&browser, None).await;
+        return render_page(&browser, String::new()).await;
     }
     let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
         Ok(credential) if credential.delegation().is_some() => Rejection::forbidden(
@@ -60,51 +60,39 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
         .map_err(|refusal| {
             EarlyResponse::with_links(refusal.status, NOT_REVOKED_TITLE, refusal.message, LINK_TO_LIST)
         })?;
-    let (user, block_issuance) = (browser.field("user"), !browser.field("block").is_empty());
-    let user = if is_username_typed(&browser) {
-        user.trim()
-    } else {
-        &user
+    let user = browser.field("user");
+    let is_typed = !browser.field("typed").is_empty();
+    let user = if is_typed { user.trim() } else { &user };
+    let spec = RevocationSpec {
+        target: Target::User(user.into()),
+        logged_in_before: None,
+        block_issuance: !browser.field("block").is_empty(),
+        reason: Some(format!("ended by {}", operator.identity.username)),
+        expires_at: Some(rfc3339(browser.now() + REVOCATION_TTL)),
     };
-    if let Some(reason) = revocation_error(user, &operator.identity.username) {
-        return Err(EarlyResponse::with_links(
-            StatusCode::BAD_REQUEST,
-            NOT_REVOKED_TITLE,
-            reason,
-            LINK_TO_LIST,
-        ));
+    let refuse =
+        |why| EarlyResponse::with_links(StatusCode::BAD_REQUEST, NOT_REVOKED_TITLE, why, LINK_TO_LIST);
+    if user == operator.identity.username {
+        let why = "you cannot revoke your own access on this page. To do so, run `kubectl gatepass revoke`";
+        return Err(refuse(why.to_owned()));
     }
-    let revocation = json!({
-        "apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"},
-        "spec": {
-            "target": {"user": user}, "blockIssuance": block_issuance, "reason": format!("ended by {}", operator.identity.username),
-            "expiresAt": rfc3339(browser.now() + REVOCATION_TTL),
-        },
-    });
-    require_success(
-        call_revocations_api(&browser, CredentialSource::Cookie, Some(revocation)).await,
-        NOT_REVOKED_TITLE,
-    )
-    .await?;
-    render_page(&browser, Some(user)).await
-}
-
-/// Returns an error message if revoking `user` would be invalid, have no effect, or lock the operator out.
-fn revocation_error(user: &str, operator: &str) -> Option<String> {
-    if user == operator {
-        Some("you cannot revoke your own access on this page. To do so, run `kubectl gatepass revoke`".into())
-    } else if user.starts_with(USER_PREFIX) {
-        Some(
-            "break-glass access cannot be revoked by username. Run `kubectl gatepass revoke --credential-id ID` with the \
-             certificate's ID, which the list of active users shows"
-                .into(),
-        )
-    } else {
-        Target::User(user.into())
-            .check()
-            .err()
-            .map(|error| error.to_string())
+    if let Some(why) = Verdict::refusal(&spec.target) {
+        return Err(refuse(why));
     }
+    let revocation =
+        json!({"apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"}, "spec": spec});
+    let response = call_revocations_api(&browser, CredentialSource::Cookie, Some(revocation)).await;
+    let created = require_success(response, NOT_REVOKED_TITLE).await?;
+    let name = created["metadata"]["name"].as_str().unwrap_or_default();
+    let notices = match browser.app.store.settled_status(name).await {
+        Ok(status) => verdict_notices(
+            &spec,
+            Verdict::new(&spec.target, &status, false),
+            AccountReport::new(&spec, &status),
+        ),
+        Err(error) => unconfirmed_html(user, &error),
+    };
+    render_page(&browser, notices).await
 }
 
 /// Sends a request through the gateway as the requesting user. It creates `new_revocation`. If that is `None`, it lists revocations, which
@@ -136,13 +124,15 @@ async fn call_revocations_api(
     response.unwrap_or_else(|refusal| refusal.into_response(false))
 }
 
-async fn require_success(response: Response, error_title: &str) -> Result<(), EarlyResponse> {
-    let (status, body) = (response.status(), to_bytes(response.into_body(), 64 * 1024).await);
+/// Returns the object in a successful response. It is null if the object is large.
+async fn require_success(response: Response, error_title: &str) -> Result<Value, EarlyResponse> {
+    let status = response.status();
+    let body = to_bytes(response.into_body(), 64 * 1024).await;
+    let object: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     if status.is_success() {
-        return Ok(());
+        return Ok(object);
     }
-    let status_object: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-    let detail = status_object["message"].as_str().unwrap_or(status.as_str());
+    let detail = object["message"].as_str().unwrap_or(status.as_str());
     let cause = match status {
         StatusCode::FORBIDDEN => {
             "this page requires permission to list revocations, and its buttons also require permission to revoke access"
@@ -156,22 +146,14 @@ async fn require_success(response: Response, error_title: &str) -> Result<(), Ea
     ))
 }
 
-async fn render_page(
-    browser: &BrowserRequest,
-    revoked_user: Option<&str>,
-) -> Result<Response, EarlyResponse> {
+async fn render_page(browser: &BrowserRequest, mut notices: String) -> Result<Response, EarlyResponse> {
     let viewer = browser.require_login()?;
     require_success(
         call_revocations_api(browser, CredentialSource::Cookie, None).await,
         "Access denied",
     )
     .await?;
-    let mut activity = replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
-    // Hide the user who was just revoked, because the replicas may not have received the revocation yet.
-    activity
-        .sessions
-        .retain(|entry| Some(&*entry.user) != revoked_user);
-    let mut notices = revoked_user.map_or(String::new(), |user| revocation_notices(browser, user));
+    let activity = replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
     for cause in &activity.missing {
         notices += &warning_html(&format!(
             "An issuer replica did not respond, so its users are not listed: {cause}"
@@ -191,27 +173,39 @@ async fn render_page(
     Ok(html_page("Active users", &body))
 }
 
-/// Returns the HTML that confirms a revocation. It includes a warning if the operator typed an unknown name, because revoking a mistyped
-/// name succeeds but leaves the intended user's access intact.
-fn revocation_notices(browser: &BrowserRequest, user: &str) -> String {
-    let mut notices = format!(
-        r#"<p class="notice" role="status">Revoked access for {}. To undo this, run: kubectl gatepass unrevoke --user {}</p>"#,
-        text(user),
-        text(&argument(user, "NAME")),
+/// Returns the HTML that tells the operator whether the user is out.
+fn verdict_notices(spec: &RevocationSpec, verdict: Verdict, accounts: AccountReport) -> String {
+    let user = spec.target.value();
+    let undo = format!(
+        "To undo this, run: kubectl gatepass unrevoke --user {}",
+        argument(user, "NAME")
     );
-    let (names, target) = (&browser.app.store.issued_names, Target::User(user.into()));
-    if is_username_typed(browser) && !names.contains(&target) {
-        let details = names.unknown_name_warning(&target, browser.now());
-        notices += &warning_html(&format!(
-            "Check the username's spelling and prefix, because the issuer replica that served this page has no record of it. {details}"
-        ));
+    let revoked = notice_html(&format!("Revoked access for {user}. {undo}"));
+    let notices = match verdict {
+        Verdict::Revoked => revoked,
+        Verdict::NotSeen(note) => revoked + &warning_html(&format!("Check the username's spelling. {note}")),
+        Verdict::ProbablyMissed(others) => {
+            let names: Vec<_> = others.iter().map(Target::value).collect();
+            warning_html(&format!(
+                "The user may still have access as {}. Only {user} was revoked. Unless those names belong to other users, revoke them too.",
+                names.join(", ")
+            ))
+        }
+        Verdict::Unconfirmed(why) | Verdict::Refused(why) => return unconfirmed_html(user, &why),
+    };
+    match accounts {
+        AccountReport::Notes(notes) if notes.is_empty() => notices,
+        AccountReport::Notes(notes) => notices + &notice_html(&notes.join(" ")),
+        AccountReport::Warning(warning) => notices + &warning_html(&format!("Warning: {warning}.")),
     }
-    notices
 }
 
-/// Whether the operator typed the username, as opposed to pressing a button in its row.
-fn is_username_typed(browser: &BrowserRequest) -> bool {
-    !browser.field("typed").is_empty()
+fn unconfirmed_html(user: &str, why: &str) -> String {
+    warning_html(&format!("{user} may still have access: {why}"))
+}
+
+fn notice_html(message: &str) -> String {
+    format!(r#"<p class="notice" role="status">{}</p>"#, text(message))
 }
 
 fn warning_html(message: &str) -> String {

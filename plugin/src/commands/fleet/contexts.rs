@@ -10,13 +10,14 @@ use serde_json::Value;
 use super::{
     api::{Api, Server},
     receipt::Reply,
+    recognition::{is_gatepass, unwrapped_exec},
 };
 use crate::{
     auth::batch::Batch,
     cli::{ConnectionArgs, SelectionArgs},
     clients::{
         exec_credential::ExecCredential,
-        kubeconfig::{User, server_url},
+        kubeconfig::{same_url, server_url},
     },
     commands::{
         get_credential::in_process::{Invocation, Services},
@@ -25,9 +26,12 @@ use crate::{
             kubeconfig::{Kubeconfig, List},
         },
     },
-    config::settings::{ConfigFile, Environment, IssuerUrl, SettingsError, read_text},
+    config::{
+        settings::{ConfigFile, Environment, IssuerUrl, SettingsError, read_text},
+        trusted_issuers::TrustedIssuersFile,
+    },
     error::{CommandError, Error},
-    text::escape::Escaped,
+    text::escape::{Escaped, argument},
 };
 
 /// A selected context.
@@ -67,8 +71,26 @@ impl CommandError for SelectionError {
     }
 }
 
-/// Returns the selected contexts, sorted by name, and the names of the Gatepass contexts that were not selected. A context whose user entry
-/// does not run this plugin is never contacted.
+/// A context that connects to a Gatepass cluster, but whose credential only kubectl can get.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the context's user does not pass `get-credential` as an argument, so only kubectl can get its credential"
+)]
+struct OpaqueUser {
+    context: String,
+}
+
+impl CommandError for OpaqueUser {
+    fn hint(&self) -> Option<String> {
+        let context = argument(&self.context, "NAME");
+        Some(format!(
+            "run the command for this cluster alone, with --context={context}"
+        ))
+    }
+}
+
+/// Returns the selected contexts, sorted by name, and the names of the Gatepass contexts that were not selected. No other context is
+/// contacted, and no program that a kubeconfig names is run.
 pub(super) fn select(
     selection: &SelectionArgs,
     connection: &ConnectionArgs,
@@ -78,13 +100,16 @@ pub(super) fn select(
 ) -> Result<(Vec<Context>, Vec<String>), Error> {
     let kubeconfig = Kubeconfig::read(connection.kubeconfig.as_ref().map(Path::new), env)?;
     let users: HashMap<_, _> = kubeconfig.entries(List::Users).into_iter().collect();
+    let clusters: HashMap<_, _> = kubeconfig.entries(List::Clusters).into_iter().collect();
+    let trusted = TrustedIssuersFile::new(services.paths.state_dir()).all()?;
+    let issuers: Vec<_> = trusted.into_iter().map(|issuer| issuer.url).collect();
     let contexts = kubeconfig
         .entries(List::Contexts)
         .into_iter()
         .filter_map(|(name, context)| {
-            let user = *users.get(context["user"].as_str()?)?;
-            let uses_plugin = User::deserialize(user).is_ok_and(|user| user.uses_plugin());
-            uses_plugin.then_some((name, context, user))
+            let user = entry(&users, &context["user"]);
+            is_gatepass(entry(&clusters, &context["cluster"]), user, &issuers)
+                .then_some((name, context, user))
         });
     let mut contexts: Vec<_> = contexts.collect();
     contexts.sort_by_key(|(name, ..)| *name);
@@ -99,7 +124,9 @@ pub(super) fn select(
     if let Some(unknown) = requested_names.iter().find(|name| !exists(name)) {
         return Err(SelectionError::UnknownContext((*unknown).into()).into());
     }
-    let (mut selected, mut unlabelled) = (Vec::new(), Vec::new());
+    let mut selected = Vec::new();
+    let mut unlabelled = Vec::new();
+    let mut opaque = Vec::new();
     for &(name, context, user) in &contexts {
         if !requested_names.is_empty() && !requested_names.contains(&name) {
             continue;
@@ -113,10 +140,14 @@ pub(super) fn select(
             unlabelled.extend(labels.is_empty().then_some(name));
             continue;
         }
+        let Some(exec) = unwrapped_exec(user) else {
+            opaque.push((name, &entry(&clusters, &context["cluster"])["server"]));
+            continue;
+        };
         let build_target = || {
             let mut cluster = kubeconfig.cluster(context["cluster"].as_str().unwrap_or_default())?;
             let server = read_server(&mut cluster, user, connection)?;
-            let invocation = Invocation::new(&user["exec"], &cluster, env, config_file.clone())?;
+            let invocation = Invocation::new(&exec, &cluster, env, config_file.clone())?;
             Ok::<_, Error>(Target {
                 emergency_credential: invocation.emergency_credential(services),
                 invocation,
@@ -136,6 +167,18 @@ pub(super) fn select(
             }),
         }
     }
+    for (name, server) in opaque {
+        // Another context may cover the same cluster, as when an administrator's context shares its cluster entry.
+        let server = server.as_str().unwrap_or_default();
+        let mut targets = selected.iter().filter_map(|context| context.target.as_ref().ok());
+        if !targets.any(|target| same_url(target.server.url.as_str(), server)) {
+            selected.push(Context {
+                name: name.into(),
+                target: Err(OpaqueUser { context: name.into() }.into()),
+            });
+        }
+    }
+    selected.sort_by(|a, b| a.name.cmp(&b.name));
     if !unlabelled.is_empty() {
         let names = Escaped(unlabelled.join(", "));
         services.ui.say(&format!(
@@ -150,6 +193,12 @@ pub(super) fn select(
         true => Err(SelectionError::NoMatch.into()),
         false => Ok((selected, skipped)),
     }
+}
+
+/// The settings of the entry with this name, or null if there is none.
+fn entry<'a>(entries: &HashMap<&str, &'a Value>, name: &Value) -> &'a Value {
+    let settings = name.as_str().and_then(|name| entries.get(name));
+    settings.copied().unwrap_or(&Value::Null)
 }
 
 /// Reads the settings of a cluster entry, and writes its CA back into the entry as `certificate-authority-data`.

@@ -2,17 +2,18 @@
 
 use std::io::{self, Write};
 
-use gatepass_api::{path, people::Activity};
+use gatepass_api::{path, people::Activity, revocation::status::Status};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
     Fleet,
     api::{Api, revocations_path},
-    receipt::{CommandLine, Outcome, Receipt, Reply, Row, output_format, print_failures},
+    receipt::{Outcome, Receipt, Reply, Row, output_format, print_failures},
 };
 use crate::{
     cli::{RevocationsArgs, WhoArgs},
+    commands::command_line::CommandLine,
     error::Error,
     output::table,
 };
@@ -53,6 +54,13 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
                 Some(Value::String(text)) => text.clone(),
                 other => other.map(Value::to_string).unwrap_or_default(),
             };
+            let status = Status::deserialize(&item["status"]).unwrap_or_default();
+            let mut uids: Vec<_> = status
+                .accounts
+                .iter()
+                .map(|account| account.uid.as_str())
+                .collect();
+            uids.dedup();
             [
                 cluster,
                 text("/metadata/name"),
@@ -60,8 +68,9 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
                 text("/spec/blockIssuance"),
                 text("/metadata/creationTimestamp"),
                 text("/spec/expiresAt"),
-                text("/status/conditions/0/reason"),
+                status.reason().to_owned(),
                 text("/spec/reason"),
+                uids.join(","),
             ]
         });
         let head = [
@@ -73,6 +82,7 @@ pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl 
             "EXPIRES",
             "STATUS",
             "REASON",
+            "ACCOUNTS",
         ];
         table(head, lines, out)?;
         print_failures(rows, out)

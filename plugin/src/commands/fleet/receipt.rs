@@ -14,11 +14,12 @@ use super::api::ApiError;
 use crate::{
     cli::{ConnectionArgs, OutputFormat},
     clients::issuer::IssuerError,
+    commands::command_line::CommandLine,
     config::settings::IssuerUrl,
     error::{CommandError, Error},
     os::terminal::Ui,
     output::{print, table},
-    text::escape::{Escaped, argument},
+    text::escape::Escaped,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -34,6 +35,12 @@ pub(super) enum Outcome {
     Listed,
     /// The revocation exists, but no issuer has confirmed it.
     Unconfirmed,
+    /// The revocation is in effect, but another spelling of its target still has access.
+    ProbablyMissed,
+    /// With `--require-known`: the revocation is in effect, but no selected cluster has seen its target.
+    NotSeen,
+    /// The revocation could never have an effect, so it was not created.
+    Refused,
     /// A gateway replica did not respond, so its users are missing from the list.
     Incomplete,
     NeedsSudo,
@@ -61,6 +68,9 @@ impl From<Outcome> for &str {
             Outcome::NotFound => "not-found",
             Outcome::Listed => "listed",
             Outcome::Unconfirmed => "unconfirmed",
+            Outcome::ProbablyMissed => "probably-missed",
+            Outcome::NotSeen => "not-seen",
+            Outcome::Refused => "refused",
             Outcome::Incomplete => "incomplete",
             Outcome::NeedsSudo => "needs-sudo",
             Outcome::Forbidden => "forbidden",
@@ -218,78 +228,6 @@ pub(super) fn print_failures<T>(rows: &[Row<T>], out: &mut impl Write) -> io::Re
     }
 }
 
-/// A shell-quoted command line, initially without the flags that select contexts. A value that cannot be quoted becomes a placeholder such
-/// as `<USER>`, which the shell rejects, so that the command cannot run with the wrong value.
-pub(super) struct CommandLine(String);
-
-impl CommandLine {
-    pub(super) fn new(command: &str) -> Self {
-        Self(format!("kubectl gatepass {command}"))
-    }
-
-    /// Adds `--name=value`, so that a value that starts with `-` cannot become a flag.
-    pub(super) fn option(mut self, name: &str, value: Option<impl AsRef<str>>) -> Self {
-        if let Some(value) = value {
-            self.0 += &format!(
-                " --{name}={}",
-                argument(value.as_ref(), &format!("<{}>", name.to_uppercase()))
-            );
-        }
-        self
-    }
-
-    pub(super) fn flag(mut self, name: &str, is_set: bool) -> Self {
-        if is_set {
-            self.0 += &format!(" --{name}");
-        }
-        self
-    }
-
-    pub(super) fn arguments(mut self, values: &[String]) -> Self {
-        for value in values {
-            self.0 += &format!(" {}", argument(value, "<NAME>"));
-        }
-        self
-    }
-
-    /// The complete command for these contexts.
-    pub(super) fn for_contexts(&self, contexts: &[&str], connection: &ConnectionArgs) -> Self {
-        let mut line = Self(self.0.clone())
-            .option("kubeconfig", connection.kubeconfig.as_ref())
-            .option("as", connection.impersonate.as_ref());
-        for group in &connection.impersonate_groups {
-            line = line.option("as-group", Some(group));
-        }
-        match contexts.iter().any(|name| name.contains(',')) {
-            true => contexts
-                .iter()
-                .fold(line, |line, name| line.option("contexts", Some(name))),
-            false => line.option("contexts", Some(contexts.join(","))),
-        }
-    }
-
-    /// Wraps this command in `kubectl gatepass sudo` for a single context.
-    fn with_sudo(&self, context: &str, roles: &[String], connection: &ConnectionArgs) -> String {
-        let needs_role = !roles.is_empty();
-        let sudo = Self::new("sudo")
-            .option("context", Some(context))
-            .option("role", needs_role.then_some("ROLE"));
-        let mut prefix = String::new();
-        if needs_role {
-            prefix += &format!(
-                "replace ROLE with one of {}, and run: ",
-                Escaped(roles.join(", "))
-            );
-        }
-        // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name may refer to a different cluster in the
-        // default kubeconfig.
-        if let Some(path) = &connection.kubeconfig {
-            prefix += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
-        }
-        format!("{prefix}{} --reason WHY -- {}", sudo.0, self.0)
-    }
-}
-
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReceiptError {
     #[error("with several contexts, --output must be json or yaml")]
@@ -298,7 +236,7 @@ pub(super) enum ReceiptError {
     Incomplete {
         failed: usize,
         total: usize,
-        retry: String,
+        retry: Option<String>,
     },
 }
 
@@ -306,7 +244,7 @@ impl CommandError for ReceiptError {
     fn hint(&self) -> Option<String> {
         match self {
             Self::UnsupportedFormat => None,
-            Self::Incomplete { retry, .. } => Some(format!("retry those clusters: {retry}")),
+            Self::Incomplete { retry, .. } => Some(format!("retry those clusters: {}", retry.as_ref()?)),
         }
     }
 
@@ -325,7 +263,7 @@ pub(super) fn output_format(flag: Option<&str>) -> Result<OutputFormat, ReceiptE
 
 #[derive(Serialize)]
 pub(super) struct Receipt<T> {
-    command: String,
+    pub(super) command: String,
     /// Whether the command succeeded in every cluster.
     complete: bool,
     pub(super) clusters: Vec<Row<T>>,
@@ -353,16 +291,18 @@ impl<T: Serialize> Receipt<T> {
             }
         }
         let failed = clusters.iter().filter(|row| !row.reply.outcome.is_success());
-        let failed: Vec<_> = failed.map(|row| row.cluster.as_str()).collect();
+        let complete = failed.clone().next().is_none();
+        let retryable = failed.filter(|row| row.reply.outcome != Outcome::Refused);
+        let retryable: Vec<_> = retryable.map(|row| row.cluster.as_str()).collect();
         let format = output
             .to_possible_value()
             .filter(|_| output != OutputFormat::Text);
-        let retry = command.for_contexts(&failed, connection);
+        let retry = command.for_contexts(&retryable, connection);
         let retry = retry.option("output", format.as_ref().map(|format| format.get_name()));
         Self {
-            command: command.0,
-            complete: failed.is_empty(),
-            retry: (!failed.is_empty()).then_some(retry.0),
+            command: command.to_string(),
+            complete,
+            retry: (!retryable.is_empty()).then(|| retry.to_string()),
             clusters,
             skipped,
             output,
@@ -389,12 +329,16 @@ impl<T: Serialize> Receipt<T> {
         for (hint, clusters) in clusters_by_hint {
             ui.say(&format!("next, for {}: {hint}", Escaped(clusters.join(", "))));
         }
-        let Some(retry) = self.retry.clone() else {
+        if self.complete {
             return Ok(());
-        };
+        }
         let failed = self.clusters.iter().filter(|row| !row.reply.outcome.is_success());
-        let (failed, total) = (failed.count(), self.clusters.len());
-        Err(ReceiptError::Incomplete { failed, total, retry }.into())
+        let error = ReceiptError::Incomplete {
+            failed: failed.count(),
+            total: self.clusters.len(),
+            retry: self.retry.clone(),
+        };
+        Err(error.into())
     }
 }
 
@@ -464,12 +408,6 @@ mod tests {
             serde_json::from_slice::<serde_json::Value>(&out).unwrap(),
             expected
         );
-    }
-
-    #[test]
-    fn unquotable_value_becomes_invalid_placeholder() {
-        let line = CommandLine::new("revoke").option("user", Some("a\u{200b}"));
-        assert_eq!(line.0, "kubectl gatepass revoke --user=<USER>");
     }
 
     #[cfg(unix)]

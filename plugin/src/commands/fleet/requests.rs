@@ -9,12 +9,12 @@ use super::{
     Fleet,
     contexts::Context,
     list::items_by_cluster,
-    receipt::{CommandLine, Outcome, Receipt, Reply, print_failures},
+    receipt::{Outcome, Receipt, Reply, print_failures},
 };
 use crate::{
     auth::batch::Batch,
     cli::{ConnectionArgs, RequestsArgs},
-    commands::{get_credential::in_process::Services, sudo::list},
+    commands::{command_line::CommandLine, get_credential::in_process::Services, sudo::list},
     error::Error,
     output::table,
 };

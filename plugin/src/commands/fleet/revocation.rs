@@ -2,9 +2,13 @@
 
 use std::{io::Write, time::Duration};
 
-use gatepass_api::revocation::{CHECKED, NOT_ASKED, Revocation, UNKNOWN_NAME};
+use gatepass_api::revocation::{
+    Revocation, Target, UNKNOWN_NAME,
+    status::{ACCEPTED, Account, Status},
+    verdict::{AccountReport, CONFIRMATION_TIMEOUT, SETTLE_TIME, Verdict},
+};
 use reqwest::{Method, StatusCode};
-use serde::Serialize;
+use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -12,27 +16,41 @@ use super::{
     Fleet,
     api::{Api, ApiError, revocations_path},
     list::List,
-    receipt::{CommandLine, Outcome, Receipt, Reply, output_format, print_outcomes},
+    receipt::{Outcome, Receipt, Reply, Row, output_format, print_outcomes},
 };
 use crate::{
-    cli::{OutputFormat, RevocationTargetArgs, RevokeArgs, UnrevokeArgs},
-    commands::revocation::{build_revocation, new_logins_note, targets},
+    cli::{OutputFormat, RevokeArgs, UnrevokeArgs},
+    commands::{
+        command_line::CommandLine,
+        revocation::{
+            build_revocation,
+            report::{self, NOT_SEEN, Report, with_target_flags},
+            targets,
+        },
+    },
     error::Error,
+    text::escape::Escaped,
 };
 
-/// How long to wait for an issuer to confirm a revocation.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between polls of a revocation's status starts at this value, and doubles up to [`MAX_POLL_INTERVAL`].
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The revocations that were created or deleted in one cluster.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct AffectedRevocations {
     revocations: Vec<String>,
-    /// The issuer's reason for a warning, such as `UnknownName`.
+    /// `UnknownName` if the cluster has not seen the target.
     #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<String>,
+    warning: Option<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    accounts: Vec<Account>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_spellings: Vec<Target>,
+    /// Why the accounts could not be blocked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    accounts_warning: Option<&'static str>,
 }
 
 /// Creates the same revocations, with the same names, in every cluster.
@@ -43,36 +61,49 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         .iter()
         .map(|target| build_revocation(command, target, fleet.clock.now()));
     let revocations: Vec<_> = revocations.collect::<Result<_, _>>()?;
-    let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
-        create(api, &revocations, command.dry_run, CONFIRMATION_TIMEOUT).await
+    let mut results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
+        if let Some(why) = report::refusal(&targets) {
+            return Ok(Reply::failure(Outcome::Refused, why, None));
+        }
+        create(api, &revocations, command.dry_run).await?;
+        if command.dry_run {
+            return Ok(Reply::new(Outcome::Validated, affected(&revocations)));
+        }
+        Ok(confirm(api, &revocations, command.exact, CONFIRMATION_TIMEOUT).await)
     })?;
-    let command_line = with_target_flags(CommandLine::new("revoke"), &command.target)
-        .flag("block", command.block)
-        .option(
-            "for",
-            command
-                .duration
-                .map(|duration| format!("{}s", duration.whole_seconds())),
-        )
-        .option("reason", command.reason.as_ref())
+    let is_unknown = is_unknown_everywhere(&results.rows);
+    for Row { cluster, reply, .. } in &mut results.rows {
+        if is_unknown && command.require_known && reply.outcome == Outcome::Revoked {
+            reply.outcome = Outcome::NotSeen;
+        }
+        if let (Outcome::ProbablyMissed, Some(details)) = (reply.outcome, &reply.details) {
+            let select_context = |line: CommandLine| line.for_contexts(&[cluster], &command.connection);
+            reply.next = Some(report::missed_hint(
+                command,
+                &details.other_spellings,
+                select_context,
+            ));
+        }
+    }
+    let command_line = report::command_line(command, &command.target)
+        .flag("exact", command.exact)
         .flag("dry-run", command.dry_run);
-    let receipt = Receipt::new(command_line, &command.connection, output, results);
+    // A retry covers only some clusters, so it must not require the target to be known there if another cluster knows it.
+    let retry = command_line
+        .clone()
+        .flag("require-known", command.require_known && is_unknown);
+    let mut receipt = Receipt::new(retry, &command.connection, output, results);
+    receipt.command = command_line
+        .flag("require-known", command.require_known)
+        .to_string();
     let result = receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out));
 
-    let revoked = receipt
-        .clusters
-        .iter()
-        .filter(|row| row.reply.outcome == Outcome::Revoked);
-    let warnings: Vec<_> = revoked
-        .map(|row| row.reply.details.as_ref()?.warning.as_deref())
-        .collect();
-    if !warnings.is_empty() && warnings.iter().all(|warning| *warning == Some(UNKNOWN_NAME)) {
-        fleet
-            .ui
-            .say("WARNING: no cluster has recently issued a certificate for the revoked name; check its spelling and prefix");
+    if is_unknown {
+        fleet.ui.say(&format!("WARNING: {NOT_SEEN}"));
     }
+    warn_about_accounts(&receipt.clusters, fleet);
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
-        let login_note = new_logins_note(&targets, command.block);
+        let login_note = report::new_logins_note(&targets, command.block);
         fleet.ui.say(&format!(
             "The revocation is in effect in every cluster above. {login_note}"
         ));
@@ -80,12 +111,42 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     result
 }
 
-async fn create(
-    api: &Api,
-    revocations: &[Revocation],
-    is_dry_run: bool,
-    timeout: Duration,
-) -> Result<Reply<AffectedRevocations>, ApiError> {
+/// Whether the revocation is in effect somewhere, but no cluster has seen its target in any spelling.
+fn is_unknown_everywhere(rows: &[Row<AffectedRevocations>]) -> bool {
+    let mut enforced = rows
+        .iter()
+        .filter(|row| matches!(row.reply.outcome, Outcome::Revoked | Outcome::ProbablyMissed))
+        .filter_map(|row| row.reply.details.as_ref())
+        .peekable();
+    enforced.peek().is_some() && enforced.all(|details| details.warning == Some(UNKNOWN_NAME))
+}
+
+/// Prints one warning for all clusters that could not block the accounts.
+fn warn_about_accounts(rows: &[Row<AffectedRevocations>], fleet: &Fleet<'_>) {
+    let (clusters, warnings): (Vec<_>, Vec<_>) = rows
+        .iter()
+        .filter_map(|row| {
+            Some((
+                row.cluster.as_str(),
+                row.reply.details.as_ref()?.accounts_warning?,
+            ))
+        })
+        .unzip();
+    if let Some(warning) = warnings.first() {
+        let clusters = Escaped(clusters.join(", "));
+        fleet.ui.say(&format!("WARNING, for {clusters}: {warning}"));
+    }
+}
+
+fn affected(revocations: &[Revocation]) -> AffectedRevocations {
+    let names = revocations.iter().map(|revocation| &revocation.metadata.name);
+    AffectedRevocations {
+        revocations: names.cloned().collect(),
+        ..AffectedRevocations::default()
+    }
+}
+
+async fn create(api: &Api, revocations: &[Revocation], is_dry_run: bool) -> Result<(), ApiError> {
     let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
     let path = revocations_path(&format!("?fieldValidation=Strict{dry_run}"));
     for revocation in revocations {
@@ -96,71 +157,91 @@ async fn create(
             created => drop(created?),
         }
     }
-    let names = revocations
-        .iter()
-        .map(|revocation| revocation.metadata.name.clone());
-    let mut affected = AffectedRevocations {
-        revocations: names.collect(),
-        warning: None,
-    };
-    if is_dry_run {
-        return Ok(Reply::new(Outcome::Validated, affected));
-    }
-    let (deadline, mut outcome, mut message) = (Instant::now() + timeout, Outcome::Revoked, None);
-    for revocation in revocations {
-        match wait_until_accepted(api, revocation, deadline).await {
-            Ok(condition) if condition["reason"] == CHECKED => {}
-            Ok(condition) => {
-                affected.warning = condition["reason"].as_str().map(str::to_owned);
-                message = condition["message"].as_str().map(str::to_owned);
-            }
-            Err(problem) => {
-                (outcome, message) = (
-                    Outcome::Unconfirmed,
-                    Some(format!("the user may still have access: {problem}")),
-                );
-                break;
-            }
-        }
-    }
-    let mut reply = Reply::new(outcome, affected);
-    reply.message = message;
-    Ok(reply)
+    Ok(())
 }
 
-/// Waits until an issuer accepts the revocation, and returns its `Accepted` condition. This polls, because some proxies buffer watches.
-async fn wait_until_accepted(api: &Api, revocation: &Revocation, deadline: Instant) -> Result<Value, String> {
-    let (path, spec) = (
-        revocations_path(&format!("/{}", revocation.metadata.name)),
-        &revocation.spec,
-    );
+/// Waits for the issuer's response to the new revocations, and reports the verdict.
+async fn confirm(
+    api: &Api,
+    revocations: &[Revocation],
+    is_exact: bool,
+    timeout: Duration,
+) -> Reply<AffectedRevocations> {
+    let mut details = affected(revocations);
+    let Report { verdict, accounts } = match settled_statuses(api, revocations, timeout).await {
+        Ok(statuses) => {
+            details.accounts = statuses
+                .iter()
+                .flat_map(|status| status.accounts.clone())
+                .collect();
+            Report::new(revocations, &statuses, is_exact)
+        }
+        Err(why) => Report {
+            verdict: Verdict::Unconfirmed(why),
+            accounts: AccountReport::Notes(Vec::new()),
+        },
+    };
+    let mut notes = None;
+    match accounts {
+        AccountReport::Notes(lines) => notes = Some(lines.join(" ")).filter(|notes| !notes.is_empty()),
+        AccountReport::Warning(warning) => details.accounts_warning = Some(warning),
+    }
+    let (outcome, message) = match verdict {
+        Verdict::Revoked => (Outcome::Revoked, notes),
+        Verdict::NotSeen(note) => {
+            details.warning = Some(UNKNOWN_NAME);
+            (Outcome::Revoked, Some(note))
+        }
+        Verdict::ProbablyMissed(others) => {
+            let message = report::missed_message(&others);
+            details.other_spellings = others;
+            (Outcome::ProbablyMissed, Some(message))
+        }
+        Verdict::Unconfirmed(why) => {
+            let message = format!("the user may still have access: {why}");
+            (Outcome::Unconfirmed, Some(message))
+        }
+        Verdict::Refused(why) => (Outcome::Refused, Some(why)),
+    };
+    let mut reply = Reply::new(outcome, details);
+    reply.message = message;
+    reply
+}
+
+/// Reads the statuses once the replicas have written them. This polls, because some proxies buffer watches.
+async fn settled_statuses(
+    api: &Api,
+    revocations: &[Revocation],
+    timeout: Duration,
+) -> Result<Vec<Status>, String> {
+    let deadline = Instant::now() + timeout;
     let mut interval = MIN_POLL_INTERVAL;
     loop {
+        let statuses = read_statuses(api, revocations).await?;
+        if statuses.iter().all(|status| status.condition(ACCEPTED).is_some()) {
+            sleep(SETTLE_TIME).await;
+            return read_statuses(api, revocations).await;
+        }
+        if Instant::now() >= deadline {
+            return Ok(statuses);
+        }
+        sleep(interval).await;
+        interval = MAX_POLL_INTERVAL.min(interval * 2);
+    }
+}
+
+async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Status>, String> {
+    let mut statuses = Vec::new();
+    for Revocation { metadata, spec, .. } in revocations {
+        let path = revocations_path(&format!("/{}", metadata.name));
         let stored: Value = api.get(&path).await.map_err(|error| error.to_string())?;
         let blocks_issuance = stored["spec"]["blockIssuance"] == true;
         if stored["spec"]["target"] != json!(spec.target) || blocks_issuance != spec.block_issuance {
             return Err("the cluster has a different revocation with the same name".into());
         }
-        let mut conditions = stored["status"]["conditions"].as_array().into_iter().flatten();
-        match conditions.find(|condition| condition["type"] == "Accepted") {
-            // The issuer replica that wrote this condition has had no webhook call from an API server. Keep waiting, because another
-            // replica may be receiving the calls.
-            Some(condition) if condition["reason"] == NOT_ASKED => {
-                if Instant::now() >= deadline {
-                    return Err(condition["message"].as_str().unwrap_or(NOT_ASKED).into());
-                }
-                sleep(interval).await;
-            }
-            Some(condition) if condition["status"] == "True" => return Ok(condition.clone()),
-            Some(condition) if condition["status"] == "False" => {
-                let reason = condition["message"].as_str().unwrap_or_default();
-                return Err(format!("the issuer ignores the revocation: {reason}"));
-            }
-            _ if Instant::now() >= deadline => return Err("no issuer has confirmed the revocation".into()),
-            _ => sleep(interval).await,
-        }
-        interval = MAX_POLL_INTERVAL.min(interval * 2);
+        statuses.push(Status::deserialize(&stored["status"]).unwrap_or_default());
     }
+    Ok(statuses)
 }
 
 /// Deletes the named revocations, or all revocations of one target. A cluster without a matching revocation is reported as a success, so
@@ -217,99 +298,81 @@ async fn delete(
     } else {
         Outcome::Unrevoked
     };
-    let warning = None;
-    Ok(Reply::new(outcome, AffectedRevocations { revocations, warning }))
-}
-
-fn with_target_flags(line: CommandLine, target: &RevocationTargetArgs) -> CommandLine {
-    line.option("user", target.user.as_ref())
-        .option("subject", target.subject.as_ref())
-        .option("subject-issuer", target.subject_issuer.as_ref())
-        .option("uid", target.uid.as_ref())
-        .option("group", target.group.as_ref())
-        .option("session", target.session.as_ref())
-        .option("credential-id", target.credential_id.as_ref())
-        .option(
-            "certificate",
-            target.certificate.as_ref().map(|path| path.to_string_lossy()),
-        )
+    let details = AffectedRevocations {
+        revocations,
+        ..AffectedRevocations::default()
+    };
+    Ok(Reply::new(outcome, details))
 }
 
 #[cfg(test)]
 mod tests {
-    use gatepass_api::revocation::{RevocationSpec, Target};
+    use gatepass_api::revocation::RevocationSpec;
 
     use super::*;
     use crate::commands::fleet::api::tests::fake_api;
 
-    fn revocation_response(user: &str, status: Option<&str>) -> (u16, Value) {
-        let conditions =
-            status.map(|status| [json!({"type": "Accepted", "status": status, "reason": CHECKED})]);
-        (
-            200,
-            json!({"spec": {"target": {"user": user}}, "status": {"conditions": conditions}}),
-        )
+    /// A stored revocation with these conditions, each a type and a reason.
+    fn stored(user: &str, conditions: &[(&str, &str)]) -> (u16, Value) {
+        let conditions = conditions.iter().map(|(kind, reason)| {
+            json!({"type": kind, "status": "True", "reason": reason, "message": r#"[{"user": "Alice"}]"#})
+        });
+        let status = json!({"conditions": conditions.collect::<Value>()});
+        (200, json!({"spec": {"target": {"user": user}}, "status": status}))
     }
 
-    async fn revoke_outcome(responses: Vec<(u16, Value)>, timeout: Duration) -> Outcome {
-        let spec = RevocationSpec {
-            target: Target::User("alice".into()),
-            logged_in_before: None,
-            block_issuance: false,
-            reason: None,
-            expires_at: None,
-        };
+    fn revocations() -> [Revocation; 1] {
+        let spec: RevocationSpec = serde_json::from_value(json!({"target": {"user": "alice"}})).unwrap();
+        [Revocation::new("r".into(), spec)]
+    }
+
+    async fn outcome(responses: Vec<(u16, Value)>, timeout: Duration) -> Outcome {
         let (api, _fake) = fake_api(responses);
-        let reply = create(&api, &[Revocation::new("r".into(), spec)], false, timeout).await;
-        reply.unwrap_or_else(Reply::from).outcome
+        confirm(&api, &revocations(), false, timeout).await.outcome
+    }
+
+    const NO_TIMEOUT: Duration = Duration::from_secs(180);
+
+    #[tokio::test]
+    async fn waits_for_the_issuer() {
+        let pending = stored("alice", &[]);
+        let checked = stored("alice", &[("Accepted", "Checked")]);
+        let responses = vec![pending.clone(), checked.clone(), checked];
+        assert_eq!(outcome(responses, NO_TIMEOUT).await, Outcome::Revoked);
+        assert_eq!(outcome(vec![pending], Duration::ZERO).await, Outcome::Unconfirmed);
     }
 
     #[tokio::test]
-    async fn revoked_only_after_issuer_confirms() {
-        let (created, conflict) = ((201, json!({})), (409, json!({})));
-        let (pending, accepted) = (
-            revocation_response("alice", None),
-            revocation_response("alice", Some("True")),
+    async fn includes_what_a_slower_replica_adds() {
+        let first = stored("alice", &[("Accepted", "Checked")]);
+        let later = stored(
+            "alice",
+            &[("Accepted", "Checked"), ("OtherSpellings", "NotRevoked")],
         );
-        for (responses, expected) in [
-            (
-                vec![created.clone(), pending.clone(), accepted.clone()],
-                Outcome::Revoked,
-            ),
-            (vec![conflict.clone(), accepted], Outcome::Revoked),
-            (
-                vec![conflict, revocation_response("bob", Some("True"))],
-                Outcome::Unconfirmed,
-            ),
-            (
-                vec![created.clone(), revocation_response("alice", Some("False"))],
-                Outcome::Unconfirmed,
-            ),
-            (vec![created.clone(), (401, json!({}))], Outcome::Unconfirmed),
-            (vec![(403, json!({}))], Outcome::Forbidden),
-            (vec![(422, json!({}))], Outcome::Failed),
-        ] {
-            assert_eq!(
-                revoke_outcome(responses.clone(), Duration::from_secs(180)).await,
-                expected,
-                "{responses:?}"
-            );
+        assert_eq!(
+            outcome(vec![first, later], NO_TIMEOUT).await,
+            Outcome::ProbablyMissed
+        );
+    }
+
+    #[tokio::test]
+    async fn foreign_or_unreadable_object_is_unconfirmed() {
+        for response in [stored("bob", &[("Accepted", "Checked")]), (401, json!({}))] {
+            assert_eq!(outcome(vec![response], NO_TIMEOUT).await, Outcome::Unconfirmed);
         }
-        assert_eq!(
-            revoke_outcome(vec![created, pending], Duration::ZERO).await,
-            Outcome::Unconfirmed
-        );
     }
 
     #[tokio::test]
-    async fn unenforced_revocation_is_unconfirmed() {
-        let mut unenforced = revocation_response("alice", Some("True"));
-        unenforced.1["status"]["conditions"][0]["reason"] = NOT_ASKED.into();
-        let responses = vec![(201, json!({})), unenforced];
-        assert_eq!(
-            revoke_outcome(responses, Duration::ZERO).await,
-            Outcome::Unconfirmed
-        );
+    async fn creation_tolerates_only_a_conflict() {
+        for (code, expected) in [
+            (409, None),
+            (403, Some(Outcome::Forbidden)),
+            (422, Some(Outcome::Failed)),
+        ] {
+            let (api, _fake) = fake_api(vec![(code, json!({}))]);
+            let error = create(&api, &revocations(), false).await.err();
+            assert_eq!(error.map(|error| Reply::<()>::from(error).outcome), expected);
+        }
     }
 
     #[tokio::test]

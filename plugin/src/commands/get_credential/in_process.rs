@@ -42,13 +42,11 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// `exec` is the `exec` section of the kubeconfig's user entry, and must run this plugin. `cluster` has the settings of the cluster
+    /// `exec` is the `exec` section of the kubeconfig's user entry, with arguments from `get-credential` on. `cluster` has the settings of the cluster
     /// entry, with its CA inline. Both are untrusted, and are subject to the same restrictions as when kubectl runs the plugin.
     pub fn new(exec: &Value, cluster: &Value, env: &Environment, file: ConfigFile) -> Result<Self, Error> {
         let exec_array = |key: &str| exec[key].as_array().into_iter().flatten();
-        let args = exec_array("args")
-            .filter_map(Value::as_str)
-            .skip_while(|arg| *arg == "gatepass");
+        let args = exec_array("args").filter_map(Value::as_str);
         let command = parse_get_credential(&args.map(OsString::from).collect::<Vec<_>>());
         let command = command.ok_or_else(|| SettingsError::InvalidValue {
             name: "exec.args of the context's user in the kubeconfig".into(),

@@ -298,3 +298,96 @@ fn clock_rollback_does_not_refresh_view() {
     revocations.mark_synced(NOW - 3600);
     assert_eq!(revocations.query(NOW - 3599, RevocationView::len), Ok(0));
 }
+
+fn block_with_account(spec: &RevocationSpec, subject_id: &str, uid: &str) -> RevocationView {
+    let accounts = [Account {
+        subject_id: subject_id.into(),
+        uid: uid.into(),
+        ..Account::default()
+    }];
+    let revocation = ValidRevocation::new(spec, Some(NOW)).unwrap();
+    let mut view = RevocationView::default();
+    view.insert("r", &revocation.with_accounts(&accounts));
+    view
+}
+
+fn block(user: &str) -> RevocationSpec {
+    RevocationSpec {
+        block_issuance: true,
+        ..spec(Target::User(user.into()))
+    }
+}
+
+const LOGIN: LoginSession<'static> = LoginSession {
+    session: "",
+    subject_id: ID,
+    time: NOW,
+};
+
+#[test]
+fn block_follows_subject_id_and_uid_until_removed() {
+    let spec = block("old-name");
+    for (subject_id, uid) in [(ID, "other"), ("other", "u1")] {
+        let mut view = block_with_account(&spec, subject_id, uid);
+        let denial = view.denies_issuance(&principal(Some(LOGIN)), NOW);
+        assert_eq!(denial.unwrap().login_after, None);
+        assert_eq!(view.len(), 1);
+        view.remove("r", &spec.target);
+        assert!(view.is_empty() && view.denies(&principal(Some(LOGIN)), NOW).is_none());
+    }
+}
+
+#[test]
+fn account_with_empty_uid_blocks_no_bystander() {
+    let without_uid = Principal {
+        uid: "",
+        ..principal(None)
+    };
+    let view = block_with_account(&block("old-name"), ID, "");
+    assert_eq!(view.denies(&without_uid, NOW), None);
+}
+
+#[test]
+fn lifted_block_ignores_its_accounts() {
+    let view = block_with_account(&spec(Target::User("old-name".into())), ID, "u1");
+    assert_eq!(view.denies(&principal(Some(LOGIN)), NOW), None);
+}
+
+#[test]
+fn default_uid_matches_after_uid_is_mapped() {
+    let view = view(&[spec(Target::Uid(ID.into()))]);
+    assert!(view.denies(&principal(Some(LOGIN)), NOW).is_some());
+}
+
+#[test]
+fn strictness_needs_block_duration_and_cutoff() {
+    const DAY: i64 = 24 * 3600;
+    let revocation = |is_block, seconds| RevocationSpec {
+        block_issuance: is_block,
+        expires_at: Some(crate::encoding::timestamp::rfc3339(NOW + seconds)),
+        ..spec(Target::User("Bob".into()))
+    };
+    for (existing, wanted, login_time, is_as_strict) in [
+        (
+            revocation(true, 29 * DAY),
+            revocation(true, 30 * DAY),
+            NOW + DAY,
+            true,
+        ),
+        (revocation(true, 3000), revocation(false, 3600), NOW + DAY, true),
+        (revocation(false, DAY), revocation(false, DAY), NOW, true),
+        (revocation(false, DAY), revocation(true, DAY), NOW, false),
+        (revocation(true, DAY), revocation(true, 30 * DAY), NOW, false),
+        (
+            revocation(false, DAY),
+            revocation(false, DAY),
+            NOW + LEEWAY + 1,
+            false,
+        ),
+    ] {
+        let other = ValidRevocation::new(&wanted, Some(NOW)).unwrap();
+        let actual =
+            view(std::slice::from_ref(&existing)).is_revoked_like(&existing.target, login_time, &other, NOW);
+        assert_eq!(actual, is_as_strict, "{existing:?} {wanted:?}");
+    }
+}

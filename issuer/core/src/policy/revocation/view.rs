@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Included, Unbounded};
 
 use gatepass_api::revocation::{LOGIN_LEEWAY, Target};
@@ -6,11 +6,17 @@ use gatepass_api::revocation::{LOGIN_LEEWAY, Target};
 use super::ValidRevocation;
 use crate::token::ids;
 
+/// A revocation is as strict as another if it expires up to this many seconds earlier, or up to a tenth of the other's remaining time if
+/// that is more. Without this tolerance, an earlier revocation with the same duration would never be strict enough.
+const MIN_EXPIRY_TOLERANCE: i64 = 600;
+
 /// All revocations, indexed by their target.
 #[derive(Debug, Default)]
 pub struct RevocationView {
     /// Indexed by the target's kind, then by its value. Several revocations may have the same target.
     rules: HashMap<&'static str, BTreeMap<Box<str>, Vec<Rule>>>,
+    /// The subject IDs and UIDs that a revocation extends to, by its name. Each has a rule of the kind `uid`.
+    account_ids: HashMap<Box<str>, BTreeSet<Box<str>>>,
     count: usize,
 }
 
@@ -111,36 +117,89 @@ impl RevocationView {
     pub fn insert(&mut self, name: &str, revocation: &ValidRevocation<'_>) {
         let target = &revocation.spec.target;
         self.remove(name, target);
-        let rules = self.rules.entry(target.kind()).or_default();
-        let rules = rules.entry(index_key(target)).or_default();
-        // Saves memory: nearly every target has one revocation.
-        rules.reserve_exact(1);
-        rules.push(Rule::new(name, revocation));
+        self.add_rule(target.kind(), index_key(target), Rule::new(name, revocation));
         self.count += 1;
+        let accounts = revocation.accounts.iter();
+        let ids: BTreeSet<Box<str>> = accounts
+            .flat_map(|account| [&account.subject_id, &account.uid])
+            // An empty UID would match every user who has none.
+            .filter(|id| Target::Uid((*id).clone()).check().is_ok())
+            .map(|id| id.as_str().into())
+            .collect();
+        for id in &ids {
+            self.add_rule("uid", id.clone(), Rule::new(name, revocation));
+        }
+        if !ids.is_empty() {
+            self.account_ids.insert(name.into(), ids);
+        }
     }
 
     /// Removes the revocation with this name and target.
     pub fn remove(&mut self, name: &str, target: &Target) {
-        let (Some(by_key), key) = (self.rules.get_mut(target.kind()), index_key(target)) else {
-            return;
+        if self.remove_rules(target.kind(), &index_key(target), name) {
+            self.count -= 1;
+        }
+        for id in self.account_ids.remove(name).unwrap_or_default() {
+            self.remove_rules("uid", &id, name);
+        }
+    }
+
+    fn add_rule(&mut self, kind: &'static str, key: Box<str>, rule: Rule) {
+        let rules = self.rules.entry(kind).or_default().entry(key).or_default();
+        // Saves memory: nearly every target has one revocation.
+        rules.reserve_exact(1);
+        rules.push(rule);
+    }
+
+    /// Removes the named revocation's rules for one key. Returns whether it had any.
+    fn remove_rules(&mut self, kind: &str, key: &str, name: &str) -> bool {
+        let Some(by_key) = self.rules.get_mut(kind) else {
+            return false;
         };
-        let Some(rules) = by_key.get_mut(&key) else {
-            return;
+        let Some(rules) = by_key.get_mut(key) else {
+            return false;
         };
         let count_before = rules.len();
         rules.retain(|rule| *rule.name != *name);
-        self.count -= count_before - rules.len();
+        let was_removed = rules.len() < count_before;
         if rules.is_empty() {
-            by_key.remove(&key);
+            by_key.remove(key);
         }
+        was_removed
     }
 
     /// The names of expired revocations.
     pub fn expired_names(&self, now: i64) -> impl Iterator<Item = &str> {
         let rules = self.rules.values().flat_map(BTreeMap::values).flatten();
-        rules
-            .filter(move |rule| rule.expires_at <= now)
+        let expired = rules.filter(|rule| rule.expires_at <= now);
+        expired
             .map(|rule| &*rule.name)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+    }
+
+    /// The names of the revocations that block this username.
+    pub fn blocks_of(&self, user: &str, now: i64) -> impl Iterator<Item = &str> {
+        self.unexpired_rules("user", user, now)
+            .filter(|rule| matches!(rule.denied_logins, Logins::All))
+            .map(|rule| &*rule.name)
+    }
+
+    /// Whether `target`, whose latest login was at `login_time`, is revoked as strictly as `other` revokes its own target: for about as
+    /// long, and with a block if `other` has one.
+    pub fn is_revoked_like(
+        &self,
+        target: &Target,
+        login_time: i64,
+        other: &ValidRevocation<'_>,
+        now: i64,
+    ) -> bool {
+        let min_expiry = other.expires_at.map_or(i64::MAX, |expiry| {
+            expiry - MIN_EXPIRY_TOLERANCE.max((expiry - now) / 10)
+        });
+        self.unexpired_rules(target.kind(), &index_key(target), now)
+            .filter(|rule| matches!(rule.denied_logins, Logins::All) || !other.spec.block_issuance)
+            .any(|rule| rule.denies(Some(login_time)) && rule.expires_at >= min_expiry)
     }
 
     /// The number of revoked session IDs that start with `prefix`. An expired revocation is counted until it is deleted.
@@ -194,7 +253,11 @@ impl RevocationView {
         let login = principal.login.into_iter();
         [("user", principal.user), ("uid", principal.uid)]
             .into_iter()
-            .chain(login.flat_map(|login| [("session", login.session), ("subject", login.subject_id)]))
+            .chain(login.flat_map(|login| {
+                // The subject ID is also the default UID, whose revocation must still apply after a claim is mapped to the UID.
+                let id = login.subject_id;
+                [("session", login.session), ("subject", id), ("uid", id)]
+            }))
             .chain(principal.groups.iter().map(|group| ("group", *group)))
             .flat_map(move |(kind, key)| self.unexpired_rules(kind, key, now).map(move |rule| (kind, rule)))
     }
@@ -218,12 +281,8 @@ fn denial(kind: &'static str, rule: &Rule) -> Denial {
 /// The key under which a target is indexed.
 fn index_key(target: &Target) -> Box<str> {
     match target {
-        Target::User(text)
-        | Target::Uid(text)
-        | Target::Group(text)
-        | Target::Session(text)
-        | Target::CredentialId(text) => text.as_str().into(),
         // A session marker contains the subject ID, not the provider and subject themselves.
         Target::Subject(subject) => ids::subject_id(&subject.issuer, &subject.subject).into(),
+        other => other.value().into(),
     }
 }

@@ -8,20 +8,27 @@ use super::*;
 
 type CreatedSpecs = Arc<Mutex<Vec<Value>>>;
 
-/// Returns the API server's URL, and the specs of the revocations that it accepts.
-async fn start_api_server() -> (String, CreatedSpecs) {
+/// Returns the API server's URL, and the specs of the revocations that it accepts. The issuer watches those revocations.
+async fn start_api_server(issuer: &TestIssuer) -> (String, CreatedSpecs) {
     let created_specs = CreatedSpecs::default();
     let specs = Arc::clone(&created_specs);
+    let store = issuer.api_server.clone();
+    tokio::spawn(Arc::clone(&issuer.app.store).watch_forever());
     let handler = any(async move |headers: HeaderMap, body: String| {
         let user = headers["impersonate-user"].to_str().unwrap();
         let is_allowed = user == "idp:carol" || user.starts_with("idp:auditor") && body.is_empty();
         if !is_allowed {
             return (StatusCode::FORBIDDEN, Json(json!({"message": "denied by RBAC"})));
         }
-        if let Ok(mut revocation) = serde_json::from_str::<Value>(&body) {
-            specs.lock().unwrap().push(revocation["spec"].take());
-        }
-        (StatusCode::OK, Json(json!({})))
+        let Ok(mut revocation) = serde_json::from_str::<Value>(&body) else {
+            return (StatusCode::OK, Json(json!({})));
+        };
+        specs.lock().unwrap().push(revocation["spec"].clone());
+        revocation["metadata"]["name"] = "user-1".into();
+        (
+            StatusCode::CREATED,
+            Json(store.state().insert("user-1", revocation)),
+        )
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -58,7 +65,8 @@ fn listed_users(page: &str) -> Vec<&str> {
 
 #[tokio::test]
 async fn filters_by_user_client_or_address() {
-    let (issuer, (url, _)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
     Browser::visit(&issuer, &url, "Paul").await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let activity = &issuer.app.activity;
@@ -79,7 +87,8 @@ async fn filters_by_user_client_or_address() {
 
 #[tokio::test]
 async fn escapes_names_on_the_page() {
-    let (issuer, (url, _)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
     Browser::visit(&issuer, &url, "\"><i>").await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let activity = &issuer.app.activity;
@@ -97,7 +106,8 @@ async fn escapes_names_on_the_page() {
 
 #[tokio::test]
 async fn escapes_viewer_and_suggested_names() {
-    let (issuer, (url, _)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
     let login = ExchangeRequest::with_claims(json!({"sub": "pia", "preferred_username": "pia<i>"}));
     issuer.exchange(&login).await.assert_issued();
     let mut auditor = Browser::visit(&issuer, &url, "auditor<i>").await;
@@ -109,14 +119,15 @@ async fn escapes_viewer_and_suggested_names() {
         "{auditor_page}"
     );
     assert!(
-        warning_page.contains("Similar names: idp:pia&lt;i&gt;"),
+        warning_page.contains("access as idp:pia&lt;i&gt;"),
         "{warning_page}"
     );
 }
 
 #[tokio::test]
 async fn page_allows_no_script() {
-    let (issuer, (url, _)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let response = carol.send(Method::GET, "/v1/people?filter=a", "document").await;
     let policy = response.headers()["content-security-policy"].to_str().unwrap();
@@ -129,12 +140,14 @@ async fn page_allows_no_script() {
 
 #[tokio::test]
 async fn blocks_user_who_is_not_listed() {
-    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, created_specs) = start_api_server(&issuer).await;
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (status, page) = carol.block(" idp:alice ", "same-origin").await;
     assert_eq!(status, 200);
     assert!(page.contains("unrevoke --user idp:alice") && !page.contains("notice warning"));
+    assert!(page.contains("Also blocked under any other name: UID "), "{page}");
     let spec = created_specs.lock().unwrap().remove(0);
     assert_eq!(
         (&spec["target"], &spec["blockIssuance"]),
@@ -144,19 +157,34 @@ async fn blocks_user_who_is_not_listed() {
 
 #[tokio::test]
 async fn warns_about_mistyped_name() {
-    let (issuer, (url, _)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
+    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    let mut carol = Browser::visit(&issuer, &url, "carol").await;
+    let (_, page) = carol.block("idp:alcie", "same-origin").await;
+    assert!(
+        page.contains("notice warning") && page.contains("Similar names: idp:alice"),
+        "{page}"
+    );
+}
+
+#[tokio::test]
+async fn other_spelling_is_not_reported_as_success() {
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (_, page) = carol.block("alice", "same-origin").await;
     assert!(
-        page.contains("notice warning") && page.contains("idp:alice"),
+        page.contains("may still have access as idp:alice") && !page.contains("Revoked access"),
         "{page}"
     );
 }
 
 #[tokio::test]
 async fn refuses_names_that_must_not_be_blocked() {
-    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, created_specs) = start_api_server(&issuer).await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let too_long = "a".repeat(1025);
     for name in [" ", "system:admin", "break-glass:bob", "idp:carol", &too_long] {
@@ -167,7 +195,8 @@ async fn refuses_names_that_must_not_be_blocked() {
 
 #[tokio::test]
 async fn blocking_requires_same_origin_form() {
-    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, created_specs) = start_api_server(&issuer).await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     for site in ["cross-site", "same-site", "none", ""] {
         assert_eq!(carol.block("idp:alice", site).await.0, 403, "{site}");
@@ -178,7 +207,8 @@ async fn blocking_requires_same_origin_form() {
 
 #[tokio::test]
 async fn page_requires_rbac_permission() {
-    let (issuer, (url, created_specs)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, created_specs) = start_api_server(&issuer).await;
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     Browser::visit(&issuer, &url, "carol").await;
     let mut paul = Browser::visit(&issuer, &url, "paul").await;
@@ -191,7 +221,8 @@ async fn page_requires_rbac_permission() {
 
 #[tokio::test]
 async fn denied_revocation_is_not_reported_as_success() {
-    let (issuer, (url, _)) = (issuer(), start_api_server().await);
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
     let mut auditor = Browser::visit(&issuer, &url, "auditor").await;
     assert_eq!(listed_users(&auditor.open("/v1/people").await), ["idp:auditor"]);
     let (status, page) = auditor.block("idp:alice", "same-origin").await;

@@ -26,6 +26,11 @@ pub fn labels(context: &Value) -> Labels {
     Labels::deserialize(&extension(context, EXTENSION)["labels"]).unwrap_or_default()
 }
 
+/// Whether `setup --fleet` wrote this entry.
+pub fn is_from_fleet(entry: &Value) -> bool {
+    !extension(entry, EXTENSION).is_null()
+}
+
 /// An index of the kubeconfig's entries, which records the entries that one fleet owns.
 pub(super) struct Ownership<'a> {
     source: &'a str,

@@ -1,0 +1,207 @@
+//! Decides whether a revocation had the effect that the operator wanted. `revoke` and the web page both report this verdict.
+
+use std::time::Duration;
+
+use super::status::{ACCEPTED, ACCOUNTS_REVOKED, Status};
+use super::{CHECKED, RevocationSpec, Target, is_credential_id};
+
+/// How long to wait for an issuer to write a revocation's [`ACCEPTED`] condition.
+pub const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long to wait after that condition appears, so that the other replicas can add what they know to the status.
+pub const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+const BREAK_GLASS_PREFIX: &str = "break-glass:";
+const PRUNED_WARNING: &str = "only the name is blocked, so the user can log in again if their account is renamed. The cluster's Revocation \
+                              CRD is too old to store accounts: apply the chart's CRDs, then repeat the revocation";
+
+/// The result of a revocation in one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The revocation is enforced, and an issuer has seen its target.
+    Revoked,
+    /// The revocation is enforced, but no issuer has seen its target. The message lists similar names.
+    NotSeen(String),
+    /// The revocation is enforced, but these other spellings of its target still have access.
+    ProbablyMissed(Vec<Target>),
+    /// Nothing is known to enforce the revocation in full, for this reason.
+    Unconfirmed(String),
+    /// The revocation could never have an effect, for this reason.
+    Refused(String),
+}
+
+impl Verdict {
+    /// Judges a revocation by its status, read [`SETTLE_TIME`] after an issuer first wrote it. If `is_exact`, other spellings are taken to
+    /// be other users.
+    pub fn new(target: &Target, status: &Status, is_exact: bool) -> Self {
+        if let Some(why) = Self::refusal(target) {
+            return Self::Refused(why);
+        }
+        let Some(accepted) = status.condition(ACCEPTED) else {
+            return Self::Unconfirmed("no issuer has confirmed the revocation".into());
+        };
+        if !status.is_enforced() {
+            return Self::Unconfirmed(accepted.message.clone());
+        }
+        if let Some(accounts) = status.condition(ACCOUNTS_REVOKED)
+            && accounts.status != "True"
+        {
+            return Self::Unconfirmed(accounts.message.clone());
+        }
+        let other_spellings = status.other_spellings();
+        if !is_exact && !other_spellings.is_empty() {
+            Self::ProbablyMissed(other_spellings)
+        } else if accepted.reason == CHECKED {
+            Self::Revoked
+        } else {
+            Self::NotSeen(accepted.message.clone())
+        }
+    }
+
+    /// The reason for [`Self::Refused`]. It needs no status, so check it before creating a revocation.
+    pub fn refusal(target: &Target) -> Option<String> {
+        let is_break_glass = match target {
+            Target::User(user) => user.starts_with(BREAK_GLASS_PREFIX),
+            Target::Group(group) => group == "gatepass:break-glass",
+            // The list of active users shows the credential ID as the session of a break-glass certificate.
+            Target::Session(session) => is_credential_id(session),
+            Target::Subject(_) | Target::Uid(_) | Target::CredentialId(_) => false,
+        };
+        if is_break_glass {
+            return Some(
+                "break-glass access can be revoked only by its certificate. Run `kubectl gatepass revoke --credential-id ID` with the ID \
+                 that `kubectl gatepass who -o json` shows as its session"
+                    .into(),
+            );
+        }
+        target.check().err().map(|error| error.to_string())
+    }
+
+    /// Combines the verdicts on revocations that together revoke one credential. A failure takes precedence, and the credential was seen
+    /// if any of the targets was.
+    pub fn and(self, other: Self) -> Self {
+        if other.severity() > self.severity() {
+            other
+        } else {
+            self
+        }
+    }
+
+    fn severity(&self) -> u8 {
+        match self {
+            Self::NotSeen(_) => 0,
+            Self::Revoked => 1,
+            Self::ProbablyMissed(_) => 2,
+            Self::Unconfirmed(_) => 3,
+            Self::Refused(_) => 4,
+        }
+    }
+}
+
+/// What a block on a username did about the user's accounts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AccountReport {
+    /// One sentence for each blocked account, or one that says that none was found. Empty for other kinds of revocation.
+    Notes(Vec<String>),
+    /// The accounts could not be blocked, for this reason.
+    Warning(&'static str),
+}
+
+impl AccountReport {
+    /// Describes the accounts in the status of an enforced revocation.
+    pub fn new(spec: &RevocationSpec, status: &Status) -> Self {
+        if !spec.block_issuance || !matches!(spec.target, Target::User(_)) {
+            Self::Notes(Vec::new())
+        } else if status.are_accounts_pruned() {
+            Self::Warning(PRUNED_WARNING)
+        } else if status.accounts.is_empty() {
+            Self::Notes(vec![
+                "No account was found for this name. One that tries to log in with it is then blocked too."
+                    .into(),
+            ])
+        } else {
+            let notes = status.accounts.iter();
+            Self::Notes(
+                notes
+                    .map(|account| format!("Also blocked under any other name: {account}."))
+                    .collect(),
+            )
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn status(conditions: &[(&str, &str, &str, &str)]) -> Status {
+        let conditions = conditions.iter().map(
+            |(kind, status, reason, message)| json!({"type": kind, "status": status, "reason": reason, "message": message}),
+        );
+        serde_json::from_value(json!({"conditions": conditions.collect::<Value>()})).unwrap()
+    }
+
+    fn user(name: &str) -> Target {
+        Target::User(name.into())
+    }
+
+    #[test]
+    fn verdict_follows_status() {
+        let checked = ("Accepted", "True", "Checked", "");
+        let unknown = ("Accepted", "True", "UnknownName", "note");
+        let not_asked = ("Accepted", "True", "NotAsked", "no calls");
+        let spellings = ("OtherSpellings", "True", "NotRevoked", r#"[{"user":"Bob"}]"#);
+        let too_many = ("AccountsRevoked", "False", "TooManyAccounts", "too many");
+        let missed = Verdict::ProbablyMissed(vec![user("Bob")]);
+        let unconfirmed = |why: &str| Verdict::Unconfirmed(why.into());
+        for (conditions, is_exact, expected) in [
+            (&[checked][..], false, Verdict::Revoked),
+            (&[unknown], false, Verdict::NotSeen("note".into())),
+            (&[checked, spellings], false, missed.clone()),
+            (&[unknown, spellings], false, missed),
+            (&[checked, spellings], true, Verdict::Revoked),
+            (&[], false, unconfirmed("no issuer has confirmed the revocation")),
+            (&[not_asked], true, unconfirmed("no calls")),
+            (
+                &[("Accepted", "False", "Refused", "invalid")],
+                false,
+                unconfirmed("invalid"),
+            ),
+            (&[checked, too_many], true, unconfirmed("too many")),
+        ] {
+            let verdict = Verdict::new(&user("bob"), &status(conditions), is_exact);
+            assert_eq!(verdict, expected, "{conditions:?}");
+        }
+    }
+
+    #[test]
+    fn refuses_targets_without_effect() {
+        let checked = status(&[("Accepted", "True", "Checked", "")]);
+        for (target, advice) in [
+            (user("break-glass:alice"), "--credential-id"),
+            (Target::Group("gatepass:break-glass".into()), "--credential-id"),
+            (
+                Target::Session(format!("X509SHA256={:064}", 0)),
+                "--credential-id",
+            ),
+            (user("system:admin"), "cannot be revoked"),
+            (Target::Session("abc".into()), "a session ID must be"),
+        ] {
+            let verdict = Verdict::new(&target, &checked, true);
+            assert!(
+                matches!(&verdict, Verdict::Refused(why) if why.contains(advice)),
+                "{verdict:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn failure_outweighs_success() {
+        let not_seen = || Verdict::NotSeen(String::new());
+        let unconfirmed = || Verdict::Unconfirmed(String::new());
+        assert_eq!(not_seen().and(Verdict::Revoked), Verdict::Revoked);
+        assert_eq!(Verdict::Revoked.and(unconfirmed()), unconfirmed());
+        assert_eq!(unconfirmed().and(not_seen()), unconfirmed());
+    }
+}

@@ -1,0 +1,229 @@
+//! Records what this replica sees, and writes it to the status of revocations. The watch never waits for these writes.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gatepass_api::revocation::CHECKED;
+use gatepass_api::revocation::status::{ACCEPTED, Status};
+use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME};
+use gatepass_core::cluster::Cluster;
+use gatepass_core::flows::credential::{GatewayCredential, Origin};
+use kube::api::{Patch, PatchParams};
+use serde_json::Value;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::revocation_object::RevocationObject;
+use super::seen::{Seen, Sighting};
+use super::status::{Replica, StatusUpdate};
+use super::{Store, error_message};
+
+/// The maximum number of queued status updates. If an update is dropped, it is queued again when its object is next read.
+pub(super) const STATUS_QUEUE_SIZE: usize = 1024;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The queue of revocations whose status may need an update, each with the time at which it was read.
+pub(super) type StatusQueue = mpsc::Sender<(Instant, RevocationObject)>;
+
+/// The state behind the statuses that this replica writes.
+#[derive(Debug, Default)]
+pub(super) struct Observations {
+    seen: Mutex<Seen>,
+    is_enforcing: AtomicBool,
+    /// The names of blocks for whose username this replica has seen a new account.
+    outdated_blocks: Mutex<BTreeSet<String>>,
+    has_outdated_blocks: Notify,
+    is_error_logged: AtomicBool,
+}
+
+impl Observations {
+    pub(super) fn new(started_at: i64) -> Self {
+        Self {
+            seen: Mutex::new(Seen::new(started_at)),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn outdated_blocks(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        let names = self.outdated_blocks.lock();
+        names.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Store {
+    /// Records that revocations are enforced, either through the authorization webhook or by the gateway.
+    pub(crate) fn mark_enforced(&self) {
+        self.observations.is_enforcing.store(true, Ordering::Relaxed);
+    }
+
+    /// Remembers a user. If their username is blocked, the block is extended to their account.
+    fn record_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
+        if self.observations.seen().add(sighting, cluster.prefixes()) {
+            let blocks = self.blocks_of(sighting.username);
+            if !blocks.is_empty() {
+                self.observations.outdated_blocks().extend(blocks);
+                self.observations.has_outdated_blocks.notify_one();
+            }
+        }
+    }
+
+    /// Remembers the user of a login that a revocation refused. Only a blocked username is recorded. Otherwise, an attempt under a
+    /// new name would make the account a bystander to the next block on its old name.
+    pub(crate) fn record_refused_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
+        if !self.blocks_of(sighting.username).is_empty() {
+            self.record_user(sighting, cluster);
+        }
+    }
+
+    /// Remembers a certificate that this replica has issued, and its user.
+    pub(crate) fn record_issuance(&self, credential_id: &str, sighting: &Sighting<'_>, cluster: &Cluster) {
+        self.observations.seen().add_id(credential_id);
+        self.record_user(sighting, cluster);
+    }
+
+    /// Remembers a credential that was presented to the gateway, and its user. Another replica may have issued it, or this one before a
+    /// restart.
+    pub(crate) fn record_credential(&self, credential: &GatewayCredential, cluster: &Cluster) {
+        let is_new = self.observations.seen().add_id(&credential.credential_id);
+        let login = match &credential.origin {
+            Origin::Login(login) => login,
+            // Revoking a name has no effect on break-glass.
+            Origin::Emergency(_) => return,
+        };
+        let sighting = Sighting {
+            provider: &login.provider,
+            username: &credential.identity.username,
+            uid: &credential.identity.uid,
+            groups: &credential.identity.groups,
+            is_workload: login.is_workload,
+            session: &login.session,
+            login_time: login.login_time,
+            issued_at: login.issued.unwrap_or(login.login_time),
+        };
+        if is_new {
+            self.record_user(&sighting, cluster);
+        }
+    }
+
+    fn blocks_of(&self, username: &str) -> Vec<String> {
+        let now = (self.clock)();
+        self.revocations
+            .inspect(|view| view.blocks_of(username, now).map(str::to_owned).collect())
+    }
+
+    /// Waits until the replicas have written a new revocation's status, and returns it. The status is empty if none wrote it in time.
+    pub(crate) async fn settled_status(&self, name: &str) -> Result<Status, String> {
+        let read = async || {
+            let object = self.resource.api.get(name).await;
+            let object = object.map_err(|error| error_message(&error))?;
+            Ok::<_, String>(RevocationObject::new(object).status)
+        };
+        let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+        while read().await?.condition(ACCEPTED).is_none() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        sleep(SETTLE_TIME).await;
+        read().await
+    }
+
+    /// Whether to check the status of a revocation from a list. A list can have more revocations than the queue holds.
+    pub(super) fn may_need_status(&self, object: &RevocationObject) -> bool {
+        let Ok(revocation) = object.validate() else {
+            return true;
+        };
+        let can_gain = object.status.reason() != CHECKED || revocation.follows_accounts();
+        !object.status.is_enforced()
+            || can_gain && self.observations.seen().contains(&revocation.spec().target)
+    }
+
+    /// Updates the status of each queued revocation, and of each block for which this replica has seen a new account.
+    pub(super) async fn write_statuses(&self, mut queue: mpsc::Receiver<(Instant, RevocationObject)>) {
+        // Delayed updates have their own queue, so that they do not hold up an update that a client is waiting for.
+        let (delayed_sender, mut delayed) = mpsc::channel(STATUS_QUEUE_SIZE);
+        let write_prompt = async {
+            while let Some((read_at, object)) = queue.recv().await {
+                match self.status_update(&object) {
+                    Some(update) if update.delay.is_zero() => self.patch_status(&object, update.patch).await,
+                    Some(update) => drop(delayed_sender.try_send((read_at + update.delay, object))),
+                    None => {}
+                }
+            }
+        };
+        let write_delayed = async {
+            while let Some((due_at, object)) = delayed.recv().await {
+                sleep_until(due_at).await;
+                self.write_status(&object).await;
+            }
+        };
+        tokio::join!(write_prompt, write_delayed, self.extend_blocks());
+    }
+
+    async fn extend_blocks(&self) {
+        loop {
+            self.observations.has_outdated_blocks.notified().await;
+            let names = std::mem::take(&mut *self.observations.outdated_blocks());
+            for name in names {
+                match self.resource.api.get_opt(&name).await {
+                    Ok(Some(object)) => self.write_status(&RevocationObject::new(object)).await,
+                    Ok(None) => {}
+                    Err(error) => self.log_status_error(&error),
+                }
+            }
+        }
+    }
+
+    fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
+        let replica = Replica {
+            seen: &self.observations.seen(),
+            is_enforcing: self.observations.is_enforcing.load(Ordering::Relaxed),
+            revocations: &self.revocations,
+            now: (self.clock)(),
+        };
+        replica.status_update(object)
+    }
+
+    async fn write_status(&self, object: &RevocationObject) {
+        if let Some(update) = self.status_update(object) {
+            self.patch_status(object, update.patch).await;
+        }
+    }
+
+    async fn patch_status(&self, object: &RevocationObject, patch: Value) {
+        let name = &object.name;
+        if let Err(problem) = object.validate() {
+            tracing::error!(name, %problem, "ignoring an invalid revocation");
+        }
+        let api = &self.resource.api;
+        let parameters = PatchParams::default();
+        match api.patch_status(name, &parameters, &Patch::Merge(patch)).await {
+            Ok(stored) => {
+                self.observations.is_error_logged.store(false, Ordering::Relaxed);
+                if RevocationObject::new(stored).status.are_accounts_pruned() {
+                    tracing::warn!(
+                        name,
+                        next = "apply the chart's CRDs, then repeat the revocation",
+                        "the Revocation CRD is too old to store accounts, so this revocation does not follow a renamed account"
+                    );
+                }
+            }
+            // Another replica wrote the status first, or the object was changed or deleted.
+            Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
+            Err(error) => self.log_status_error(&error),
+        }
+    }
+
+    fn log_status_error(&self, error: &kube::Error) {
+        if !self.observations.is_error_logged.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                error = error_message(error),
+                "failed to update the status of revocations; they are still enforced"
+            );
+        }
+    }
+}

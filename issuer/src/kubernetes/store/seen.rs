@@ -1,0 +1,211 @@
+//! Remembers the users and credentials that this replica has seen, so that it can tell whether a revocation hit its target. This is in
+//! memory only.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+
+use gatepass_api::revocation::status::Account;
+use gatepass_api::revocation::{Subject, Target};
+use gatepass_core::encoding::timestamp::rfc3339;
+use gatepass_core::token::ids;
+
+use super::spelling::{Spelling, similarity};
+
+/// How long a name or an account is remembered, in seconds. It must be longer than a weekend, during which most users get no certificates.
+const MAX_AGE: i64 = 7 * 24 * 3600;
+/// At least this many of the latest session IDs and credential IDs are remembered, and at most twice as many.
+const MIN_IDS: usize = 50_000;
+/// The maximum number of similar names to suggest.
+const MAX_SUGGESTIONS: usize = 5;
+
+/// A user or workload that was authenticated by an ID token or a Gatepass credential.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sighting<'a> {
+    /// The identity provider's OIDC issuer URL.
+    pub(crate) provider: &'a str,
+    pub(crate) username: &'a str,
+    pub(crate) uid: &'a str,
+    pub(crate) groups: &'a [String],
+    pub(crate) is_workload: bool,
+    pub(crate) session: &'a str,
+    /// Unix seconds.
+    pub(crate) login_time: i64,
+    /// When the claims were mapped to this username, in Unix seconds. A credential keeps its username after the account is renamed.
+    pub(crate) issued_at: i64,
+}
+
+/// What this replica has seen.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    /// When this replica started, in Unix seconds.
+    started_at: i64,
+    /// Usernames, groups and UIDs. A subject ID is stored as the UID that it is by default.
+    names: HashMap<Target, Name>,
+    /// The latest sighting of each user's account, by subject ID. Workloads are left out, because several can share a subject.
+    accounts: HashMap<String, NamedAccount>,
+    /// The configured username and group prefixes, in lower case.
+    prefixes: BTreeSet<String>,
+    /// Hashes of the latest session IDs and credential IDs. When `ids` is full, it replaces `older_ids`.
+    ids: HashSet<u64>,
+    older_ids: HashSet<u64>,
+    hasher: RandomState,
+}
+
+/// Times in Unix seconds.
+#[derive(Debug, Default)]
+struct Name {
+    last_issued: i64,
+    last_login: i64,
+}
+
+#[derive(Debug)]
+pub(super) struct NamedAccount {
+    pub(super) username: String,
+    pub(super) issued_at: i64,
+    pub(super) account: Account,
+}
+
+impl Seen {
+    pub(super) fn new(started_at: i64) -> Self {
+        Self {
+            started_at,
+            ..Self::default()
+        }
+    }
+
+    /// Remembers a user, and the configured `prefixes` of names. Returns whether their account is new, or has a new username or UID.
+    pub(super) fn add<'a>(
+        &mut self,
+        sighting: &Sighting<'_>,
+        prefixes: impl Iterator<Item = &'a str>,
+    ) -> bool {
+        let subject_id = sighting.session.split('-').next().unwrap_or_default();
+        let names = [
+            Target::User(sighting.username.into()),
+            Target::Uid(sighting.uid.into()),
+            Target::Uid(subject_id.into()),
+        ];
+        let count_before = self.names.len();
+        for name in sighting.groups.iter().cloned().map(Target::Group).chain(names) {
+            let name = self.names.entry(name).or_default();
+            name.last_issued = name.last_issued.max(sighting.issued_at);
+            name.last_login = name.last_login.max(sighting.login_time);
+        }
+        if self.names.len() > count_before {
+            self.prefixes.extend(prefixes.map(str::to_lowercase));
+        }
+        self.add_id(sighting.session);
+        !sighting.is_workload && self.add_account(subject_id, sighting)
+    }
+
+    fn add_account(&mut self, subject_id: &str, sighting: &Sighting<'_>) -> bool {
+        let old = self.accounts.get(subject_id);
+        if old.is_some_and(|old| old.issued_at > sighting.issued_at) {
+            return false;
+        }
+        let is_new =
+            old.is_none_or(|old| old.username != sighting.username || old.account.uid != sighting.uid);
+        let account = NamedAccount {
+            username: sighting.username.into(),
+            issued_at: sighting.issued_at,
+            account: Account {
+                provider: sighting.provider.into(),
+                subject_id: subject_id.into(),
+                uid: sighting.uid.into(),
+                seen: rfc3339(sighting.issued_at),
+            },
+        };
+        self.accounts.insert(subject_id.into(), account);
+        is_new
+    }
+
+    /// Remembers a session ID or a credential ID. Returns whether it is new.
+    pub(super) fn add_id(&mut self, id: &str) -> bool {
+        if self.ids.len() >= MIN_IDS {
+            self.older_ids = std::mem::take(&mut self.ids);
+        }
+        self.ids.insert(self.hasher.hash_one(id))
+    }
+
+    pub(super) fn forget_old(&mut self, now: i64) {
+        self.names.retain(|_, name| now - name.last_issued < MAX_AGE);
+        self.accounts
+            .retain(|_, account| now - account.issued_at < MAX_AGE);
+    }
+
+    pub(super) fn contains(&self, target: &Target) -> bool {
+        match target {
+            Target::Session(id) | Target::CredentialId(id) => {
+                let hash = self.hasher.hash_one(id.as_str());
+                self.ids.contains(&hash) || self.older_ids.contains(&hash)
+            }
+            _ => self.name(target).is_some(),
+        }
+    }
+
+    fn name(&self, target: &Target) -> Option<&Name> {
+        match target {
+            Target::Subject(Subject { issuer, subject }) => {
+                self.names.get(&Target::Uid(ids::subject_id(issuer, subject)))
+            }
+            _ => self.names.get(target),
+        }
+    }
+
+    pub(super) fn accounts(&self) -> impl Iterator<Item = &NamedAccount> {
+        self.accounts.values()
+    }
+
+    /// The targets that probably mean the same user or group as `target`, each with the time of its latest login.
+    pub(super) fn other_spellings(&self, target: &Target) -> Vec<(Target, i64)> {
+        let candidates = match target {
+            Target::Session(_) | Target::CredentialId(_) => Vec::new(),
+            // Some providers' URLs end with a slash, which is easily added or left out.
+            Target::Subject(Subject { issuer, subject }) => vec![Target::Subject(Subject {
+                issuer: issuer
+                    .strip_suffix('/')
+                    .map_or(format!("{issuer}/"), str::to_owned),
+                subject: subject.clone(),
+            })],
+            Target::User(name) | Target::Group(name) | Target::Uid(name) => {
+                let spelling = Spelling::new(name, &self.prefixes);
+                self.other_names(target)
+                    .filter(|other| spelling.matches(&Spelling::new(other.value(), &self.prefixes)))
+                    .cloned()
+                    .collect()
+            }
+        };
+        let with_login = |other: Target| self.name(&other).map(|name| (other, name.last_login));
+        candidates.into_iter().filter_map(with_login).collect()
+    }
+
+    /// The usernames or groups that are similar to the target's, closest first.
+    pub(super) fn similar_names(&self, target: &Target) -> Vec<&str> {
+        let (Target::User(name) | Target::Group(name)) = target else {
+            return Vec::new();
+        };
+        let similar: BTreeSet<_> = self
+            .other_names(target)
+            .filter_map(|other| Some((similarity(other.value(), name)?, other.value())))
+            .collect();
+        let names = similar.into_iter().map(|(_, name)| name);
+        names.take(MAX_SUGGESTIONS).collect()
+    }
+
+    /// All other names of the target's kind.
+    fn other_names(&self, target: &Target) -> impl Iterator<Item = &Target> {
+        let target = target.clone();
+        self.names
+            .keys()
+            .filter(move |other| other.kind() == target.kind() && **other != target)
+    }
+
+    /// The start of the period that this replica remembers, in Unix seconds.
+    pub(super) fn since(&self, now: i64) -> i64 {
+        self.started_at.max(now - MAX_AGE)
+    }
+
+    pub(super) fn started_at(&self) -> i64 {
+        self.started_at
+    }
+}

@@ -1,0 +1,107 @@
+//! Compares a revoked name with the names that an issuer has seen.
+
+use strsim::osa_distance;
+
+/// The characters that end a prefix, as in `oidc:bob` or `https://idp.example.com#bob`.
+const PREFIX_ENDS: [char; 3] = [':', '/', '#'];
+
+/// A name without its letter case and prefix.
+pub(super) struct Spelling {
+    /// The name before its `@domain`: once without any prefix that [`PREFIX_ENDS`] ends, and once for each configured prefix that it has.
+    stems: Vec<String>,
+    domain: Option<String>,
+}
+
+impl Spelling {
+    /// `prefixes` are the configured username and group prefixes, in lower case.
+    pub(super) fn new<'a>(name: &str, prefixes: impl IntoIterator<Item = &'a String>) -> Self {
+        let name = name.to_lowercase();
+        let (local, domain) = match name.rsplit_once('@') {
+            Some((local, domain)) if !local.is_empty() => (local, Some(domain.to_owned())),
+            _ => (name.as_str(), None),
+        };
+        // The names of all guests in Entra ID end with this, so its `#` does not end a prefix.
+        let local = local.strip_suffix("#ext#").unwrap_or(local);
+        let unprefixed = prefixes
+            .into_iter()
+            .filter_map(|prefix| local.strip_prefix(prefix.as_str()));
+        let stems = unprefixed.chain([local]).map(|name| {
+            let stem = name.rsplit(PREFIX_ENDS).next().filter(|stem| !stem.is_empty());
+            stem.unwrap_or(name).to_owned()
+        });
+        Self {
+            stems: stems.collect(),
+            domain,
+        }
+    }
+
+    /// Whether the names differ at most in letter case, a prefix, or a domain that one of them omits. Two domains are two users.
+    pub(super) fn matches(&self, other: &Self) -> bool {
+        let has_same_domain = self.domain.is_none() || other.domain.is_none() || self.domain == other.domain;
+        has_same_domain && self.stems.iter().any(|stem| other.stems.contains(stem))
+    }
+}
+
+/// If the names are similar, returns their edit distance. They are similar if one contains the other, or if `revoked` is one typo away from
+/// `seen` or a part of it. For example, `alcie` is similar to `idp:alice` and `alice@example.com`.
+pub(super) fn similarity(seen: &str, revoked: &str) -> Option<usize> {
+    let seen = seen.to_lowercase();
+    let revoked = revoked.to_lowercase();
+    let mut parts = seen.split([':', '/', '#', '@']).chain([seen.as_str()]);
+    // Compare lengths first, because the edit distance to a very long name is slow to compute. One typo changes the length by at most four
+    // bytes.
+    let is_one_typo_away =
+        |part: &str| part.len().abs_diff(revoked.len()) <= 4 && osa_distance(part, &revoked) <= 1;
+    let is_similar = seen.contains(&revoked) || revoked.contains(&seen) || parts.any(is_one_typo_away);
+    is_similar.then(|| osa_distance(&seen, &revoked))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn matches(name: &str, other: &str) -> bool {
+        let prefixes = ["corp-".to_owned()];
+        let [name, other] = [name, other].map(|name| Spelling::new(name, &prefixes));
+        assert_eq!(name.matches(&other), other.matches(&name));
+        name.matches(&other)
+    }
+
+    #[test]
+    fn ignores_case_prefix_and_omitted_domain() {
+        for (name, other) in [
+            ("bob", "Bob"),
+            ("émile", "ÉMILE"),
+            ("bob", "oidc:bob"),
+            ("okta:bob", "oidc:bob"),
+            ("bob", "corp/bob"),
+            ("bob", "https://idp.example.com/realms/a#bob"),
+            ("bob", "CORP-bob"),
+            ("oidc:bob", "corp-bob"),
+            ("bob", "bob@example.com"),
+            ("bob", "oidc:Bob@Example.com"),
+            ("bob@example.com", "corp-bob@EXAMPLE.com"),
+            ("bob_a.com#EXT#@b.com", "oidc:bob_a.com#ext#@b.com"),
+        ] {
+            assert!(matches(name, other), "{name} {other}");
+        }
+    }
+
+    #[test]
+    fn keeps_other_users_apart() {
+        for (name, other) in [
+            ("dan", "dana"),
+            ("bob", "jimbob"),
+            ("bob", "jim-bob"),
+            ("bob", "bob:admin"),
+            ("bob@a.com", "bob@b.com"),
+            ("bob@a.com", "oidc:bob@b.com"),
+            ("bob@a.com", "eve@a.com"),
+            ("bob_a.com#EXT#@b.com", "eve_a.com#EXT#@b.com"),
+            ("bob/", "eve/"),
+            ("@bob", "@eve"),
+        ] {
+            assert!(!matches(name, other), "{name} {other}");
+        }
+    }
+}

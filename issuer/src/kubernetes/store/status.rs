@@ -1,0 +1,256 @@
+//! Adds what this replica knows to the status of a revocation.
+//!
+//! Replicas do not query each other. Each one that reads a revocation adds the names and accounts that it has seen, and none takes back what
+//! another has added, so the status converges on their combined knowledge. A write fails if another replica wrote first. The watch then
+//! delivers the new version, and the replica tries again.
+
+use std::time::Duration;
+
+use gatepass_api::revocation::status::{
+    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, Status,
+};
+use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
+use gatepass_core::encoding::timestamp::rfc3339;
+use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
+use serde_json::{Value, json};
+
+use super::revocation_object::RevocationObject;
+use super::seen::{NamedAccount, Seen};
+
+/// How long a replica that knows nothing about the target waits before it writes the first status. One that does not enforce revocations
+/// waits twice as long. This keeps clients that read only the first status from showing a warning that another replica would withdraw.
+const STAGGER: Duration = Duration::from_secs(1);
+/// The maximum number of other spellings in a status. Together they must fit into one condition's message.
+const MAX_SPELLINGS: usize = 10;
+
+/// The state of one replica that a status depends on.
+pub(super) struct Replica<'a> {
+    pub(super) seen: &'a Seen,
+    /// Whether this replica is a gateway, or an API server has called its authorization webhook.
+    pub(super) is_enforcing: bool,
+    pub(super) revocations: &'a RevocationCache,
+    pub(super) now: i64,
+}
+
+pub(super) struct StatusUpdate {
+    /// A merge patch that fails if the object has changed.
+    pub(super) patch: Value,
+    /// How long after reading the object to send the patch.
+    pub(super) delay: Duration,
+}
+
+/// A status that is being updated.
+struct Draft<'a> {
+    object: &'a RevocationObject,
+    status: Status,
+    is_changed: bool,
+    now: i64,
+}
+
+impl Replica<'_> {
+    /// Returns the update for a revocation's status, or `None` if this replica has nothing to add.
+    pub(super) fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
+        let mut draft = Draft {
+            object,
+            status: object.status.clone(),
+            is_changed: false,
+            now: self.now,
+        };
+        let revocation = object.validate().and_then(|revocation| {
+            if revocation.is_expired(self.now) && !object.status.is_accepted() {
+                return Err("it has already expired; check the clock of the machine that created it".into());
+            }
+            Ok(revocation)
+        });
+        let mut delay = Duration::ZERO;
+        match revocation {
+            Ok(revocation) => {
+                self.add_spellings(&mut draft, &revocation);
+                self.add_accounts(&mut draft, &revocation);
+                delay = self.accept(&mut draft, &revocation.spec().target);
+            }
+            Err(problem) => {
+                let message = format!("The revocation is ignored: {problem}.");
+                draft.set(ACCEPTED, false, "Refused", message);
+            }
+        }
+        draft.is_changed.then(|| StatusUpdate {
+            patch: draft.into_patch(),
+            delay,
+        })
+    }
+
+    /// Sets the `Accepted` condition, and returns how long to let other replicas write first.
+    fn accept(&self, draft: &mut Draft<'_>, target: &Target) -> Duration {
+        let old = &draft.object.status;
+        let mut delay = Duration::ZERO;
+        let (reason, message) = if !self.is_enforcing && !old.is_enforced() {
+            delay = 2 * STAGGER;
+            let message = format!(
+                "No API server has called this issuer's authorization webhook since {}, so this revocation may have no effect. Check the \
+                 API server's --authorization-config flag and its log.",
+                rfc3339(self.seen.started_at())
+            );
+            (NOT_ASKED, message)
+        } else if old.reason() == CHECKED || self.seen.contains(target) {
+            let message = "The revocation is enforced until it expires or is deleted.";
+            (CHECKED, message.to_owned())
+        } else {
+            let mut message = format!("Not seen here since {}.", rfc3339(self.seen.since(self.now)));
+            let similar_names = self.seen.similar_names(target);
+            if !similar_names.is_empty() {
+                message += &format!(" Similar names: {}.", similar_names.join(", "));
+            } else if !draft.is_changed {
+                delay = STAGGER;
+            }
+            (UNKNOWN_NAME, message)
+        };
+        draft.set(ACCEPTED, true, reason, message);
+        if old.condition(ACCEPTED).is_some() {
+            return Duration::ZERO;
+        }
+        delay
+    }
+
+    fn add_spellings(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
+        let mut spellings = draft.status.other_spellings();
+        let mut added = self.seen.other_spellings(&revocation.spec().target);
+        added.retain(|(other, last_login)| {
+            let is_revoked = self
+                .revocations
+                .inspect(|view| view.is_revoked_like(other, *last_login, revocation, self.now));
+            !is_revoked && !spellings.contains(other)
+        });
+        if added.is_empty() || spellings.len() >= MAX_SPELLINGS {
+            return;
+        }
+        spellings.extend(added.into_iter().map(|(other, _)| other));
+        spellings.sort_by(|a, b| a.value().cmp(b.value()));
+        spellings.truncate(MAX_SPELLINGS);
+        draft.remove(OTHER_SPELLINGS);
+        draft.set(OTHER_SPELLINGS, true, "NotRevoked", json!(spellings).to_string());
+    }
+
+    fn add_accounts(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
+        let old = &draft.object.status;
+        let condition = old.condition(ACCOUNTS_REVOKED);
+        let is_full = condition.is_some_and(|condition| condition.status != "True");
+        // With an older CRD, the replicas would write their accounts in turn forever.
+        if !revocation.follows_accounts() || is_full || old.are_accounts_pruned() {
+            return;
+        }
+        let (accounts, renamed) = self.merge_accounts(draft.object, &revocation.spec().target);
+        if accounts.len() > MAX_ACCOUNTS {
+            let message = format!(
+                "More than {MAX_ACCOUNTS} accounts were seen with this name, so the revocation does not extend to all of them. If users \
+                 share the name, fix the claim mapping, and revoke the account with --subject."
+            );
+            draft.set(ACCOUNTS_REVOKED, false, "TooManyAccounts", message);
+            return;
+        }
+        if accounts.iter().map(ids).eq(old.accounts.iter().map(ids)) && condition.is_some() {
+            return;
+        }
+        draft.remove(ACCOUNTS_REVOKED);
+        if !accounts.is_empty() {
+            let mut uids: Vec<_> = accounts.iter().map(|account| account.uid.as_str()).collect();
+            uids.dedup();
+            draft.set(ACCOUNTS_REVOKED, true, CHECKED, uids.join(","));
+        }
+        draft.status.accounts = accounts;
+        draft.status.renamed_accounts = renamed;
+    }
+
+    /// Combines the accounts in the status with this replica's. Returns those to revoke, and those that now have another name.
+    fn merge_accounts(&self, object: &RevocationObject, target: &Target) -> (Vec<Account>, Vec<Account>) {
+        let has_target = |seen: &NamedAccount| match target {
+            Target::User(username) => seen.username == *username,
+            _ => seen.account.uid == target.value() && seen.account.subject_id != target.value(),
+        };
+        let own = self.seen.accounts().filter(|seen| has_target(seen));
+        let mut accounts = latest(own.map(|seen| &seen.account).chain(&object.status.accounts));
+        // Only a rename before the revocation makes the account a bystander. A later one is what the block must follow.
+        let own_renamed = self.seen.accounts().filter(|seen| {
+            matches!(target, Target::User(_))
+                && !has_target(seen)
+                && Some(seen.issued_at) <= object.created_at
+                && accounts
+                    .iter()
+                    .any(|account| is_same_user(account, &seen.account))
+        });
+        let own_renamed = own_renamed.map(|seen| &seen.account);
+        let mut renamed = latest(own_renamed.chain(&object.status.renamed_accounts));
+        let last_seen = |list: &[Account], user: &Account| {
+            let sightings = list.iter().filter(|account| is_same_user(account, user));
+            sightings.map(|account| account.seen.clone()).max()
+        };
+        let all = accounts.clone();
+        accounts.retain(|account| last_seen(&all, account) >= last_seen(&renamed, account));
+        renamed.truncate(MAX_ACCOUNTS);
+        (accounts, renamed)
+    }
+}
+
+fn ids(account: &Account) -> (&str, &str) {
+    (&account.uid, &account.subject_id)
+}
+
+/// Entra ID gives a user another subject for each client, so the UID also identifies a user.
+fn is_same_user(a: &Account, b: &Account) -> bool {
+    a.subject_id == b.subject_id || a.provider == b.provider && a.uid == b.uid
+}
+
+/// The latest sighting of each account, sorted by [`ids`].
+fn latest<'a>(accounts: impl Iterator<Item = &'a Account>) -> Vec<Account> {
+    let mut accounts: Vec<_> = accounts.cloned().collect();
+    accounts.sort_by(|a, b| ids(a).cmp(&ids(b)).then(b.seen.cmp(&a.seen)));
+    accounts.dedup_by(|a, b| ids(a) == ids(b));
+    accounts
+}
+
+impl Draft<'_> {
+    /// Sets a condition, unless only its message would change. Replicas word a message differently, and would overwrite each other forever.
+    fn set(&mut self, kind: &str, is_true: bool, reason: &str, message: String) {
+        let status = if is_true { "True" } else { "False" };
+        let old = self.status.condition(kind).filter(|old| old.status == status);
+        if old.is_some_and(|old| old.reason == reason && old.observed_generation == self.object.generation) {
+            return;
+        }
+        let condition = Condition {
+            kind: kind.into(),
+            status: status.into(),
+            reason: reason.into(),
+            message,
+            last_transition_time: old
+                .map_or_else(|| rfc3339(self.now), |old| old.last_transition_time.clone()),
+            observed_generation: self.object.generation,
+        };
+        self.remove(kind);
+        self.status.conditions.push(condition);
+        self.is_changed = true;
+    }
+
+    fn remove(&mut self, kind: &str) {
+        self.is_changed |= self.status.condition(kind).is_some();
+        self.status.conditions.retain(|condition| condition.kind != kind);
+    }
+
+    fn into_patch(mut self) -> Value {
+        // Older plugins show only the first condition.
+        let conditions = &mut self.status.conditions;
+        conditions.sort_by_key(|condition| condition.kind != ACCEPTED);
+        // A null removes the field.
+        let unless_empty = |accounts: Vec<Account>| (!accounts.is_empty()).then_some(accounts);
+        json!({
+            "metadata": {"resourceVersion": self.object.version},
+            "status": {
+                "conditions": self.status.conditions,
+                "accounts": unless_empty(self.status.accounts),
+                "renamedAccounts": unless_empty(self.status.renamed_accounts),
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,334 @@
+use gatepass_api::revocation::verdict::Verdict;
+use gatepass_core::policy::revocation::Mode;
+use gatepass_core::token::ids::subject_id;
+
+use super::super::fake::merge_status;
+use super::super::seen::Sighting;
+use super::*;
+
+const NOW: i64 = 1_790_000_000;
+const WEEK: i64 = 7 * 24 * 3600;
+const PROVIDER: &str = "https://idp.test";
+
+/// Replicas that watch one revocation, created at `NOW`.
+struct Fixture {
+    object: Value,
+    replicas: [Seen; 2],
+    is_enforcing: [bool; 2],
+    revocations: RevocationCache,
+    has_old_crd: bool,
+}
+
+fn sighting<'a>(username: &'a str, session: &'a str, issued_at: i64) -> Sighting<'a> {
+    Sighting {
+        provider: PROVIDER,
+        username,
+        uid: session,
+        groups: &[],
+        is_workload: false,
+        session,
+        login_time: issued_at,
+        issued_at,
+    }
+}
+
+impl Fixture {
+    fn new(spec: Value) -> Self {
+        let metadata =
+            json!({"name": "r", "resourceVersion": "7", "generation": 1, "creationTimestamp": rfc3339(NOW)});
+        Self {
+            object: json!({"metadata": metadata, "spec": spec}),
+            replicas: [Seen::new(NOW - 2 * WEEK), Seen::new(NOW - 2 * WEEK)],
+            is_enforcing: [true; 2],
+            revocations: RevocationCache::new(Mode::BestEffort),
+            has_old_crd: false,
+        }
+    }
+
+    fn block(user: &str) -> Self {
+        Self::new(json!({"target": {"user": user}, "blockIssuance": true}))
+    }
+
+    /// The replica sees a login whose subject ID and UID are both `account`.
+    fn see(&mut self, replica: usize, username: &str, account: &str, time: i64) {
+        self.add(replica, &sighting(username, account, time));
+    }
+
+    fn add(&mut self, replica: usize, sighting: &Sighting<'_>) {
+        self.replicas[replica].add(sighting, ["Corp-"].into_iter());
+    }
+
+    fn parsed(&self) -> RevocationObject {
+        RevocationObject::new(serde_json::from_value(self.object.clone()).unwrap())
+    }
+
+    fn update(&self, replica: usize) -> Option<StatusUpdate> {
+        let replica = Replica {
+            seen: &self.replicas[replica],
+            is_enforcing: self.is_enforcing[replica],
+            revocations: &self.revocations,
+            now: NOW,
+        };
+        replica.status_update(&self.parsed())
+    }
+
+    /// Lets the replicas write in turn until neither has anything to add.
+    fn settle(&mut self) -> Status {
+        for _ in 0..4 {
+            for replica in 0..2 {
+                if let Some(update) = self.update(replica) {
+                    assert_eq!(update.patch["metadata"]["resourceVersion"], "7");
+                    merge_status(&mut self.object, &update.patch);
+                }
+                if self.has_old_crd {
+                    self.object["status"] = json!({"conditions": self.object["status"]["conditions"]});
+                }
+            }
+        }
+        assert!(
+            self.update(0).is_none() && self.update(1).is_none(),
+            "the replicas overwrite each other"
+        );
+        self.parsed().status
+    }
+
+    fn verdict(&mut self) -> Verdict {
+        let status = self.settle();
+        Verdict::new(self.parsed().target().unwrap(), &status, false)
+    }
+
+    fn blocked_accounts(&mut self) -> Vec<String> {
+        let accounts = self.settle().accounts.into_iter();
+        accounts.map(|account| account.subject_id).collect()
+    }
+}
+
+fn users(names: &[&str]) -> Vec<Target> {
+    names.iter().map(|name| Target::User((*name).into())).collect()
+}
+
+#[test]
+fn invalid_revocation_is_refused_until_corrected() {
+    let mut fixture = Fixture::new(json!({"target": {"group": "gatepass:x"}}));
+    let condition = fixture.settle().conditions.remove(0);
+    assert_eq!(condition.status, "False");
+    assert!(condition.message.contains("groups that begin"), "{condition:?}");
+    // Another release words the message differently.
+    fixture.object["status"]["conditions"][0]["message"] = "old".into();
+    assert!(fixture.update(0).is_none());
+    fixture.object["metadata"]["generation"] = 2.into();
+    assert_eq!(fixture.settle().conditions[0].observed_generation, Some(2));
+    fixture.object["spec"]["target"]["group"] = "x".into();
+    assert_eq!(fixture.settle().conditions[0].status, "True");
+}
+
+#[test]
+fn revocation_that_starts_expired_is_unconfirmed() {
+    let mut fixture = Fixture::new(json!({"target": {"user": "bob"}, "expiresAt": rfc3339(NOW)}));
+    assert!(matches!(fixture.verdict(), Verdict::Unconfirmed(why) if why.contains("expired")));
+}
+
+#[test]
+fn one_replica_may_know_and_another_enforce() {
+    let mut fixture = Fixture::block("bob");
+    fixture.is_enforcing = [false; 2];
+    fixture.see(0, "bob", "a", NOW);
+    assert_eq!(fixture.settle().reason(), NOT_ASKED);
+    fixture.is_enforcing[1] = true;
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+}
+
+#[test]
+fn replica_that_knows_most_writes_first() {
+    let mut fixture = Fixture::block("bob");
+    let delay = |fixture: &Fixture| fixture.update(0).unwrap().delay;
+    assert_eq!(delay(&fixture), STAGGER);
+    fixture.see(0, "bob", "a", NOW);
+    assert_eq!(delay(&fixture), Duration::ZERO);
+    fixture.is_enforcing[0] = false;
+    assert_eq!(delay(&fixture), 2 * STAGGER);
+}
+
+#[test]
+fn combines_spellings_of_all_replicas() {
+    for has_old_crd in [false, true] {
+        let mut fixture = Fixture::block("bob");
+        fixture.has_old_crd = has_old_crd;
+        for (replica, name) in [(0, "bob"), (0, "Bob"), (1, "corp-bob"), (1, "bobby")] {
+            fixture.see(replica, name, name, NOW);
+        }
+        let expected = Verdict::ProbablyMissed(users(&["Bob", "corp-bob"]));
+        assert_eq!(fixture.verdict(), expected);
+    }
+}
+
+#[test]
+fn revoked_spelling_is_not_reported() {
+    let mut fixture = Fixture::block("bob");
+    fixture.see(0, "Bob", "a", NOW);
+    let earlier = Fixture::block("Bob").parsed();
+    let insert = |view: &mut gatepass_core::policy::revocation::RevocationView| {
+        view.insert("earlier", &earlier.validate().unwrap());
+    };
+    fixture.revocations.update(insert);
+    assert!(matches!(fixture.verdict(), Verdict::NotSeen(_)));
+}
+
+#[test]
+fn finds_other_spellings_of_groups_uids_and_subjects() {
+    let subject = |issuer: &str| json!({"subject": {"issuer": issuer, "subject": "s"}});
+    for (target, other) in [
+        (json!({"group": "dev"}), json!({"group": "/eng/Dev"})),
+        (json!({"uid": "0A1B"}), json!({"uid": "0a1b"})),
+        (subject("https://idp.test/"), subject(PROVIDER)),
+    ] {
+        let mut fixture = Fixture::new(json!({"target": target}));
+        let account = subject_id(PROVIDER, "s");
+        let login = Sighting {
+            uid: "0a1b",
+            groups: &["/eng/Dev".to_owned()],
+            ..sighting("bob", &account, NOW)
+        };
+        fixture.add(0, &login);
+        assert_eq!(json!(fixture.settle().other_spellings()), json!([other]));
+    }
+}
+
+#[test]
+fn similar_names_are_only_a_note() {
+    let mut fixture = Fixture::block("dan");
+    for name in ["idp:dan.smith", "dana", "carol"] {
+        fixture.see(0, name, name, NOW);
+    }
+    let note = "Not seen here since 2026-09-14T14:13:20Z. Similar names: dana, idp:dan.smith.";
+    assert_eq!(fixture.verdict(), Verdict::NotSeen(note.into()));
+}
+
+#[test]
+fn forgets_users_after_a_week() {
+    let mut fixture = Fixture::block("bob");
+    fixture.see(0, "bob", "a", NOW - WEEK);
+    fixture.replicas[0].forget_old(NOW);
+    assert!(matches!(fixture.verdict(), Verdict::NotSeen(_)));
+    assert!(fixture.blocked_accounts().is_empty());
+}
+
+#[test]
+fn remembers_a_bounded_number_of_ids() {
+    let mut seen = Seen::new(NOW);
+    for id in 0..=100_000 {
+        seen.add_id(&id.to_string());
+    }
+    let is_seen = |id: &str| seen.contains(&Target::Session(id.into()));
+    assert_eq!(["49999", "50000", "100000"].map(is_seen), [false, true, true]);
+}
+
+#[test]
+fn block_collects_accounts_of_all_replicas() {
+    let mut fixture = Fixture::block("bob");
+    fixture.see(0, "bob", "a", NOW);
+    fixture.see(1, "bob", "b", NOW);
+    fixture.see(1, "eve", "c", NOW);
+    assert_eq!(fixture.blocked_accounts(), ["a", "b"]);
+    // A restart forgets the accounts, but the status keeps them.
+    fixture.replicas = Default::default();
+    assert_eq!(fixture.blocked_accounts(), ["a", "b"]);
+}
+
+#[test]
+fn revocation_without_block_has_no_accounts() {
+    let mut fixture = Fixture::new(json!({"target": {"user": "bob"}}));
+    fixture.see(0, "bob", "a", NOW);
+    assert!(fixture.blocked_accounts().is_empty());
+}
+
+#[test]
+fn uid_revocation_extends_to_its_subject() {
+    let mut fixture = Fixture::new(json!({"target": {"uid": "oid"}}));
+    let login = Sighting {
+        uid: "oid",
+        ..sighting("bob", "a", NOW)
+    };
+    fixture.add(0, &login);
+    assert_eq!(fixture.blocked_accounts(), ["a"]);
+}
+
+#[test]
+fn workload_is_not_blocked_by_subject() {
+    let mut fixture = Fixture::block("ci:shop");
+    let job = Sighting {
+        is_workload: true,
+        ..sighting("ci:shop", "shared", NOW)
+    };
+    fixture.add(0, &job);
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+    assert!(fixture.blocked_accounts().is_empty());
+}
+
+#[test]
+fn account_renamed_before_the_block_is_a_bystander() {
+    for replica in [0, 1] {
+        let mut fixture = Fixture::block("bob");
+        fixture.see(replica, "robert", "a", NOW - 10);
+        // A credential from before the rename is still in use.
+        fixture.see(0, "bob", "a", NOW - 20);
+        fixture.see(0, "bob", "b", NOW - 5);
+        assert_eq!(fixture.blocked_accounts(), ["b"]);
+        // The account takes the blocked name again.
+        fixture.see(0, "bob", "a", NOW + 5);
+        assert_eq!(fixture.blocked_accounts(), ["a", "b"]);
+    }
+}
+
+#[test]
+fn rename_seen_by_another_client_also_counts() {
+    let mut fixture = Fixture::block("bob");
+    for (name, subject, time) in [("bob", "kubectl", NOW - 20), ("robert", "dashboard", NOW - 10)] {
+        let login = Sighting {
+            uid: "oid",
+            ..sighting(name, subject, time)
+        };
+        fixture.add(0, &login);
+    }
+    assert!(fixture.blocked_accounts().is_empty());
+}
+
+#[test]
+fn rename_after_the_block_does_not_lift_it() {
+    let mut fixture = Fixture::block("bob");
+    fixture.see(0, "bob", "a", NOW - 10);
+    fixture.see(1, "robert", "a", NOW + 1);
+    assert_eq!(fixture.blocked_accounts(), ["a"]);
+}
+
+#[test]
+fn too_many_accounts_fail_the_revocation() {
+    let mut fixture = Fixture::block("shared");
+    for account in 0..MAX_ACCOUNTS {
+        fixture.see(0, "shared", &account.to_string(), NOW);
+    }
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+    fixture.see(1, "shared", "one-more", NOW);
+    assert!(matches!(fixture.verdict(), Verdict::Unconfirmed(why) if why.contains("More than 20")));
+    assert_eq!(fixture.blocked_accounts().len(), MAX_ACCOUNTS);
+}
+
+#[test]
+fn older_crd_is_detected() {
+    let mut fixture = Fixture::block("bob");
+    fixture.has_old_crd = true;
+    fixture.see(0, "bob", "a", NOW);
+    fixture.see(1, "bob", "b", NOW);
+    assert!(fixture.settle().are_accounts_pruned());
+    assert_eq!(fixture.verdict(), Verdict::Revoked);
+}
+
+#[test]
+fn restores_conditions_that_an_older_replica_overwrote() {
+    let mut fixture = Fixture::block("bob");
+    fixture.see(0, "bob", "a", NOW);
+    fixture.see(0, "Bob", "b", NOW);
+    let status = fixture.settle();
+    fixture.object["status"]["conditions"] = json!([status.conditions[0]]);
+    assert_eq!(fixture.settle(), status);
+}

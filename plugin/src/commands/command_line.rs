@@ -1,0 +1,105 @@
+//! Builds the commands that an operator is told to run next.
+
+use std::fmt;
+
+use crate::{
+    cli::ConnectionArgs,
+    text::escape::{Escaped, argument},
+};
+
+/// A shell-quoted command line, initially without the flags that select contexts. A value that cannot be quoted becomes a placeholder such
+/// as `<USER>`, which the shell rejects, so that the command cannot run with the wrong value.
+#[derive(Clone)]
+pub struct CommandLine(String);
+
+impl CommandLine {
+    pub fn new(command: &str) -> Self {
+        Self(format!("kubectl gatepass {command}"))
+    }
+
+    /// Adds `--name=value`, so that a value that starts with `-` cannot become a flag.
+    pub fn option(mut self, name: &str, value: Option<impl AsRef<str>>) -> Self {
+        if let Some(value) = value {
+            self.0 += &format!(
+                " --{name}={}",
+                argument(value.as_ref(), &format!("<{}>", name.to_uppercase()))
+            );
+        }
+        self
+    }
+
+    pub fn flag(mut self, name: &str, is_set: bool) -> Self {
+        if is_set {
+            self.0 += &format!(" --{name}");
+        }
+        self
+    }
+
+    pub fn arguments(mut self, values: &[String]) -> Self {
+        for value in values {
+            self.0 += &format!(" {}", argument(value, "<NAME>"));
+        }
+        self
+    }
+
+    /// Adds kubectl's connection options.
+    pub fn with_connection(self, connection: &ConnectionArgs) -> Self {
+        let mut line = self
+            .option("context", connection.context.as_ref())
+            .option("kubeconfig", connection.kubeconfig.as_ref())
+            .option("as", connection.impersonate.as_ref());
+        for group in &connection.impersonate_groups {
+            line = line.option("as-group", Some(group));
+        }
+        line
+    }
+
+    /// The complete command for these contexts.
+    pub fn for_contexts(&self, contexts: &[&str], connection: &ConnectionArgs) -> Self {
+        let line = self.clone().with_connection(connection);
+        if contexts.iter().any(|name| name.contains(',')) {
+            let names = contexts.iter();
+            names.fold(line, |line, name| line.option("contexts", Some(name)))
+        } else {
+            line.option("contexts", Some(contexts.join(",")))
+        }
+    }
+
+    /// Wraps this command in `kubectl gatepass sudo` for a single context.
+    pub fn with_sudo(&self, context: &str, roles: &[String], connection: &ConnectionArgs) -> String {
+        let needs_role = !roles.is_empty();
+        let sudo = Self::new("sudo")
+            .option("context", Some(context))
+            .option("role", needs_role.then_some("ROLE"));
+        let mut prefix = String::new();
+        if needs_role {
+            prefix += &format!(
+                "replace ROLE with one of {}, and run: ",
+                Escaped(roles.join(", "))
+            );
+        }
+        // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name may refer to a different cluster in the
+        // default kubeconfig.
+        if let Some(path) = &connection.kubeconfig {
+            prefix += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
+        }
+        format!("{prefix}{} --reason WHY -- {}", sudo.0, self.0)
+    }
+}
+
+impl fmt::Display for CommandLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unquotable_value_becomes_invalid_placeholder() {
+        let line = CommandLine::new("revoke").option("user", Some("a\u{200b}"));
+        assert_eq!(line.0, "kubectl gatepass revoke --user=<USER>");
+    }
+}

@@ -1,0 +1,127 @@
+//! Tells the operator what `revoke` achieved in a cluster, and what to do next. One context and many share this wording.
+
+use gatepass_api::revocation::{
+    Revocation, Target,
+    status::Status,
+    verdict::{AccountReport, Verdict},
+};
+
+use crate::{
+    cli::{RevocationTargetArgs, RevokeArgs},
+    commands::command_line::CommandLine,
+};
+
+/// The warning or, with `--require-known`, the error if no selected cluster has seen the target.
+pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";
+
+/// The result of one `revoke` command in one cluster.
+pub struct Report {
+    pub verdict: Verdict,
+    pub accounts: AccountReport,
+}
+
+impl Report {
+    /// Judges the revocations of one command by their settled statuses.
+    pub fn new(revocations: &[Revocation], statuses: &[Status], is_exact: bool) -> Self {
+        let no_status = Status::default();
+        let status = |index: usize| statuses.get(index).unwrap_or(&no_status);
+        let verdicts = revocations
+            .iter()
+            .enumerate()
+            .map(|(index, revocation)| Verdict::new(&revocation.spec.target, status(index), is_exact));
+        Self {
+            verdict: verdicts.reduce(Verdict::and).expect("a command has a target"),
+            // Only `--certificate` has several targets, and it cannot block.
+            accounts: AccountReport::new(&revocations[0].spec, status(0)),
+        }
+    }
+}
+
+/// Why these targets must not be revoked, if that is so.
+pub fn refusal(targets: &[Target]) -> Option<String> {
+    targets.iter().find_map(Verdict::refusal)
+}
+
+/// Describes [`Verdict::ProbablyMissed`]. The result is not escaped.
+pub fn missed_message(others: &[Target]) -> String {
+    let names = others.iter().map(|other| match other {
+        Target::Subject(subject) => format!("{} at {}", subject.subject, subject.issuer),
+        _ => other.value().to_owned(),
+    });
+    format!(
+        "the user may still have access: the issuer has also seen {}, which is not revoked as strictly",
+        names.collect::<Vec<_>>().join(", ")
+    )
+}
+
+/// The next step after [`Verdict::ProbablyMissed`]. `select_context` adds the flags that select the cluster.
+pub fn missed_hint(
+    command: &RevokeArgs,
+    others: &[Target],
+    select_context: impl Fn(CommandLine) -> CommandLine,
+) -> String {
+    let commands = others.iter().map(|other| {
+        let line = command_line(command, &target_args(other)).flag("exact", true);
+        select_context(line).to_string()
+    });
+    format!(
+        "if that is another user, repeat your command with --exact. Otherwise run: {}",
+        commands.collect::<Vec<_>>().join(" && ")
+    )
+}
+
+/// The `revoke` command for `target`, as strict as `command`.
+pub fn command_line(command: &RevokeArgs, target: &RevocationTargetArgs) -> CommandLine {
+    let seconds = command.duration.map(|duration| duration.whole_seconds());
+    with_target_flags(CommandLine::new("revoke"), target)
+        .flag("block", command.block)
+        .option("for", seconds.map(|seconds| format!("{seconds}s")))
+        .option("reason", command.reason.as_ref())
+}
+
+pub fn with_target_flags(line: CommandLine, target: &RevocationTargetArgs) -> CommandLine {
+    line.option("user", target.user.as_ref())
+        .option("subject", target.subject.as_ref())
+        .option("subject-issuer", target.subject_issuer.as_ref())
+        .option("uid", target.uid.as_ref())
+        .option("group", target.group.as_ref())
+        .option("session", target.session.as_ref())
+        .option("credential-id", target.credential_id.as_ref())
+        .option(
+            "certificate",
+            target.certificate.as_ref().map(|path| path.to_string_lossy()),
+        )
+}
+
+fn target_args(target: &Target) -> RevocationTargetArgs {
+    let mut args = RevocationTargetArgs::default();
+    let field = match target {
+        Target::User(_) => &mut args.user,
+        Target::Uid(_) => &mut args.uid,
+        Target::Group(_) => &mut args.group,
+        Target::Session(_) => &mut args.session,
+        Target::CredentialId(_) => &mut args.credential_id,
+        Target::Subject(subject) => {
+            args.subject_issuer = Some(subject.issuer.clone());
+            &mut args.subject
+        }
+    };
+    *field = Some(target.value().to_owned());
+    args
+}
+
+/// Tells the operator whether the target can still log in or get a certificate, and how to prevent that.
+pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
+    match targets.last() {
+        _ if block => "New logins are blocked.",
+        Some(Target::Session(_)) => {
+            "New logins still work. To block them: kubectl gatepass revoke --user NAME --block"
+        }
+        Some(Target::CredentialId(_)) => {
+            "The certificate's session can still get a new certificate. To prevent that: kubectl gatepass revoke --session ID"
+        }
+        _ => {
+            "New logins (kubectl gatepass login) are allowed again after one minute. To block them, repeat the command with --block"
+        }
+    }
+}
