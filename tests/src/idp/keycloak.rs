@@ -58,7 +58,7 @@ impl Keycloak {
             },
             url,
             http: Http::trusting(&test_ca.pem()),
-            _process: ManagedProcess::spawn("Keycloak", &command, &log, None, StopSignal::Kill),
+            _process: ManagedProcess::spawn("Keycloak", &command, &log, None, StopSignal::Term),
         };
         within(
             Duration::from_secs(600),
