@@ -6,31 +6,15 @@ use serde_path_to_error::{Error, Path, Segment, deserialize};
 
 use super::InvalidSetting;
 
-/// Keys whose default can be less secure than the value that the operator forgot to fill in. Each entry is the end of a key's path.
-const NEED_A_VALUE: [&str; 23] = [
+/// Keys whose default is less secure than the value that the operator forgot to fill in, such as the system's CAs in place of a private one.
+/// Each entry is the end of a key's path. Adding a key stops existing configurations that leave it empty from loading.
+const NEED_A_VALUE: [&str; 6] = [
     ".acr",
     ".approval",
-    ".approval.count",
     ".authority",
     ".certificateAuthority",
-    ".claimValidationRules",
-    ".expected",
-    ".expected.groups",
-    ".expected.usernames",
-    ".login",
-    ".longest",
-    ".maxAge",
-    ".maxTokenAge",
     ".mode",
-    ".only.breakGlass",
-    ".only.namespaces",
-    ".only.sudo",
     ".publicAuthority",
-    ".reason",
-    ".renewalGrace",
-    ".requireRenewal",
-    ".ttl",
-    ".userValidationRules",
 ];
 
 /// Removes keys without a value, such as a section whose lines are all commented out, so that their defaults apply.

@@ -553,16 +553,18 @@ fn rejects_empty_security_settings() {
             "\ncluster:\n  apiServer: {url: 'https://api.test', certificateAuthority: }".into(),
             "cluster.apiServer.certificateAuthority: has no value",
         ),
-        (
-            "    claimMappings:",
-            "    claimValidationRules:\n    claimMappings:".into(),
-            "authentication.jwt[0].claimValidationRules: has no value",
-        ),
-        ("maxAge: 12h", "maxAge:".into(), "session.maxAge: has no value"),
     ] {
         let problem = fixture.problem(old, &new);
         assert!(problem.starts_with(key), "{problem}");
     }
+}
+
+#[test]
+fn other_empty_keys_keep_their_defaults() {
+    let text = include_str!("tests/first.yaml");
+    let with_empty_key = text.replace("maxAge: 12h", "maxAge:");
+    assert_ne!(with_empty_key, text);
+    Configuration::parse_without_files(&with_empty_key).unwrap();
 }
 
 /// Helm's `toYaml` writes these strings without quotes.

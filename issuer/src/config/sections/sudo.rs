@@ -147,12 +147,6 @@ mod tests {
             ),
             ("approvals: {by: [a]}", "unknown field `approvals`"),
             ("login: {acr: }", "sudo[0].login.acr: has no value"),
-            ("login: ", "sudo[0].login: has no value"),
-            ("reason: ", "sudo[0].reason: has no value"),
-            (
-                "approval: {by: [a], count: }",
-                "sudo[0].approval.count: has no value",
-            ),
             ("login: {acr: []}", "sudo[0].login.acr: must be an `acr` value"),
             (
                 "login: {acr: [phr, '']}",

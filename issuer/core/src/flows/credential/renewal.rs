@@ -68,10 +68,14 @@ impl GatewayCredential {
 
 #[cfg(test)]
 mod tests {
+    use fakes::quorum::Quorum;
     use serde_json::{Value, json};
+    use x509_parser::pem::parse_x509_pem;
 
     use super::super::tests::{CONTEXT_OID, context_json, fixture, signed_token};
     use super::*;
+
+    const NOW: i64 = 1_790_000_000;
 
     /// Alice's credential in `session`, with the groups `dev` and `sre`.
     fn credential(session: &str, not_after: i64, purpose: Value) -> GatewayCredential {
@@ -153,6 +157,18 @@ mod tests {
             cookie.check_renewed(0, 30, 600),
             Err(CredentialError::Expired.into())
         );
+    }
+
+    #[test]
+    fn break_glass_is_exempt() {
+        let mut cluster = fixture().cluster;
+        let quorum = Quorum::new("https://gatepass.test", None);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let pem = quorum.sign(key.public_key_raw(), NOW + 3000).pem;
+        cluster.break_glass.push(quorum.kit);
+        let (_, certificate) = parse_x509_pem(pem.as_bytes()).unwrap();
+        let emergency = cluster.authenticate_certificate(&certificate.contents).unwrap();
+        assert_eq!(emergency.check_renewed(0, 30, NOW + 2999), Ok(()));
     }
 
     #[test]
