@@ -86,7 +86,7 @@ pub(crate) const METADATA: Target = Target {
         if let Some(Err(reason)) =
             Redirect::parse(&String::from_utf8_lossy(input), "s").map(|redirect| redirect.outcome)
         {
-            assert_terminal_safe(&reason);
+            assert_terminal_safe(&reason.to_string());
         }
         let Ok(metadata) = serde_json::from_slice(input) else {
             return;
