@@ -135,9 +135,10 @@ async fn wait_for_token(
         } else {
             format!("{} approvals", request.needed)
         };
+        // The flag has its own line, because scripts read the ID from the end of the command, and older plugins reject the flag.
         gateway.context.say(&format!(
             "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  \
-             kubectl gatepass approve {} --issuer {}{}",
+             kubectl gatepass approve {}\nwith this flag, unless their current context is this cluster:\n  --issuer {}{}",
             Escaped(request.approvers.join(" or ")),
             Escaped(&request.id),
             argument(gateway.context.issuer.as_str(), "URL"),
