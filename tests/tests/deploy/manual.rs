@@ -87,7 +87,7 @@ fn published_chart_installs_and_upgrades() {
 
         // Helm 3 prints the files without a separator.
         let crds =
-            run(r#"helm show crds "$ROOT/deploy/chart" | kubectl apply --dry-run=client -o name -f -"#);
+            run(r#"helm show crds "$ROOT/deploy/chart" | kubectl create --dry-run=client -o name -f -"#);
         assert_eq!(crds.lines().count(), 2, "{crds}");
         run("helm uninstall gatepass --namespace gatepass");
     }
