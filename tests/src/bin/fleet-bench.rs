@@ -74,8 +74,7 @@ fn measure() -> Result<(), Box<dyn Error>> {
             .collect()
     });
     let entries: Vec<_> = issuers.iter().map(|issuer| fleet_entry(issuer, &[])).collect();
-    // Log Alice in first. An issuer delays confirming a revocation by two seconds if it has not seen the revoked user, and that delay would
-    // dominate the measurement.
+    // Log Alice in first. An issuer delays confirming a revocation by another second if it has not seen the revoked user.
     let alice = Machine::without_desktop(&dir.join("alice"), "alice", &idp, None);
     alice.trust_issuer(&issuers[0]);
     require_success(alice.get_credential(&issuers[0]))?;
