@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "\
 # Chart values
 
 These are the values of the [Helm chart](../../deploy/chart). The [quick start](../quick-start.md) installs it, and
-[Compatibility](../compatibility.md) lists the settings that particular clouds, networks and `helm template` need. `[]` in a name stands
+[The Helm chart](../helm-chart.md) has the settings that cluster policies, Argo CD and `helm template` need. `[]` in a name stands
 for each item of a list.
 ";
 

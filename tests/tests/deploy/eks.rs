@@ -110,7 +110,7 @@ fn values_map_entra_tokens() {
 #[ignore = "extended: needs Helm"]
 fn documented_group_filter_handles_entra_tokens() {
     let dir = DIRS.dir("filter");
-    let mut blocks = code_blocks("docs/exposing-the-gateway.md", "yaml").into_iter();
+    let mut blocks = code_blocks("docs/reference/proxies.md", "yaml").into_iter();
     let filter = blocks
         .find(|block| block.contains("groupsExpression"))
         .expect("an example");

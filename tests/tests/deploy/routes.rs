@@ -348,8 +348,9 @@ fn routes_use_served_api_version() {
 #[ignore = "extended: needs Helm"]
 fn chart_accepts_documented_examples() {
     let mut examples = code_blocks("docs/exposing-the-gateway.md", "yaml");
+    examples.extend(code_blocks("docs/reference/proxies.md", "yaml"));
     examples.retain(|block| block.starts_with("# values.yaml"));
-    let routes = ["TLSRoute", "HTTPRoute", "IngressRouteTCP", "Ingress", "Ingress"];
+    let routes = ["TLSRoute", "IngressRouteTCP", "Ingress", "HTTPRoute", "Ingress"];
     let kinds = [&["Service"][..], &routes, &["Service"]].concat();
     assert_eq!(examples.len(), kinds.len());
     for (example, kind) in examples.iter().zip(kinds) {

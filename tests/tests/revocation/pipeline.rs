@@ -1,4 +1,4 @@
-//! Runs the offboarding job in `docs/revocation.md` against a fleet.
+//! Runs the offboarding job in `docs/fleets.md` against a fleet.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ static DIRS: TestDirs = TestDirs::new("offboarding");
 const CLUSTERS: usize = 3;
 
 fn documented(keyword: &str) -> String {
-    let mut blocks = code_blocks("docs/revocation.md", "yaml").into_iter();
+    let mut blocks = code_blocks("docs/fleets.md", "yaml").into_iter();
     blocks
         .find(|block| block.contains(keyword))
         .expect("the page has the block")
