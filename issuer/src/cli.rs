@@ -11,7 +11,7 @@ use url::Url;
 
 /// Issues short-lived Kubernetes credentials to users who log in with an OpenID Connect identity provider.
 ///
-/// To get started, run `gatepass-issuer init --dir gatepass --cluster NAME --url URL --kubeconfig FILE --idp URL --client-id ID
+/// To get started, run `gatepass-issuer init --gateway --dir gatepass --cluster NAME --url URL --kubeconfig FILE --idp URL --client-id ID
 /// --username-claim CLAIM --groups-claim CLAIM`. It prints the next steps.
 #[derive(Debug, Parser)]
 #[command(
@@ -32,8 +32,8 @@ pub enum Command {
     /// Create an initial configuration with its keys and certificates, and print the next steps.
     ///
     /// Use this for an issuer that runs outside the cluster; to run it inside, install the Helm chart. `init` never overwrites a file.
-    /// If you pass --url, the generated files already contain the right addresses, so you can start the issuer and copy the `apiserver`
-    /// directory to the control plane nodes. Only this cluster's API server should trust the generated CA, `ca.crt`.
+    /// If you pass --url, the generated files already contain the right addresses, so you can start the issuer. Without --gateway, also
+    /// copy the `apiserver` directory to the control plane nodes. Only this cluster's API server should trust the generated CA, `ca.crt`.
     Init(Box<InitArgs>),
     /// Run the issuer until SIGTERM or SIGINT.
     ///

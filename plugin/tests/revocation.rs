@@ -127,6 +127,18 @@ fn revoke_waits_until_revocation_is_accepted() {
 }
 
 #[test]
+fn mentions_open_shells_only_in_direct_mode() {
+    let home = OperatorHome::new();
+    let revoke = || home.run(&["revoke", "--group=dev", "--block"]).stdout;
+    assert!(revoke().ends_with("New logins are blocked.\n"));
+    home.set_conditions(&[
+        ("Accepted", "Checked", ""),
+        ("StreamsClosed", "DirectMode", "Shells stay open."),
+    ]);
+    assert!(revoke().ends_with("New logins are blocked.\nShells stay open.\n"));
+}
+
+#[test]
 fn unknown_target_warns_or_fails_on_request() {
     let home = OperatorHome::new();
     home.set_conditions(&[("Accepted", "UnknownName", "Similar names: alice.")]);

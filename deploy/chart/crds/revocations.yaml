@@ -224,6 +224,7 @@ spec:
                   `Accepted` is `False` if the issuer ignores this revocation, and its message says why. The reason `UnknownName` means
                   that no issuer has seen the target; the message lists similar names. `OtherSpellings` lists, as JSON, other spellings of
                   the target that were not revoked as strictly. `AccountsRevoked` is `False` if there are too many accounts.
+                  `StreamsClosed` is `False` in direct mode, where open watches and shells outlast the revocation.
                 maxItems: 8
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]

@@ -16,7 +16,7 @@ use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
 use gatepass_api::revocation::{
     Revocation, RevocationSpec, Subject, Target,
-    status::Status,
+    status::{STREAMS_CLOSED, Status},
     verdict::{AccountReport, CONFIRMATION_TIMEOUT, SETTLE_TIME, Verdict},
 };
 use serde::Deserialize as _;
@@ -33,7 +33,6 @@ use crate::{
 use report::{NOT_SEEN, Report};
 
 const RESOURCE: &str = "revocations.gatepass.dev";
-const STREAMS_NOTE: &str = "A gateway closes open watches and shells. Direct mode does not.";
 /// Default duration of a user or group revocation.
 const DEFAULT_DURATION: Duration = Duration::days(30);
 
@@ -149,7 +148,10 @@ pub fn revoke(
         AccountReport::Notes(notes) => lines.extend(notes.iter().map(|note| Escaped(note).to_string())),
         AccountReport::Warning(warning) => ui.say(&format!("WARNING: {warning}")),
     }
-    lines.push(STREAMS_NOTE.into());
+    let open_streams = statuses
+        .iter()
+        .find_map(|status| status.condition(STREAMS_CLOSED));
+    lines.extend(open_streams.map(|condition| Escaped(&condition.message).to_string()));
     if command.output.is_none() {
         writeln!(out, "{}", lines.join("\n")).map_err(Error::Output)?;
     }

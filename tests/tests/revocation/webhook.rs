@@ -247,9 +247,10 @@ fn new_login_restores_access_unless_blocked() {
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     clock.set(0);
     let operator = Operator::new(&world);
-    operator
+    let revoked = operator
         .run(&["revoke", "--user", "alice", "--reason", "ticket 4711"])
         .expect_ok();
+    assert!(revoked.stdout.contains("are not closed"), "{}", revoked.stdout);
     CertClient::from_machine(&alice, &world.issuer, &world.cluster).wait_for_status(403, Instant::now());
     alice
         .kubectl(&["get", "pods"])

@@ -14,6 +14,8 @@ pub const OTHER_SPELLINGS: &str = "OtherSpellings";
 /// The type of the condition that says whether [`Status::accounts`] has all accounts that were seen with the target. It is absent if there
 /// are none.
 pub const ACCOUNTS_REVOKED: &str = "AccountsRevoked";
+/// The type of the condition that is `False` in direct mode, where open watches and shells outlast the revocation. It is absent otherwise.
+pub const STREAMS_CLOSED: &str = "StreamsClosed";
 /// The maximum number of accounts that one revocation extends to. A name with more accounts is shared by several users.
 pub const MAX_ACCOUNTS: usize = 20;
 
@@ -21,7 +23,7 @@ pub const MAX_ACCOUNTS: usize = 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
-    /// [`ACCEPTED`] first, then [`OTHER_SPELLINGS`] and [`ACCOUNTS_REVOKED`] if they apply.
+    /// [`ACCEPTED`] first, then [`OTHER_SPELLINGS`], [`ACCOUNTS_REVOKED`] and [`STREAMS_CLOSED`] if they apply.
     pub conditions: Vec<Condition>,
     /// The accounts that were seen with the blocked username or the revoked UID. The revocation also applies to them.
     pub accounts: Vec<Account>,

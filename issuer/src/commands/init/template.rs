@@ -83,22 +83,14 @@ session:
 
 # Revocations deny access before a certificate expires. `kubectl gatepass revoke` creates them as objects in the cluster.
 revocation:
-  # The failure policy for when revocations cannot be read: `best-effort` or `strict`. See docs/direct-mode.md.
+  # The failure policy for when revocations cannot be read: `best-effort` or `strict`. See docs/reference/revocations.md.
   mode: {mode}
   {kubeconfig}
 
 # The audit log has one line of JSON for each certificate. If that line cannot be written, the certificate is not issued.
 audit:
   file: "-"                 # standard output, or a file to append to
-  # Regular expressions for all usernames and groups that your mapping produces. The issuer reports certificates with any
-  # other name. Complete these lists and uncomment them.
-  # expected:
-  #   usernames: [{usernames}]
-  #   groups: [{groups}]
-  # Users whose certificates are not issued by Gatepass, such as your administrators. The issuer does not report these users.
-  # allowed:
-  # - {{username: kubernetes-admin, groups: ["kubeadm:cluster-admins"]}}
-"#,
+{findings}"#,
         id = quoted(&discovered.cluster_id),
         name = quoted(&options.cluster),
         url = quoted(discovered.addresses.url()),
@@ -111,6 +103,26 @@ audit:
         },
         providers = jwt_section(options, discovered).unwrap_or_else(|| NO_PROVIDER.to_owned()),
         mode = if options.strict { "strict" } else { "best-effort" },
+        findings = if options.gateway {
+            String::new()
+        } else {
+            findings_keys(options)
+        },
+    )
+}
+
+/// The keys of `audit` that apply to the API servers' audit events, which only direct mode receives.
+fn findings_keys(options: &InitArgs) -> String {
+    format!(
+        r#"  # Regular expressions for all usernames and groups that your mapping produces. The issuer reports certificates with any
+  # other name. Complete these lists and uncomment them.
+  # expected:
+  #   usernames: [{usernames}]
+  #   groups: [{groups}]
+  # Users whose certificates are not issued by Gatepass, such as your administrators. The issuer does not report these users.
+  # allowed:
+  # - {{username: kubernetes-admin, groups: ["kubeadm:cluster-admins"]}}
+"#,
         usernames = prefix_pattern(&options.username_prefix),
         groups = if options.groups_prefix.is_empty() {
             r#""sre", "dev-.*""#.to_owned()

@@ -32,6 +32,7 @@ pub(super) type StatusQueue = mpsc::Sender<(Instant, RevocationObject)>;
 pub(super) struct Observations {
     seen: Mutex<Seen>,
     is_enforcing: AtomicBool,
+    is_direct: AtomicBool,
     /// The names of blocks for whose username this replica has seen a new account.
     outdated_blocks: Mutex<BTreeSet<String>>,
     has_outdated_blocks: Notify,
@@ -60,6 +61,12 @@ impl Store {
     /// Records that revocations are enforced, either through the authorization webhook or by the gateway.
     pub(crate) fn mark_enforced(&self) {
         self.observations.is_enforcing.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that an API server enforces revocations through the authorization webhook.
+    pub(crate) fn mark_webhook_called(&self) {
+        self.observations.is_direct.store(true, Ordering::Relaxed);
+        self.mark_enforced();
     }
 
     /// Remembers a user. If their username is blocked, the block is extended to their account.
@@ -182,6 +189,7 @@ impl Store {
         let replica = Replica {
             seen: &self.observations.seen(),
             is_enforcing: self.observations.is_enforcing.load(Ordering::Relaxed),
+            is_direct: self.observations.is_direct.load(Ordering::Relaxed),
             revocations: &self.revocations,
             now: (self.clock)(),
         };

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use gatepass_api::revocation::status::{
-    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, Status,
+    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, STREAMS_CLOSED, Status,
 };
 use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
 use gatepass_core::encoding::timestamp::rfc3339;
@@ -28,6 +28,8 @@ pub(super) struct Replica<'a> {
     pub(super) seen: &'a Seen,
     /// Whether this replica is a gateway, or an API server has called its authorization webhook.
     pub(super) is_enforcing: bool,
+    /// Whether an API server has called the webhook, so that requests can avoid the gateway.
+    pub(super) is_direct: bool,
     pub(super) revocations: &'a RevocationCache,
     pub(super) now: i64,
 }
@@ -106,6 +108,11 @@ impl Replica<'_> {
             (UNKNOWN_NAME, message)
         };
         draft.set(ACCEPTED, true, reason, message);
+        // This is not worth a write of its own.
+        if self.is_direct && draft.is_changed {
+            let message = "Watches and shells that are open at the API server are not closed (direct mode).";
+            draft.set(STREAMS_CLOSED, false, "DirectMode", message.into());
+        }
         if old.condition(ACCEPTED).is_some() {
             return Duration::ZERO;
         }

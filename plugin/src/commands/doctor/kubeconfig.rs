@@ -39,7 +39,6 @@ pub(super) async fn check(
     config: &Result<Config, KubeconfigError>,
     local_state: &LocalState<'_>,
 ) -> Vec<CheckResult> {
-    let default_issuer = local_state.default_issuer;
     let config = match config {
         Ok(config) => config,
         Err(error @ KubeconfigError::Kubectl(_)) => {
@@ -63,20 +62,6 @@ pub(super) async fn check(
             SETUP_HINT,
         )];
     }
-    let gateway_notes = plugin_contexts.iter().filter(|(_, user, cluster)| {
-        let issuer = user.issuer(cluster).or(default_issuer);
-        issuer.is_some_and(|issuer| cluster.is_behind(issuer))
-    });
-    let gateway_notes: Vec<_> = gateway_notes
-        .map(|(name, ..)| {
-            let message = format!(
-                "context {} uses the gateway. If the gateway is down, you need a kubeconfig for the API server itself, such as your \
-                 cloud provider's or the cluster administrator's",
-                Escaped(name)
-            );
-            CheckResult::ok(CHECK, message)
-        })
-        .collect();
     let tested_contexts = plugin_contexts.into_iter().filter(|(_, user, cluster)| {
         let uses_gateway = user
             .issuer(cluster)
@@ -90,10 +75,24 @@ pub(super) async fn check(
         async |&(name, user, cluster)| {
             let line = check_context(name, user, cluster, local_state).await;
             let line = suggest_upgrade(line, user, cluster, local_state.certificate_gateways);
-            once(line).chain(check_profile(name, user, cluster))
+            let issuer = user.issuer(cluster).or(local_state.default_issuer);
+            let uses_gateway = issuer.is_some_and(|issuer| cluster.is_behind(issuer));
+            let fallback = (uses_gateway && line.state == CheckStatus::Failed).then(|| fallback_note(name));
+            once(line)
+                .chain(check_profile(name, user, cluster))
+                .chain(fallback)
         },
     );
-    results.await.into_iter().flatten().chain(gateway_notes).collect()
+    results.await.into_iter().flatten().collect()
+}
+
+fn fallback_note(context: &str) -> CheckResult {
+    let message = format!(
+        "context {} uses the gateway. If the gateway is down, you need a kubeconfig for the API server itself, such as your cloud \
+         provider's or the cluster administrator's",
+        Escaped(context)
+    );
+    CheckResult::ok(CHECK, message)
 }
 
 async fn check_context(
@@ -361,10 +360,11 @@ mod tests {
     }
 
     #[test]
-    fn gateway_context_mentions_fallback_access() {
+    fn only_failing_gateway_context_mentions_fallback_access() {
         let lines = check_with_field("token", ISSUER);
         let last = lines.last().expect("two lines");
         assert!(last.message.contains("cluster administrator's"), "{last:?}");
+        assert_eq!(check_with_field("unrelated", ISSUER).len(), 1);
     }
 
     #[test]

@@ -15,6 +15,7 @@ struct Fixture {
     object: Value,
     replicas: [Seen; 2],
     is_enforcing: [bool; 2],
+    is_direct: bool,
     revocations: RevocationCache,
     has_old_crd: bool,
 }
@@ -40,6 +41,7 @@ impl Fixture {
             object: json!({"metadata": metadata, "spec": spec}),
             replicas: [Seen::new(NOW - 2 * WEEK), Seen::new(NOW - 2 * WEEK)],
             is_enforcing: [true; 2],
+            is_direct: false,
             revocations: RevocationCache::new(Mode::BestEffort),
             has_old_crd: false,
         }
@@ -66,6 +68,7 @@ impl Fixture {
         let replica = Replica {
             seen: &self.replicas[replica],
             is_enforcing: self.is_enforcing[replica],
+            is_direct: self.is_direct,
             revocations: &self.revocations,
             now: NOW,
         };
@@ -136,6 +139,17 @@ fn one_replica_may_know_and_another_enforce() {
     assert_eq!(fixture.settle().reason(), NOT_ASKED);
     fixture.is_enforcing[1] = true;
     assert_eq!(fixture.verdict(), Verdict::Revoked);
+}
+
+#[test]
+fn only_direct_mode_reports_open_streams() {
+    for is_direct in [false, true] {
+        let mut fixture = Fixture::block("bob");
+        fixture.is_direct = is_direct;
+        assert_eq!(fixture.settle().condition(STREAMS_CLOSED).is_some(), is_direct);
+        fixture.is_direct = true;
+        assert!(fixture.update(0).is_none(), "an existing status is not rewritten");
+    }
 }
 
 #[test]
