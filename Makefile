@@ -21,7 +21,7 @@ MINUTES ?= 60
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 20
 
-demo: ## run an unattended demo on real components: log in, use kubectl and revoke access
+demo: ## run an unattended demo on real components: a login, a stolen token, lend and a revocation
 playground: ## start the demo's components for interactive use, until Ctrl-C
 drill: ## run an unattended break-glass drill against a real API server while the identity provider is down
 cluster: ## run Gatepass on a single-node Kubernetes cluster for interactive use, until Ctrl-C (needs root)

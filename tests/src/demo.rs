@@ -27,13 +27,9 @@ pub struct DemoEnv {
 impl DemoEnv {
     /// Starts the components, and prints steps 1 and 2 of the demo.
     pub fn start(dir: &Path, name: &str) -> io::Result<Self> {
-        print_step(
-            1,
-            "Prerequisites: a Kubernetes API server and an identity provider",
-        )?;
+        print_step(1, "A Kubernetes API server and an identity provider start")?;
         let cluster = Cluster::start(&dir.join("cluster"));
         let idp = Idp::start(&dir.join("idp"));
-        print_line(format!("   {}\n   {}", cluster.url, idp.issuer))?;
         print_line("   Alice is in the groups dev and ops. Members of dev may list pods.")?;
         cluster.allow_list_pods("dev");
 
@@ -45,7 +41,6 @@ impl DemoEnv {
         let setup = IssuerSetup::init_gateway(&cluster, &dir.join("issuer"), name, &idp);
         print_line("   $ gatepass-issuer serve --config issuer.yaml")?;
         let issuer = setup.serve();
-        print_line(format!("   {}", issuer.url))?;
         Ok(Self { issuer, cluster, idp })
     }
 }
@@ -75,11 +70,33 @@ pub fn print_indented(text: &str) -> io::Result<()> {
     text.lines().try_for_each(|line| print_line(format!("   {line}")))
 }
 
+/// Prints only the lines of a command's output that contain one of `fragments`. Each fragment must occur.
+pub fn print_excerpt(text: &str, fragments: &[&str]) -> io::Result<()> {
+    if let Some(missing) = fragments.iter().find(|fragment| !text.contains(*fragment)) {
+        return Err(io::Error::other(format!("the output lacks {missing:?}:\n{text}")));
+    }
+    text.lines()
+        .filter(|line| fragments.iter().any(|fragment| line.contains(fragment)))
+        .try_for_each(print_indented)
+}
+
 /// Turns a failed command into an error that contains its output.
 pub fn require_success(run: CommandOutput) -> Result<CommandOutput, String> {
     if run.ok {
         Ok(run)
     } else {
         Err(format!("a command failed:\n{}{}", run.stdout, run.stderr))
+    }
+}
+
+/// Returns the standard error of a command that must have failed.
+pub fn require_failure(run: CommandOutput) -> Result<String, String> {
+    if run.ok {
+        Err(format!(
+            "a command should have failed:\n{}{}",
+            run.stdout, run.stderr
+        ))
+    } else {
+        Ok(run.stderr)
     }
 }

@@ -1,11 +1,13 @@
-//! `make demo`: an unattended walkthrough of login and revocation against real components.
+//! `make demo`: an unattended walkthrough of login, key binding, `lend` and revocation against real components.
 
 use std::error::Error;
 use std::process::ExitCode;
-use std::time::Instant;
 
-use e2e::client::machine::{CommandOutput, Machine};
-use e2e::demo::{DemoEnv, print_indented, print_line, print_step, require_success, run};
+use e2e::client::machine::Machine;
+use e2e::demo::{
+    DemoEnv, print_excerpt, print_indented, print_line, print_step, require_failure, require_success, run,
+};
+use e2e::issuer::Issuer;
 use e2e::operator::Operator;
 use e2e::system::process::until;
 use e2e::system::terminal::{Input, Terminal};
@@ -20,69 +22,108 @@ fn main() -> ExitCode {
 
 fn demo() -> Result<(), Box<dyn Error>> {
     let dir = DIRS.dir("world");
-    print_line(
-        "Gatepass demo. Everything runs locally under target/e2e/demo, and stops when the demo exits.",
-    )?;
+    print_line("Gatepass demo. Everything runs on this machine. Long output is shortened.")?;
+    // This prints steps 1 and 2.
     let DemoEnv { issuer, cluster, idp } = DemoEnv::start(&dir, "demo")?;
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     alice.configure(|config| config["log"] = "warn".into());
+    log_in(&alice, &issuer)?;
+    use_stolen_token(
+        &alice,
+        &Machine::without_idp(&dir.join("attacker"), None, None),
+        &issuer,
+    )?;
+    lend(&alice)?;
+    let administrator =
+        Operator::with_kubeconfig(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
+    revoke(&alice, &administrator, &issuer)
+}
 
-    // `DemoEnv::start` printed steps 1 and 2.
-    print_step(3, "Alice runs the setup command once")?;
+fn log_in(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
+    print_step(
+        3,
+        "Alice runs the setup command once. After that, kubectl opens her browser whenever she needs to log in",
+    )?;
     let setup_command = issuer.setup_command();
     print_line(format!("   $ {setup_command}"))?;
     let mut setup = alice.command("kubectl");
     setup.args(setup_command.split(' ').skip(1));
     let prompt_responses = [("Trust this issuer", Input::Line("yes"))];
-    let setup_result = Terminal::start(&setup)
+    let setup = Terminal::start(&setup)
         .answer_prompts(&prompt_responses)
         .expect_ok();
-    print_indented(&setup_result.output)?;
-
-    print_step(
-        4,
-        "From now on, she uses kubectl as usual. The plugin opens her browser when she needs to log in",
-    )?;
+    print_excerpt(&setup.output, &["Trust this issuer"])?;
     print_line("   $ kubectl auth whoami")?;
     let whoami = require_success(alice.kubectl(&["auth", "whoami"]))?;
-    print_indented(&format!("{}{}", whoami.stderr, whoami.stdout))?;
-    print_line("   $ kubectl get pods --watch")?;
+    Ok(print_excerpt(&whoami.stdout, &["Username", "Groups"])?)
+}
+
+fn use_stolen_token(alice: &Machine, attacker: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
+    print_step(4, "Her token leaks. It is useless without her private key")?;
+    let (_, authorization) = alice.identity_at_gateway(issuer);
+    print_line("   $ kubectl --token $STOLEN_TOKEN get pods")?;
+    let refusal = require_failure(attacker.kubectl(&[
+        &format!("--server={}", issuer.url),
+        &format!("--certificate-authority={}", issuer.serving_ca_file().display()),
+        &format!("--token={}", authorization.trim_start_matches("Bearer ")),
+        "get",
+        "pods",
+    ]))?;
+    // The rest of the message is advice for a user whose own client fails to send the certificate.
+    let reason = "the token is valid only together with its client certificate";
+    let line = refusal.lines().rev().find_map(|line| line.split_once(reason));
+    let (start, _) = line.ok_or_else(|| format!("the token was refused for another reason:\n{refusal}"))?;
+    print_line(format!("   {start}{reason} …"))?;
+    Ok(print_excerpt(&refusal, &["You must be logged in"])?)
+}
+
+fn lend(alice: &Machine) -> Result<(), Box<dyn Error>> {
+    print_step(
+        5,
+        "She lends read-only access to a program, such as an AI agent. It can list pods, but can never write or read Secrets",
+    )?;
+    let lend = |command: &str| {
+        let command = format!("lend --read -- kubectl {command}");
+        print_line(format!("   $ kubectl gatepass {command}"))
+            .map(|()| alice.gatepass(&command.split(' ').collect::<Vec<_>>()))
+    };
+    print_excerpt(
+        &require_success(lend("get pods")?)?.stderr,
+        &["No resources found"],
+    )?;
+    Ok(print_excerpt(
+        &require_failure(lend("get secrets")?)?,
+        &["Gatepass: "],
+    )?)
+}
+
+fn revoke(alice: &Machine, administrator: &Operator, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
+    print_step(
+        6,
+        "Her laptop is stolen while a watch is open. An administrator revokes her access",
+    )?;
+    print_line("   $ kubectl get pods --watch &")?;
     let mut watch = alice.start_kubectl(&["get", "pods", "--watch"]);
     until("the watch is open", || {
         let one_open_request = "gatepass_gateway_open_requests 1\n";
         issuer.metrics().contains(one_open_request).then_some(())
     });
-    print_line("   This watch stays open.")?;
-
-    print_step(5, "Her laptop is stolen. An administrator revokes her access")?;
     print_line(format!(
         "   $ kubectl gatepass revoke --user alice --block --reason '{REASON}'"
     ))?;
-    let administrator =
-        Operator::with_kubeconfig(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
-    let start = Instant::now();
-    let revoke_output = administrator.run(&["revoke", "--user", "alice", "--block", "--reason", REASON]);
+    let revoked = administrator.run(&["revoke", "--user", "alice", "--block", "--reason", REASON]);
+    print_indented(&require_success(revoked)?.stdout)?;
     until("the watch has ended", || watch.exit_status());
-    let elapsed_ms = start.elapsed().as_millis();
-    print_indented(&require_success(revoke_output)?.stdout)?;
-    print_line(format!(
-        "   The open watch has ended. Revocation took {elapsed_ms} ms, mostly kubectl startup time."
-    ))?;
 
     print_step(
-        6,
-        "Alice is now blocked: the credentials on the laptop are rejected, and so is a new login",
+        7,
+        "The gateway has closed the watch. It rejects the credentials on the laptop, and a new login too",
     )?;
     print_line("   $ kubectl get pods")?;
-    require_revoked(&alice.kubectl(&["get", "pods"]))?;
+    print_excerpt(&require_failure(alice.kubectl(&["get", "pods"]))?, &[REASON])?;
     print_line("   $ kubectl gatepass login")?;
-    require_revoked(&alice.gatepass(&["login"]))
-}
-
-fn require_revoked(output: &CommandOutput) -> Result<(), Box<dyn Error>> {
-    print_indented(&output.stderr)?;
-    if output.ok || !output.stderr.contains(REASON) {
-        return Err("the command should have failed with the revocation reason".into());
-    }
-    Ok(())
+    Ok(print_excerpt(
+        &require_failure(alice.gatepass(&["login"]))?,
+        &[REASON],
+    )?)
 }
