@@ -55,6 +55,16 @@ groups:
     annotations:
       summary: Notifications were lost, so approvers may be unaware of sudo requests or break-glass use
       description: The issuer's log shows why the webhook failed. `kubectl gatepass requests` lists pending requests.
+  - alert: GatepassKeyRotationStuck
+    expr: >-
+      gatepass_key_rotation_step{step="trust"} == 1
+      or gatepass_key_rotation_step{step="sign"} == 1
+      or gatepass_key_rotation_step{step="remove"} == 1
+    for: 30m
+    labels: {severity: warning}
+    annotations:
+      summary: A key rotation is waiting for a replica, so the old keys are still trusted
+      description: The issuer's log and `gatepass-issuer check --online` name the pod. See docs/keys.md.
   - alert: GatepassNotIssuing
     expr: >-
       absent(gatepass_build_info)

@@ -239,6 +239,11 @@ web:
   # The name of a Secret that contains the OAuth client secret under the key `secret`.
   # clientSecret: gatepass-web
 
+# Scheduled key rotation. It needs the gateway, and cannot be combined with `signer`.
+keyRotation:
+  # Rotates the client CA and the marker key when they reach this age, from 1d to 365d. Off by default. See docs/keys.md.
+  interval: ""
+
 # Keeps the CA key in an HSM or key service instead of a Secret. See docs/keys.md. Set at most one of agent, vault and aws.
 signer: {}
   # A key in an HSM, reached through a sidecar that runs ssh-agent with a PKCS#11 module.

@@ -169,6 +169,7 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
     let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig {
         cluster: Arc::new(config.cluster),
         signer: config.signer,
+        keys: config.keys,
         web: Arc::new(config.web),
         recording: config.recording,
         notifications: config.notifications,

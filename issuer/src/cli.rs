@@ -70,6 +70,11 @@ pub enum Command {
         #[arg(long)]
         online: bool,
     },
+    /// Rotate the client CA and the marker key in the Helm chart's Secret. Run it in one of the issuer's pods.
+    ///
+    /// No request fails, and no watch or shell is closed. The command succeeds once every replica signs with the new keys, and the replicas
+    /// remove the old keys after `session.maxAge`. It refuses in direct mode, with an external signer, and if you manage the keys yourself.
+    Rotate(RotateArgs),
     /// Preview the username and groups that a configuration maps a user to, and the result of each rule.
     ///
     /// The issuer does not need to be running. Without a file, this opens your browser to log in at the identity provider.
@@ -104,6 +109,21 @@ pub struct ConfigArgs {
     /// Path to the configuration file. `init` generates one, with explanatory comments.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
+}
+
+/// Options of `rotate`.
+#[derive(Debug, Args)]
+pub struct RotateArgs {
+    /// The configuration.
+    #[command(flatten)]
+    pub from: ConfigArgs,
+    /// Remove the old keys at once, as after a theft. This ends every credential, open shell, watch and `sudo` grant, so use a kubeconfig
+    /// that does not go through the gateway. Sessions stay valid. The serving CA is not replaced.
+    #[arg(long)]
+    pub emergency: bool,
+    /// How long to wait for the replicas. After that, the command fails and names those that are behind, and the rotation continues.
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    pub timeout: u64,
 }
 
 /// Options of `fleet-entry`.

@@ -3,6 +3,7 @@
 //! - `serve` starts the listeners and background tasks. Before that, `missing_cas` creates the CA certificates that do not exist yet.
 //! - [`init`] writes an initial configuration with its keys.
 //! - [`check`] probes the services that logins depend on.
+//! - `rotate` starts a key rotation, and waits for the replicas.
 //! - `whois` previews the mapped username and groups.
 //! - `fleet_entry` prints the cluster's entry for a fleet file.
 //! - `recordings` lists, replays and exports recorded sessions.
@@ -12,6 +13,7 @@ mod fleet_entry;
 pub mod init;
 mod missing_cas;
 mod recordings;
+mod rotate;
 mod serve;
 pub(crate) mod whois;
 
@@ -30,6 +32,7 @@ use crate::ca::publish::PublishError;
 use crate::cli::{Cli, Command};
 use crate::config::kubeconfig::{ca_hash, render_kubeconfig, setup_line};
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
+use crate::key_rotation::RotationError;
 use crate::kubernetes::store::ConnectError;
 use crate::oidc::jwks::{ClientError, JwksSources};
 use check::CheckResult;
@@ -72,6 +75,8 @@ pub enum CommandError {
     #[error("a background task stopped unexpectedly: this is a bug, please report it")]
     TaskStopped,
     #[error(transparent)]
+    Rotation(#[from] RotationError),
+    #[error(transparent)]
     Whois(#[from] WhoisError),
     #[error(transparent)]
     FleetEntry(#[from] FleetEntryError),
@@ -103,9 +108,10 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
                 .into_iter()
                 .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
                 .map(|problem| CheckResult::Failed(problem.to_string()))
+                .chain(rotate::check_schedule(&config.keys))
                 .collect();
             let summary = format!(
-                "{} {}: cluster {}, {} identity provider(s)\nEach user runs this once:\n  {}\n",
+                "{} {}: cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",
                 from.config.display(),
                 if results.is_empty() {
                     "is valid"
@@ -114,12 +120,15 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
                 },
                 config.cluster.id,
                 config.cluster.authenticators.len(),
+                rotate::describe(&config.keys, clock()),
                 setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref())
             );
             write_stdout(summary.as_bytes())?;
             if online {
                 let checks = check::online(&configuration, &config, Arc::new(clock.clone()));
-                results.extend(new_runtime()?.block_on(checks));
+                let runtime = new_runtime()?;
+                results.extend(runtime.block_on(checks));
+                results.extend(runtime.block_on(rotate::check_online(&config.keys)));
             }
             let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
             write_stdout(lines.as_bytes())?;
@@ -132,6 +141,7 @@ pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static))
                 failed => Err(CommandError::ChecksFailed(failed)),
             }
         }
+        Command::Rotate(args) => new_runtime()?.block_on(rotate::rotate(&args, clock())),
         Command::Whois { from, file, idp } => {
             let authenticators = Configuration::read_authenticators(&from.config)?;
             let claims = match file {

@@ -25,6 +25,7 @@ pub use build::{RuntimeConfig, ServingValidity, Webhooks};
 use error::at_key;
 pub use error::{ConfigError, InvalidSetting};
 pub use file::Configuration;
+pub use sections::key_rotation::{LoadedKeys, Unsupported};
 pub(crate) use sections::notifications::NotificationFormat;
 pub use sections::notifications::Notifications;
 pub use sections::web::Web;

@@ -13,6 +13,7 @@
 //! | [`gateway`] | the proxy that authenticates users and impersonates them at the API server |
 //! | [`app`] | the state that the routes and the gateway share |
 //! | [`notifications`] | messages to a webhook about role requests and break-glass use |
+//! | [`key_rotation`] | rotates the keys in the chart's Secret |
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
 //! | `recordings` | the format, encryption and storage of session recordings |
 //! | [`ca`] | signers, key generation and pod certificates |
@@ -29,6 +30,7 @@ pub mod commands;
 pub mod config;
 pub mod gateway;
 mod https;
+pub mod key_rotation;
 pub mod kubernetes;
 pub mod notifications;
 pub mod oidc;

@@ -117,8 +117,28 @@ fn commands_exit_as_documented() {
         stderr.contains("is not empty, and `init` never overwrites files"),
         "{stderr}"
     );
+    let (code, stdout, stderr) = run(&["rotate", "--emergency", "--config", &config]);
+    assert_eq!((code, stdout.as_str()), (Some(1), ""));
+    assert!(
+        stderr.contains("in direct mode, the API servers must trust a new client CA"),
+        "{stderr}"
+    );
     assert_eq!(run(&["serve"]).0, Some(2));
     assert_eq!(run(&["nonsense"]).0, Some(2));
+}
+
+#[test]
+fn check_rejects_a_schedule_that_cannot_run() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = init(dir.path());
+    let yaml = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(&config, yaml + "keyRotation: {interval: 90d}\n").unwrap();
+    let (code, stdout, _) = run(&["check", "--config", &config]);
+    assert_eq!(code, Some(1));
+    assert!(
+        stdout.contains("Keys: 0 day(s) old") && stdout.contains("keyRotation: in direct mode"),
+        "{stdout}"
+    );
 }
 
 #[test]

@@ -154,7 +154,7 @@ impl Vault {
             cluster.url, cluster.ca,
         ));
         vault.shell(
-            &code_blocks("docs/keys.md", "sh")[0]
+            &code_blocks("docs/keys.md", "sh")[1]
                 .replace("namespaces=gatepass", &format!("namespaces={namespace}")),
         );
         vault

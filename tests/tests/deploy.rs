@@ -10,5 +10,6 @@ mod packages;
 mod playground;
 mod recording;
 mod release;
+mod rotation;
 mod routes;
 mod values;

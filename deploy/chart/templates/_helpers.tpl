@@ -144,6 +144,9 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- if gt (len (omit (.Values.signer | default dict) "switchedAt")) 1 }}
 {{- fail "signer: set only one of agent, vault and aws. To remove the previous signer, set it to null, as in --set signer.vault=null" }}
 {{- end }}
+{{- if and (.Values.keyRotation).interval (or .Values.apiServer (omit (.Values.signer | default dict) "switchedAt")) }}
+{{- fail "keyRotation needs the gateway and a CA key in the chart's Secret: with apiServer or signer, remove it and follow docs/keys.md#rotate-keys-by-hand" }}
+{{- end }}
 {{- range list "PodCertificateRequest" "ClusterTrustBundle" }}
 {{- $served := $.Capabilities.APIVersions }}
 {{- if and $.Values.podCertificates (not ($served.Has (print "certificates.k8s.io/v1/" .))) (not ($served.Has (print "certificates.k8s.io/v1beta1/" .))) }}
@@ -316,6 +319,9 @@ podCertificates: {certificate: /run/gatepass/services.crt, key: /run/gatepass/se
 {{- end }}
 marker:
   keys: [/run/gatepass/marker.key]
+{{- with (.Values.keyRotation).interval }}
+keyRotation: {interval: {{ . | quote }}}
+{{- end }}
 audit:
   file: "-"
 {{- end }}

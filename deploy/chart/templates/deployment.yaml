@@ -165,9 +165,14 @@ spec:
         # Optional, because missing credentials for recordings must not keep the pods from starting.
         - secretRef: {name: {{ . | quote }}, optional: true}
         {{- end }}
-        {{- if or .Values.idp.proxy .Values.extraEnv }}
         env:
-        {{- end }}
+        # For key rotation, which waits until every selected pod has loaded a change to the Secret.
+        - name: GATEPASS_KEYS_SECRET
+          value: {{ .Release.Name }}-keys
+        - name: GATEPASS_POD_SELECTOR
+          value: app.kubernetes.io/name=gatepass,app.kubernetes.io/instance={{ .Release.Name }}
+        - name: GATEPASS_POD_NAME
+          valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
         {{- with .Values.idp.proxy }}
         - name: HTTPS_PROXY
           value: {{ . | quote }}

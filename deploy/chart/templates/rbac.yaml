@@ -23,6 +23,12 @@ rules:
   resources: [secrets]
   resourceNames: [{{ .Release.Name }}-keys]
   verbs: [get, update]
+{{- if not (or .Values.apiServer (omit (.Values.signer | default dict) "switchedAt")) }}
+# A key rotation waits for every pod, including those that no Service lists because they are terminating or not ready.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [list]
+{{- end }}
 {{- with include "gatepass.backendCA" . }}
 - apiGroups: [""]
   resources: [secrets, configmaps]

@@ -48,6 +48,8 @@ pub struct Cluster {
     pub lifetimes: Lifetimes,
     /// The HMAC keys that authenticate session markers, gateway tokens and `sudo` requests.
     pub hmac_keys: MarkerKeys,
+    /// Former HMAC keys. They are used only to list the `sudo` requests that they authenticated.
+    pub retired_keys: Option<MarkerKeys>,
     /// The keys that are trusted to sign gateway tokens.
     pub trust: TrustedKeys,
 }

@@ -5,6 +5,7 @@ pub(crate) mod secret;
 use aws_lc_rs::rand::SecureRandom;
 use data_encoding::BASE64;
 use gatepass_api::path;
+use gatepass_core::policy::key_rotation::{KeySet, VerifyingKeys};
 use gatepass_core::token::ids::base32;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use zeroize::Zeroizing;
@@ -52,6 +53,23 @@ pub(crate) fn unique_name(name: &str, random: &dyn SecureRandom) -> Result<Strin
     Ok(format!("{name}-{}", base32(&suffix)))
 }
 
+/// Generates a client CA and a marker key.
+pub(crate) fn generate_key_set(now: i64, random: &dyn SecureRandom) -> Result<KeySet, GenerateError> {
+    let mut marker_key = Zeroizing::new([0; 32]);
+    random
+        .fill(&mut marker_key[..])
+        .map_err(|_| GenerateError::Random)?;
+    // The name must be unique: an API server advertises the client CAs that it trusts by name only.
+    let user_ca = pki::generate_ca(&unique_name("gatepass", random)?, &[ClientAuth], now)?;
+    Ok(KeySet {
+        ca_key: user_ca.key().serialize_pem(),
+        verifying: VerifyingKeys {
+            ca_certificate: user_ca.pem(),
+            marker_key: format!("{}\n", BASE64.encode(&marker_key[..])),
+        },
+    })
+}
+
 /// Generates all keys. The files under `apiserver/` are for API servers that call the issuer's webhooks at `address`, a host with an
 /// optional port.
 pub(crate) fn generate(
@@ -59,12 +77,7 @@ pub(crate) fn generate(
     now: i64,
     random: &dyn SecureRandom,
 ) -> Result<Vec<OutputFile>, GenerateError> {
-    let mut marker_key = Zeroizing::new([0; 32]);
-    random
-        .fill(&mut marker_key[..])
-        .map_err(|_| GenerateError::Random)?;
-    // The name must be unique: an API server advertises the client CAs that it trusts by name only.
-    let user_ca = pki::generate_ca(&unique_name("gatepass", random)?, &[ClientAuth], now)?;
+    let KeySet { ca_key, verifying } = generate_key_set(now, random)?;
     let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
     // This CA's private key is never stored, so the CA can sign only the two certificates below.
     let webhook_ca = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
@@ -74,15 +87,15 @@ pub(crate) fn generate(
     let client = pki::issue_certificate(&webhook_ca, API_SERVER_NAME, &[], ClientAuth, validity)?;
     let kubeconfig = |path| kubeconfig(&format!("https://{address}{path}"), &webhook_ca.pem(), &client);
     Ok(vec![
-        OutputFile::public("ca.crt", user_ca.pem()),
-        OutputFile::secret("ca.key", user_ca.key().serialize_pem()),
-        OutputFile::secret("marker.key", format!("{}\n", BASE64.encode(&marker_key[..]))),
+        OutputFile::public("ca.crt", verifying.ca_certificate.clone()),
+        OutputFile::secret("ca.key", ca_key),
+        OutputFile::secret("marker.key", verifying.marker_key),
         OutputFile::public("serving-ca.crt", serving_ca.pem()),
         OutputFile::secret("serving-ca.key", serving_ca.key().serialize_pem()),
         OutputFile::public("webhook-ca.crt", webhook_ca.pem()),
         OutputFile::public("webhooks.crt", server.certificate),
         OutputFile::secret("webhooks.key", server.key),
-        OutputFile::public("apiserver/gatepass-ca.crt", user_ca.pem()),
+        OutputFile::public("apiserver/gatepass-ca.crt", verifying.ca_certificate),
         OutputFile::secret("apiserver/authorize.kubeconfig", kubeconfig(path::AUTHORIZE)),
         OutputFile::secret("apiserver/audit.kubeconfig", kubeconfig(path::AUDIT)),
     ])

@@ -60,9 +60,12 @@ pub(crate) struct PemPair {
     pub(crate) key: Zeroizing<String>,
 }
 
-/// The bounds of a ten-year validity period, backdated by five minutes for clock skew.
+/// How long before its creation a certificate becomes valid, in seconds, to allow for clock skew.
+pub(crate) const BACKDATING: i64 = 300;
+
+/// The bounds of a ten-year validity period.
 pub(crate) fn ten_year_validity(now: i64) -> (i64, i64) {
-    (now - 300, now + 3650 * 24 * 3600)
+    (now - BACKDATING, now + 3650 * 24 * 3600)
 }
 
 /// The prefix of a key header: a comment line before a CA certificate that names the CA's key in an SSH agent or a key service.

@@ -31,6 +31,7 @@ use crate::config::active::ActiveConfig;
 use crate::config::reload::{ConfigurationStatus, ReloadTargets, Reloader};
 use crate::config::{Configuration, RuntimeConfig};
 use crate::gateway::Gateway;
+use crate::key_rotation::Installation;
 use crate::kubernetes::api_server;
 use crate::kubernetes::store::{self, ConnectError, Store};
 use crate::notifications::Notifier;
@@ -114,6 +115,7 @@ pub(super) async fn serve(
     let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig {
         cluster: Arc::new(config.cluster),
         signer: config.signer,
+        keys: config.keys,
         web: Arc::new(config.web),
         recording: config.recording,
         notifications: config.notifications,
@@ -139,10 +141,21 @@ pub(super) async fn serve(
         status: Arc::clone(&status),
     });
     let mut background_tasks = JoinSet::new();
-    background_tasks.spawn(reloader.run(hangup));
+    let keys_changed = key_secret.as_ref().map(|secret| Arc::clone(&secret.changed));
+    background_tasks.spawn(reloader.run(hangup, keys_changed.unwrap_or_default()));
     background_tasks.spawn(Arc::clone(&store).watch_forever());
     if let Some(key_secret) = key_secret {
         background_tasks.spawn(key_secret.sync_forever());
+    }
+    match Installation::of_this_pod() {
+        Ok(installation) => {
+            background_tasks
+                .spawn(installation.rotate_forever(Arc::clone(&active_config), Arc::clone(&clock)));
+        }
+        Err(error) if active_config.load().keys.timing.due_at.is_some() => {
+            tracing::error!(%error, "keyRotation has no effect")
+        }
+        Err(_) => {}
     }
     if let Some(publisher) = publisher {
         background_tasks.spawn(publisher.publish_forever());

@@ -7,6 +7,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::detection::DetectionRules;
 
 use crate::ca::signer::Signer;
+use crate::config::sections::key_rotation::LoadedKeys;
 use crate::config::sections::recording::Recording;
 use crate::config::{Notifications, Web};
 use crate::oidc::jwks::JwksSources;
@@ -18,6 +19,8 @@ pub struct ActiveConfig {
     pub cluster: Arc<Cluster>,
     /// Signs user certificates.
     pub signer: Arc<Signer>,
+    /// The age of the keys, and the state of their rotation.
+    pub keys: LoadedKeys,
     /// Settings for browser access.
     pub web: Arc<Web>,
     /// Settings for session recording, if it is on.

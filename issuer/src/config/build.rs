@@ -7,7 +7,7 @@ use data_encoding::BASE64;
 use gatepass_api::ApiServer;
 use gatepass_api::gateway::BearerTokens;
 use gatepass_break_glass::kit::Kit;
-use gatepass_core::cluster::{Cluster, Lifetimes, Replicas};
+use gatepass_core::cluster::{Cluster, Lifetimes, Replicas, TrustedKeys};
 use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::exchange;
 use gatepass_core::policy::detection::{AllowedUser, DetectionRules};
@@ -17,19 +17,21 @@ use gatepass_core::token::marker::{MIN_KEY_BYTES, MarkerKey, MarkerKeys};
 use kube::config::Kubeconfig;
 use url::Url;
 use x509_cert::Certificate;
-use x509_cert::der::EncodePem as _;
 use x509_cert::der::pem::LineEnding;
+use x509_cert::der::{Encode as _, EncodePem as _};
 use zeroize::Zeroizing;
 
 use super::authenticators::build_authenticators;
 use super::file::{self, Configuration, Expected};
 use super::sections::break_glass::verify_kits;
+use super::sections::key_rotation::LoadedKeys;
 use super::sections::notifications::Notifications;
 use super::sections::recording::Recording;
 use super::sections::sudo::build_roles;
 use super::sections::web::Web;
 use super::values::File;
 use super::{ConfigError, InvalidSetting, at_key};
+use crate::ca::keys::secret::entry;
 use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;
 use crate::ca::signer::Signer;
@@ -45,6 +47,8 @@ pub struct RuntimeConfig {
     pub cluster: Cluster,
     /// Signs user certificates.
     pub signer: Arc<Signer>,
+    /// The age of the keys, and the state of their rotation.
+    pub keys: LoadedKeys,
     /// Signs pod certificates.
     pub(crate) pod_ca: Option<PodCa>,
     /// Settings for browser access.
@@ -90,13 +94,29 @@ impl RuntimeConfig {
     fn build(config: &Configuration, now: i64) -> Result<Self, InvalidSetting> {
         let listen_tls = &config.listen.tls;
         let signer = config.signer.build(config.directory(), now)?;
+        let keys = config.loaded_keys(signer.ca(), now);
+        let other_keys = keys.rotation.step.other_keys();
+        let other_cas = other_keys.map(|keys| read_cas(&keys.ca_certificate));
+        let (other_ca_names, other_ca_keys): (Vec<_>, Vec<_>) =
+            other_cas.transpose()?.into_iter().flatten().unzip();
+        let mut trust = config.signer.trusted_keys(config.certificate.ttl.0, now)?;
+        trust
+            .ca_keys
+            .extend(other_ca_keys.into_iter().map(|key| (key, TrustedKeys::ALWAYS)));
+        let marker_keys = config.marker.keys.iter().map(|file| file.text.as_str());
+        let marker_keys = marker_keys.chain(other_keys.map(|keys| keys.marker_key.as_str()));
         let key_pair = serving_key_pair(listen_tls, &config.cluster.url)?;
         let kits = verify_kits(&config.break_glass, &config.cluster.url, config.gateway.is_some())?;
         let client_auth = match config.gateway {
             Some(_) => {
                 let kit_subjects = kits.iter().map(Kit::ca_subject);
                 ClientAuthMode::Any(AnyClientVerifier::new(
-                    config.signer.ca_names().into_iter().chain(kit_subjects),
+                    config
+                        .signer
+                        .ca_names()
+                        .into_iter()
+                        .chain(other_ca_names)
+                        .chain(kit_subjects),
                 ))
             }
             None => ClientAuthMode::Disabled,
@@ -226,9 +246,11 @@ impl RuntimeConfig {
                     cap_at_token_expiry: config.certificate.cap_at_token_expiry,
                     session: config.session.max_age.0,
                 },
-                hmac_keys: load_hmac_keys(&config.marker.keys)?,
-                trust: config.signer.trusted_keys(config.certificate.ttl.0, now)?,
+                hmac_keys: load_hmac_keys(marker_keys)?,
+                retired_keys: load_hmac_keys(keys.rotation.retired_keys()).ok(),
+                trust,
             },
+            keys,
             signer: Arc::new(signer),
             tls: tls.map_err(at_key("listen.tls"))?,
             validity: ServingValidity::from_pem(&key_pair.certificate, now)
@@ -339,15 +361,33 @@ fn build_webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Resul
     })
 }
 
-fn load_hmac_keys(files: &[File]) -> Result<MarkerKeys, InvalidSetting> {
-    let decode_key = |file: &File| {
+/// A CA's subject and its SubjectPublicKeyInfo, in DER.
+type CaIdentity = (Vec<u8>, Vec<u8>);
+
+/// Reads the CAs that a rotation trusts in addition to the signing one.
+fn read_cas(pem: &str) -> Result<Vec<CaIdentity>, InvalidSetting> {
+    let identify = |certificate: &Certificate| {
+        let certificate = certificate.tbs_certificate();
+        Some((
+            certificate.subject().to_der().ok()?,
+            certificate.subject_public_key_info().to_der().ok()?,
+        ))
+    };
+    let chain = pki::extract_certificates(pem.as_bytes())
+        .and_then(|pem| Certificate::load_pem_chain(pem.as_bytes()).ok());
+    let cas = chain.and_then(|chain| chain.iter().map(identify).collect());
+    cas.ok_or_else(|| InvalidSetting::new(entry::ROTATION, "expected a PEM-encoded X.509 certificate"))
+}
+
+fn load_hmac_keys<'a>(texts: impl Iterator<Item = &'a str>) -> Result<MarkerKeys, InvalidSetting> {
+    let decode_key = |text: &str| {
         let bytes = BASE64
-            .decode(file.text.trim_end().as_bytes())
+            .decode(text.trim_end().as_bytes())
             .map(Zeroizing::new)
             .ok()?;
         MarkerKey::new(&bytes)
     };
-    let keys: Option<Vec<MarkerKey>> = files.iter().map(decode_key).collect();
+    let keys: Option<Vec<MarkerKey>> = texts.map(decode_key).collect();
     keys.and_then(MarkerKeys::new).ok_or_else(|| {
         InvalidSetting::new(
             "marker.keys",

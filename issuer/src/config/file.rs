@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::sections::break_glass::BreakGlassKit;
+use super::sections::key_rotation::KeyRotation;
 use super::sections::notifications::Notifications;
 use super::sections::proxies::{ProxyProtocol, TerminatingProxy};
 use super::sections::recording::RecordingSection;
@@ -36,6 +37,9 @@ pub struct Configuration {
     /// The path that this configuration was read from.
     #[serde(skip)]
     pub file: PathBuf,
+    /// The state of a key rotation. Its text is empty if there is none.
+    #[serde(skip)]
+    pub rotation: File,
     /// The version of the configuration format.
     pub api_version: ApiVersion,
     /// The type of this file.
@@ -78,6 +82,9 @@ pub struct Configuration {
     /// The HMAC keys that authenticate session markers, gateway tokens and `sudo` requests. A session marker is a group that ties a
     /// certificate to its login session.
     pub marker: Marker,
+    /// Rotates the client CA and the marker key on a schedule. Off by default. Requires `gateway`, and keys that the issuer keeps in the
+    /// Helm chart's Secret.
+    pub key_rotation: Option<KeyRotation>,
     /// The lifetime of client certificates.
     #[serde(default)]
     pub certificate: Certificate,

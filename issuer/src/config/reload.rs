@@ -14,6 +14,7 @@ use arc_swap::ArcSwap;
 use gatepass_core::encoding::timestamp::rfc3339;
 use serde::{Serialize, Serializer};
 use tokio::signal::unix::Signal;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::clock::Clock;
@@ -98,12 +99,13 @@ impl Reloader {
         reloader
     }
 
-    /// Polls the configuration forever.
-    pub async fn run(mut self, mut hangup: Signal) {
+    /// Polls the configuration forever. `changed` announces new files, so that they do not wait for the next poll.
+    pub async fn run(mut self, mut hangup: Signal, changed: Arc<Notify>) {
         let mut delay = Duration::ZERO;
         loop {
             let is_sighup = tokio::select! {
                 Some(()) = hangup.recv() => true,
+                () = changed.notified() => false,
                 () = tokio::time::sleep(delay) => false,
             };
             delay = self.read_once(is_sighup).await;
@@ -223,6 +225,7 @@ impl Reloader {
         targets.config.store(Arc::new(ActiveConfig {
             cluster: Arc::new(config.cluster),
             signer: config.signer,
+            keys: config.keys,
             web: Arc::new(config.web),
             recording: config.recording,
             notifications: config.notifications,

@@ -290,7 +290,7 @@ pub(super) fn acr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Stri
 }
 
 /// A file that the configuration refers to. Two files are equal if their paths and contents are equal.
-#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "PathBuf")]
 pub struct File {
     /// The path. It is relative to the configuration file until [`File::read`] resolves it.

@@ -113,7 +113,10 @@ async fn serve_readiness(State(health): State<Health>) -> Response {
 }
 
 async fn serve_metrics(State(health): State<Health>) -> Response {
-    let text = health.metrics.render(&health.revocations, (health.clock)());
+    let now = (health.clock)();
+    let keys = &health.config.load().keys;
+    health.metrics.set_keys(keys.age(now), &keys.rotation.step);
+    let text = health.metrics.render(&health.revocations, now);
     ([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text).into_response()
 }
 

@@ -24,6 +24,7 @@ use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use fakes::{ClientSession, CsrKey, Idp};
 use gatepass_api::revocation::Revocation;
+use gatepass_core::policy::key_rotation::{self, Keys, Rotation, VerifyingKeys};
 use gatepass_core::policy::revocation::RevocationCache;
 use gatepass_core::token::id_token::KeySet;
 use http_body_util::BodyExt;
@@ -33,8 +34,8 @@ use tower::ServiceExt;
 use super::*;
 use crate::cli::{Cli, Command};
 use crate::clock::Clock;
-use crate::config::RuntimeConfig;
 use crate::config::active::ActiveConfig;
+use crate::config::{Configuration, LoadedKeys, RuntimeConfig};
 use crate::kubernetes::store::fake::FakeApiServer;
 use crate::notifications::{Notifier, Outbox};
 use crate::oidc::jwks::JwksSources;
@@ -84,7 +85,7 @@ impl MemorySink {
 pub(crate) struct TestIssuer {
     pub(crate) app: App,
     pub(super) audit_sink: MemorySink,
-    pub(super) clock: Arc<AtomicI64>,
+    pub(crate) clock: Arc<AtomicI64>,
     pub(super) ca_pem: String,
     pub(crate) outbox: Outbox,
     pub(crate) api_server: FakeApiServer,
@@ -143,6 +144,7 @@ impl TestIssuer {
         let active = ActiveConfig {
             cluster: Arc::new(config.cluster),
             signer: config.signer,
+            keys: config.keys,
             web: Arc::new(config.web),
             recording: config.recording,
             notifications: config.notifications,
@@ -199,6 +201,62 @@ impl TestIssuer {
         let mut active = ActiveConfig::clone(&self.app.config.load());
         active.cluster = Arc::new(RuntimeConfig::load(&changed_path, NOW).unwrap().cluster);
         self.app.config.store(Arc::new(active));
+    }
+
+    pub(crate) fn config_path(&self) -> std::path::PathBuf {
+        self.dir.path().join("issuer.yaml")
+    }
+
+    /// The keys in the issuer's files, without a rotation.
+    pub(crate) fn keys(&self) -> Keys {
+        let read = |name| std::fs::read_to_string(self.dir.path().join(name)).unwrap();
+        let verifying = VerifyingKeys {
+            ca_certificate: read("ca.crt"),
+            marker_key: read("marker.key"),
+        };
+        Keys {
+            signing: key_rotation::KeySet {
+                ca_key: read("ca.key"),
+                verifying,
+            },
+            rotation: Rotation::default(),
+        }
+    }
+
+    /// The keys at each step of a rotation, from `idle` to `remove`.
+    pub(super) fn rotation_steps(&self) -> [Keys; 5] {
+        let new = crate::ca::keys::generate_key_set(NOW, &SystemRandom::new()).unwrap();
+        let trust = self.keys().start(new).unwrap();
+        let sign = trust.clone().advance(NOW);
+        let overlap = sign.clone().advance(NOW);
+        [self.keys(), trust, sign, overlap.clone(), overlap.advance(NOW)]
+    }
+
+    /// Activates `keys` as a gateway in a pod does, with the issuer's directory as the copy of the Secret.
+    pub(crate) fn load_keys(&self, keys: &Keys, change: impl FnOnce(&mut Configuration)) -> LoadedKeys {
+        for (name, text) in [
+            ("ca.crt", &keys.signing.verifying.ca_certificate),
+            ("ca.key", &keys.signing.ca_key),
+            ("marker.key", &keys.signing.verifying.marker_key),
+            ("rotation.json", &keys.stored_rotation()),
+        ] {
+            let path = self.dir.path().join(name);
+            std::fs::write(&path, text).unwrap();
+            std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+        }
+        let mut configuration = Configuration::read(&self.config_path()).unwrap();
+        configuration.read_rotation(self.dir.path()).unwrap();
+        configuration.webhooks = None;
+        configuration.cluster.api_server = None;
+        change(&mut configuration);
+        let config = RuntimeConfig::new(&configuration, (self.app.clock)()).unwrap();
+        self.app.config.store(Arc::new(ActiveConfig {
+            cluster: Arc::new(config.cluster),
+            signer: config.signer,
+            keys: config.keys.clone(),
+            ..ActiveConfig::clone(&self.app.config.load())
+        }));
+        config.keys
     }
 
     /// Returns the revocations stored in the fake API server.

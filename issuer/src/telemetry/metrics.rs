@@ -7,6 +7,7 @@ use gatepass_api::Code;
 use gatepass_core::flows::credential::AccessDenied;
 use gatepass_core::policy::authorize::Decision;
 use gatepass_core::policy::detection::Finding;
+use gatepass_core::policy::key_rotation::Step;
 use gatepass_core::policy::mapping::NameKind;
 use gatepass_core::policy::revocation::RevocationCache;
 use prometheus_client::encoding::text::encode;
@@ -69,11 +70,13 @@ pub struct Metrics {
     audit_events: Counter,
     unreadable_events: Counter,
     lost_records: Counter,
+    key_age: Gauge,
+    rotation_step: Family<[(&'static str, &'static str); 1], Gauge>,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
-        Self {
+        let metrics = Self {
             certificates: Counters::new("outcome", Code::ALL.iter().map(Code::as_str).chain(["issued"])),
             missing_claims: Counters::new("claim", NameKind::ALL.map(NameKind::key)),
             decisions: Counters::new("decision", ["deny", "no_opinion", "error"]),
@@ -88,7 +91,11 @@ impl Default for Metrics {
             audit_events: Counter::default(),
             unreadable_events: Counter::default(),
             lost_records: Counter::default(),
-        }
+            key_age: Gauge::default(),
+            rotation_step: Family::default(),
+        };
+        metrics.set_keys(0, &Step::Idle);
+        metrics
     }
 }
 
@@ -180,6 +187,16 @@ impl Metrics {
         });
     }
 
+    /// Sets the age of the keys, in seconds, and the step of their rotation.
+    pub fn set_keys(&self, age: i64, step: &Step) {
+        self.key_age.set(age);
+        for name in Step::NAMES {
+            self.rotation_step
+                .get_or_create(&[("step", name)])
+                .set((name == step.name()).into());
+        }
+    }
+
     /// Renders all metrics as text. `now` is in Unix seconds.
     pub fn render(&self, revocations: &RevocationCache, now: i64) -> String {
         let mut registry = Registry::with_prefix("gatepass");
@@ -221,6 +238,10 @@ impl Metrics {
         let help = "Failures to record a shell, by outcome: the shell was refused, closed, or continued. Counts storage failures, the \
                     limit on shells per replica, and recording.maxSize";
         registry.register("recording_failures", help, self.recording_failures.family.clone());
+        let help = "Seconds since the client CA was created; a rotation replaces the marker key with it";
+        registry.register("key_age_seconds", help, self.key_age.clone());
+        let help = "1 for the step of the key rotation that this replica has loaded, and 0 for the others";
+        registry.register("key_rotation_step", help, self.rotation_step.clone());
         let count = ConstGauge::new(revocations.count() as i64);
         registry.register("revocations", "Revocations in this replica's cache", count);
         let problems = ConstGauge::new(revocations.invalid_count() as i64);

@@ -160,6 +160,7 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
             cap_at_token_expiry: true,
             session: Duration::from_hours(12),
         },
+        retired_keys: None,
         hmac_keys: MarkerKeys::new(hmac_key.into_iter().collect()).expect("one key"),
         trust: TrustedKeys {
             ca_keys: vec![(ca_key.subject_public_key_info(), TrustedKeys::ALWAYS)],

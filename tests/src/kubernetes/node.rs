@@ -160,6 +160,22 @@ impl Node {
         run_ok(self.command_in_node("sh").args(["-c", &kill]));
     }
 
+    /// Sends a signal, such as `STOP`, to the first container of `pod`, which is a Pod object.
+    pub fn signal_pod(&self, pod: &Value, signal: &str) {
+        let id = pod["status"]["containerStatuses"][0]["containerID"].as_str();
+        let id = id
+            .expect("the container has started")
+            .trim_start_matches("containerd://");
+        run_ok(self.command_in_node("ctr").args([
+            "--namespace=k8s.io",
+            "tasks",
+            "kill",
+            "--signal",
+            &format!("SIG{signal}"),
+            id,
+        ]));
+    }
+
     /// Mounts a 64 MB file system that disappears with the node, and returns its path.
     pub fn mount_small_disk(&self) -> PathBuf {
         let mount = "mkdir /run/disk && mount -t tmpfs -o size=64m tmpfs /run/disk";

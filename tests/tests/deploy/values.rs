@@ -368,3 +368,19 @@ fn argo_cd_example_renders_no_generated_data() {
         policy_values["tolerations"]
     );
 }
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn key_rotation_needs_the_gateway_and_a_key_in_the_secret() {
+    let lists_pods = |values: &Value| Rendered::new(values).get("Role").to_string().contains("pods");
+    assert!(lists_pods(&json!({})));
+    for mut values in [
+        json!({"apiServer": "https://api.example.com"}),
+        json!({"signer": {"aws": {"key": "arn"}}}),
+    ] {
+        assert!(!lists_pods(&values));
+        values["keyRotation"] = json!({"interval": "90d"});
+        expect_rejected(&values, "keyRotation needs the gateway");
+    }
+    expect_rejected(&json!({"keyRotation": {"interval": "366d"}}), "interval");
+}

@@ -14,6 +14,9 @@ pub use request::{RoleRequest, is_request_id};
 pub use role::{Approval, Role, Roles};
 pub use step_up::{StepUpError, StepUpRule};
 
+/// How long requests are retained, in seconds.
+pub const REQUEST_RETENTION: i64 = 30 * 24 * 3600;
+
 /// The parts of the current configuration that decide whether a request and its approvals are valid.
 #[derive(Debug)]
 pub struct SudoPolicy<'a> {

@@ -8,6 +8,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::rand::SecureRandom;
@@ -16,18 +17,32 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams};
 use kube::config::InClusterError;
 use kube::{Client, Config};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::GenerateError;
 use crate::kubernetes::store::error_message;
 
 /// The directory in the pod that the Secret is copied to.
-const DIRECTORY: &str = "/run/gatepass";
+pub(crate) const DIRECTORY: &str = "/run/gatepass";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a new replica waits for running replicas to restore an empty Secret before it generates new keys.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
 const ADDRESS_PLACEHOLDER: &str = "ADDRESS";
+
+/// The entries that a key rotation changes.
+pub(crate) mod entry {
+    pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
+    pub(crate) const CA_KEY: &str = "ca.key";
+    pub(crate) const MARKER_KEY: &str = "marker.key";
+    /// The newest CA, for API servers in direct mode.
+    pub(crate) const DIRECT_MODE_CA: &str = "gatepass-ca.crt";
+    /// The current step, and the keys that do not sign.
+    pub(crate) const ROTATION: &str = "rotation.json";
+    /// The entries that identify a replica's keys.
+    pub(crate) const FINGERPRINTED: [&str; 3] = [CA_KEY, MARKER_KEY, ROTATION];
+}
 
 /// Errors from loading or creating the keys.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +69,8 @@ pub(crate) struct KeySecret {
     secrets: Api<Secret>,
     name: String,
     directory: PathBuf,
+    /// Notified when the local copy has changed.
+    pub(crate) changed: Arc<Notify>,
 }
 
 impl KeySecret {
@@ -67,6 +84,7 @@ impl KeySecret {
             secrets: Api::default_namespaced(Client::try_from(Config::incluster()?)?),
             name,
             directory: DIRECTORY.into(),
+            changed: Arc::default(),
         };
         let are_new = keys.load_or_generate(now, random).await?;
         Ok((keys, are_new))
@@ -109,8 +127,7 @@ impl KeySecret {
                     .0
                     .extend(text.bytes());
                 if name.ends_with("ca.crt") {
-                    // `gatepass-ca.crt` is the file for API servers in direct mode. It contains only the newest CA.
-                    files.insert("gatepass-ca.crt".into(), ByteString(text.clone().into()));
+                    files.insert(entry::DIRECT_MODE_CA.into(), ByteString(text.clone().into()));
                 }
             }
             self.update_secret(secret, files).await?;
@@ -145,7 +162,10 @@ impl KeySecret {
                 );
                 self.update_secret(secret, local).await?;
             }
-            _ if remote != local => self.write_local(&remote)?,
+            _ if remote != local => {
+                self.write_local(&remote)?;
+                self.changed.notify_one();
+            }
             _ => {}
         }
         Ok(None)

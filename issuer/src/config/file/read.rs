@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_saphyr::UserMessageFormatter;
 
 use super::{Configuration, Webhooks};
+use crate::ca::keys::secret;
 use crate::config::values::{File, FileKind};
 use crate::config::{ConfigError, InvalidSetting, at_key, deserialize};
 
@@ -39,6 +40,7 @@ impl Configuration {
             server.certificate_authority.get_or_insert_with(cluster_ca);
         }
         configuration.read_files()?;
+        configuration.read_rotation(Path::new(secret::DIRECTORY))?;
         Ok(configuration)
     }
 

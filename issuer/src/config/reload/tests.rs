@@ -52,6 +52,7 @@ impl Fixture {
             config: Arc::new(ArcSwap::from_pointee(ActiveConfig {
                 cluster: Arc::new(config.cluster),
                 signer: config.signer,
+                keys: config.keys,
                 web: Arc::new(config.web),
                 recording: config.recording,
                 notifications: config.notifications,

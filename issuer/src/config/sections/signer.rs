@@ -139,6 +139,16 @@ impl SignerConfig {
         matches!((&self.key, &other.key), (Key::File(_), Key::File(_))) || self.key == other.key
     }
 
+    /// The certificate file and the key file, unless a key service signs or has a certificate in that file.
+    pub(in crate::config) fn only_files(&self) -> Option<(&File, &File)> {
+        match &self.key {
+            Key::File(key) if !self.certificates.text.contains(KEY_HEADER_PREFIX) => {
+                Some((&self.certificates, key))
+            }
+            _ => None,
+        }
+    }
+
     /// Whether `switchedAt` is set. It may still be set long after the switch.
     pub(crate) fn is_switching(&self) -> bool {
         self.switched_at.is_some()
@@ -288,6 +298,13 @@ mod tests {
     use super::*;
 
     const NOW: i64 = 1_790_000_000;
+
+    impl SignerConfig {
+        /// Changes the path of one of [`Self::files`].
+        pub(crate) fn set_path(&mut self, index: usize, path: &str) {
+            self.files()[index].1.path = path.into();
+        }
+    }
 
     /// Returns the times at which trust expires for MAC-protected tokens and for each CA key. The keys were added in this order: the file
     /// key, `a`, `b`.

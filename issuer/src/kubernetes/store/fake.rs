@@ -127,6 +127,14 @@ impl FakeState {
                     json!({"metadata": {"resourceVersion": self.version.to_string()}, "items": items}),
                 )
             }
+            ("GET", _) if name == "pods" => {
+                let items: Vec<_> = self
+                    .objects
+                    .values()
+                    .filter(|object| object["kind"] == "Pod")
+                    .collect();
+                (200, json!({"metadata": {}, "items": items}))
+            }
             ("POST", _) => {
                 let name = body["metadata"]["name"].as_str().unwrap().to_owned();
                 if self.objects.contains_key(&name) {

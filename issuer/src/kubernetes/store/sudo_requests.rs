@@ -4,9 +4,10 @@ use std::future::ready;
 
 use futures_util::{Stream, TryStreamExt as _};
 use gatepass_core::cluster::Cluster;
-use gatepass_core::policy::sudo::{Error, RoleRequest, is_request_id};
+use gatepass_core::policy::sudo::{Error, REQUEST_RETENTION, RoleRequest, is_request_id};
 use gatepass_core::policy::user::UserSession;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::token::marker::MarkerKeys;
 use kube::Client;
 use kube::api::{
     DeleteParams, DynamicObject, ListParams, PostParams, ResourceExt as _, TypeMeta, WatchParams,
@@ -20,8 +21,6 @@ const KIND: &str = "SudoRequest";
 const REQUESTER_LABEL: &str = "gatepass.dev/asker";
 /// How long a call waits for a change, in seconds. It must be shorter than the connection's read timeout.
 const WATCH_TIMEOUT: u32 = 3;
-/// How long requests are retained, in seconds.
-const MAX_REQUEST_AGE: i64 = 30 * 24 * 3600;
 
 /// The client for `SudoRequest` objects.
 pub(crate) struct SudoRequests(ResourceClient);
@@ -52,11 +51,12 @@ impl SudoRequests {
         }
         let object = self.0.api.get_opt(id).await.map_err(to_refusal)?;
         let object = object.ok_or(Error::NotFound)?;
-        let request = verify_request(&object, cluster).ok_or(Error::NotFound)?;
+        let request = verify_request(&object, cluster, &cluster.hmac_keys).ok_or(Error::NotFound)?;
         Ok(StoredRequest { request, object })
     }
 
-    /// Lists the requests of one user, or of all users.
+    /// Lists the requests of one user, or of all users. This includes those of retired keys, which [`Self::get`] rejects, so they can be
+    /// neither approved nor used.
     pub(crate) async fn list(
         &self,
         requester: Option<&UserSession>,
@@ -68,7 +68,8 @@ impl SudoRequests {
         };
         let mut requests = Vec::new();
         let listing = self.0.list(parameters, |object| {
-            requests.extend(verify_request(&object, cluster))
+            let mut keys = std::iter::once(&cluster.hmac_keys).chain(&cluster.retired_keys);
+            requests.extend(keys.find_map(|keys| verify_request(&object, cluster, keys)))
         });
         listing.await.map_err(to_refusal)?;
         Ok(requests)
@@ -131,7 +132,7 @@ impl SudoRequests {
         let listing = self.0.list(ListParams::default(), |object| {
             if object
                 .creation_timestamp()
-                .is_some_and(|created| created.0.as_second() < now - MAX_REQUEST_AGE)
+                .is_some_and(|created| created.0.as_second() < now - REQUEST_RETENTION)
             {
                 expired_names.push(object.name_any());
             }
@@ -154,8 +155,8 @@ async fn wait_for_newer_generation(
     changes.map_ok(is_newer).try_any(ready).await.map(drop)
 }
 
-fn verify_request(object: &DynamicObject, cluster: &Cluster) -> Option<RoleRequest> {
-    RoleRequest::from_object(&object.name_any(), &object.data, &cluster.id, &cluster.hmac_keys)
+fn verify_request(object: &DynamicObject, cluster: &Cluster, keys: &MarkerKeys) -> Option<RoleRequest> {
+    RoleRequest::from_object(&object.name_any(), &object.data, &cluster.id, keys)
 }
 
 /// Whether the object, its CRD or the permission to access it is missing. The CRD can be missing after an upgrade, because Helm does not

@@ -621,3 +621,30 @@ async fn reports_withdrawn_or_revoked_request() {
         .await
         .assert_denied(Error::WrongState(State::Ended));
 }
+
+#[tokio::test]
+async fn retired_key_only_lists_requests() {
+    let issuer = issuer();
+    let (mut alice, mut bob) = alice_and_bob(&issuer);
+    let (pending, granted) = (
+        alice.request_role("admin").await,
+        alice.request_role("debug").await,
+    );
+    let [.., overlap, remove] = issuer.rotation_steps();
+    issuer.load_keys(&overlap, |_| {});
+    alice.request_token(&granted).await.assert_issued();
+
+    issuer.load_keys(&remove, |_| {});
+    assert_eq!(
+        alice
+            .send_action(&json!("list"))
+            .await
+            .body
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
+    alice.request_token(&granted).await.assert_denied(Error::NotFound);
+    bob.approve(&pending).await.assert_denied(Error::NotFound);
+}

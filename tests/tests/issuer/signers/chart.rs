@@ -117,7 +117,7 @@ fn external_signer_makes_stolen_secret_useless() {
         "moving",
     );
     let flags = signer_values_flag("vault-values", vault.config_section());
-    let switch_script = code_blocks("docs/keys.md", "sh")[1]
+    let switch_script = code_blocks("docs/keys.md", "sh")[2]
         .replace("--values signer.yaml", &flags)
         .replace("--namespace gatepass", "--namespace moving");
     let clients = GoClient::start(&kim, &["10"]);

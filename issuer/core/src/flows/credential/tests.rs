@@ -45,6 +45,7 @@ pub(super) fn fixture() -> Fixture {
             cap_at_token_expiry: true,
             session: Duration::from_secs(3600),
         },
+        retired_keys: None,
         hmac_keys: MarkerKeys::new(vec![marker_key]).expect("one key"),
         trust: TrustedKeys {
             ca_keys: vec![(public_key, TrustedKeys::ALWAYS)],

@@ -25,6 +25,7 @@ fn replica(api_server: &FakeApiServer) -> (KeySecret, tempfile::TempDir) {
         secrets: Api::default_namespaced(api_server.client()),
         name: "keys".into(),
         directory: directory.path().to_owned(),
+        changed: Arc::default(),
     };
     (keys, directory)
 }

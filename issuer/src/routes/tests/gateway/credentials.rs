@@ -660,3 +660,40 @@ async fn access_reviews_count_as_open_requests() {
     }
     fixture.assert_metric("open_requests 0");
 }
+
+#[tokio::test]
+async fn rotation_fails_no_request_and_then_ends_the_old_credentials() {
+    let fixture = fixture_with_mode("always").await;
+    let steps = fixture.issuer.rotation_steps();
+    let mut credentials = Vec::new();
+    for keys in &steps {
+        fixture.issuer.load_keys(keys, |_| {});
+        credentials.push(fixture.obtain_credential(ExchangeRequest::new()).await);
+    }
+    // Each row is a replica at one step. Each column is the step of the replica that issued the credential.
+    let accepted = [
+        [true, true, false, false, false],
+        [true; 5],
+        [true; 5],
+        [true; 5],
+        [false, false, true, true, true],
+    ];
+    for (keys, accepted) in steps.iter().zip(accepted) {
+        fixture.issuer.load_keys(keys, |_| {});
+        for (credential, is_accepted) in credentials.iter().zip(accepted) {
+            for (connection, token) in [
+                (credential.mtls_connection(), None),
+                (credential.mtls_connection(), Some(credential.gateway_token())),
+                (connection(None), Some(credential.bearer_token())),
+            ] {
+                let (status, body) = fixture.list_pods_on(&connection, token).await;
+                assert_eq!(
+                    status,
+                    if is_accepted { 200 } else { 401 },
+                    "{:?}: {body}",
+                    keys.rotation
+                );
+            }
+        }
+    }
+}

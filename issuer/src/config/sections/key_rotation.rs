@@ -1,0 +1,119 @@
+//! The `keyRotation` section, and the keys that a rotation adds to the configured ones.
+
+use std::path::Path;
+
+use gatepass_core::policy::key_rotation::{Rotation, Timing, fingerprint};
+use serde::Deserialize;
+
+use crate::ca::keys::secret::entry;
+use crate::ca::pki::BACKDATING;
+use crate::ca::signer::CaCertificate;
+use crate::config::values::{BoundedDuration, File, FileKind};
+use crate::config::{Configuration, InvalidSetting, at_key};
+
+const DAY: i64 = 24 * 3600;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct KeyRotation {
+    /// The age at which the keys are rotated, from 1d to 365d.
+    pub interval: BoundedDuration<DAY, { 365 * DAY }>,
+}
+
+/// Why the issuer does not rotate its keys.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unsupported {
+    #[error(
+        "in direct mode, the API servers must trust a new client CA before the issuer signs with it. Add the new CA to their \
+         --client-ca-file, replace ca.crt and ca.key, then remove the old CA: see docs/keys.md#rotate-keys-by-hand"
+    )]
+    DirectMode,
+    #[error(
+        "the CA key is in an external signer, or ca.crt still lists one. Create a new key there, and configure it together with \
+         signer.switchedAt: see docs/keys.md#change-the-signer"
+    )]
+    ExternalSigner,
+    #[error(
+        "the keys are not the entries ca.crt, ca.key and marker.key of the Helm chart's Secret. Make every replica trust new keys, sign \
+         with them, and remove the old ones after session.maxAge: see docs/keys.md#rotate-keys-by-hand"
+    )]
+    OtherFiles,
+    #[error(
+        "{0:?} writes the keys in the Secret, and would undo a rotation. At their source, make every replica trust new keys, sign with \
+         them, and remove the old ones after session.maxAge: see docs/keys.md#rotate-keys-by-hand"
+    )]
+    OtherManager(String),
+}
+
+/// The keys that a replica has loaded.
+#[derive(Clone, Debug)]
+pub struct LoadedKeys {
+    pub(crate) rotation: Rotation,
+    /// When the client CA was created, in Unix seconds.
+    pub(crate) created_at: i64,
+    pub(crate) timing: Timing,
+    /// The fingerprint of the Secret's [`entry::FINGERPRINTED`], or why the keys cannot be rotated.
+    pub(crate) fingerprint: Result<String, Unsupported>,
+}
+
+impl LoadedKeys {
+    /// The age of the client CA, in seconds.
+    pub(crate) fn age(&self, now: i64) -> i64 {
+        (now - self.created_at).max(0)
+    }
+}
+
+impl Configuration {
+    /// Reads the state of the rotation from `directory`, which holds the copy of the Secret. The configuration does not name that file,
+    /// because earlier releases must be able to read the same configuration.
+    pub(crate) fn read_rotation(&mut self, directory: &Path) -> Result<(), InvalidSetting> {
+        self.rotation = File::from(directory.join(entry::ROTATION));
+        if !self.rotation.path.exists() {
+            return Ok(());
+        }
+        let result = self.rotation.read(directory, FileKind::Secret);
+        result.map_err(at_key(entry::ROTATION))
+    }
+
+    /// The fingerprint of the keys, if the issuer can rotate them.
+    pub(crate) fn rotatable_keys(&self) -> Result<String, Unsupported> {
+        if self.gateway.is_none() || self.webhooks.is_some() || self.cluster.api_server.is_some() {
+            return Err(Unsupported::DirectMode);
+        }
+        let (certificate, key) = self.signer.only_files().ok_or(Unsupported::ExternalSigner)?;
+        let is_entry = |file: &File, name| file.path == self.rotation.path.with_file_name(name);
+        match &self.marker.keys[..] {
+            [marker_key]
+                if is_entry(certificate, entry::CA_CERTIFICATE)
+                    && is_entry(key, entry::CA_KEY)
+                    && is_entry(marker_key, entry::MARKER_KEY) =>
+            {
+                Ok(fingerprint(&[&key.text, &marker_key.text, &self.rotation.text]))
+            }
+            _ => Err(Unsupported::OtherFiles),
+        }
+    }
+
+    pub(in crate::config) fn loaded_keys(&self, ca: &CaCertificate, now: i64) -> LoadedKeys {
+        let fingerprint = self.rotatable_keys();
+        let mut marker_keys = self.marker.keys.iter();
+        let rotation = marker_keys.find_map(|key| Rotation::parse(&self.rotation.text, &key.text));
+        let mut rotation = rotation.unwrap_or_default();
+        // No replica would complete the rotation, so its other keys would stay trusted forever.
+        if fingerprint.is_err() {
+            rotation.retire_other_keys(now);
+        }
+        let created_at = ca.validity().not_before + BACKDATING;
+        let interval = self.key_rotation.map(|section| section.interval.0.as_secs());
+        LoadedKeys {
+            rotation,
+            created_at,
+            timing: Timing {
+                session_max_age: self.session.max_age.0,
+                due_at: interval.map(|interval| created_at.saturating_add_unsigned(interval)),
+            },
+            fingerprint,
+        }
+    }
+}

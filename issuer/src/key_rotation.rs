@@ -1,0 +1,271 @@
+//! Rotates the client CA and the marker key in the chart's Secret. [`gatepass_core::policy::key_rotation`] describes the steps.
+//!
+//! There is no leader. The Secret holds all state, each write is conditional on its resource version, and any replica takes the next step.
+//! Replicas report the keys that they have loaded in an annotation of the Secret. The list of pods determines who must report, because a
+//! replica that is terminating, is not ready or cannot read the Secret may still serve requests.
+
+mod snapshot;
+
+use std::time::Duration;
+
+use aws_lc_rs::rand::SystemRandom;
+use gatepass_core::policy::key_rotation::{Action, KeySet, Keys, Step};
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::api::{Api, ListParams, PostParams, ResourceExt as _};
+use kube::config::InClusterError;
+use kube::{Client, Config};
+use tokio::time::{Instant, sleep};
+
+use crate::ca::keys::{GenerateError, generate_key_set};
+use crate::clock::Clock;
+use crate::config::active::SharedConfig;
+use crate::config::sections::key_rotation::{LoadedKeys, Unsupported};
+use crate::kubernetes::store::error_message;
+use snapshot::Snapshot;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a step may be delayed before that is logged, and the interval between such warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The chart sets these variables. Unlike flags and configuration keys, they also reach `kubectl exec`, and earlier releases ignore them.
+const VARIABLES: [&str; 3] = [
+    "GATEPASS_KEYS_SECRET",
+    "GATEPASS_POD_SELECTOR",
+    "GATEPASS_POD_NAME",
+];
+
+/// Why a rotation cannot start, or has not advanced.
+#[derive(Debug, thiserror::Error)]
+pub enum RotationError {
+    #[error("cannot rotate the keys: {0}")]
+    Unsupported(#[from] Unsupported),
+    #[error(
+        "key rotation requires a pod of this release's Helm chart, which sets {}: upgrade the chart, or follow \
+         docs/keys.md#rotate-keys-by-hand",
+        VARIABLES.join(", ")
+    )]
+    NoChart,
+    #[error("key rotation requires the issuer to run in a pod: {0}")]
+    NoPod(#[from] InClusterError),
+    #[error("failed to list the issuer's pods or to access the Secret that holds the keys: {}", error_message(.0))]
+    Api(#[from] kube::Error),
+    #[error(transparent)]
+    Generate(#[from] GenerateError),
+    #[error("the Secret that holds the keys has no valid entry {0}: restore it from a backup")]
+    MissingEntry(&'static str),
+    #[error(
+        "this pod does not have the labels {0}, so the replicas cannot be listed: restore the labels that the chart sets"
+    )]
+    NotListed(String),
+    #[error(
+        "the rotation is at the step `{step}`, which these pods have not loaded: {}. Check their logs, or delete them. Pods of an earlier \
+         release must be upgraded. The rotation then continues by itself",
+        pods.join(", ")
+    )]
+    Waiting { step: &'static str, pods: Vec<String> },
+    #[error(
+        "the previous rotation is still at the step `{0}`, so no new one was started. `gatepass-issuer check` shows its progress. If the \
+         keys were stolen, add --emergency"
+    )]
+    InProgress(&'static str),
+    #[error(
+        "the keys in the Secret were replaced during the rotation: find out what wrote them, then run the command again"
+    )]
+    Superseded,
+    #[error(
+        "timed out at the step `{0}`, which every pod has loaded. If `gatepass-issuer check` keeps showing it, check the pods' logs"
+    )]
+    Timeout(&'static str),
+    #[error("other clients keep updating the Secret that holds the keys: run the command again")]
+    Conflict,
+}
+
+/// The Secret and the pods of the Helm release that this pod belongs to.
+pub(crate) struct Installation {
+    secrets: Api<Secret>,
+    pods: Api<Pod>,
+    secret_name: String,
+    selector: String,
+    own_pod: String,
+}
+
+impl Installation {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the chart describes the release in the environment"
+    )]
+    pub(crate) fn of_this_pod() -> Result<Self, RotationError> {
+        let [Ok(secret_name), Ok(selector), Ok(own_pod)] = VARIABLES.map(std::env::var) else {
+            return Err(RotationError::NoChart);
+        };
+        let mut config = Config::incluster()?;
+        config.read_timeout = Some(REQUEST_TIMEOUT);
+        config.connect_timeout = Some(REQUEST_TIMEOUT);
+        let client = Client::try_from(config)?;
+        Ok(Self {
+            secrets: Api::default_namespaced(client.clone()),
+            pods: Api::default_namespaced(client),
+            secret_name,
+            selector,
+            own_pod,
+        })
+    }
+
+    /// Starts a rotation, or joins one that has yet to switch keys. Returns the new keys.
+    pub(crate) async fn start(&self, is_emergency: bool, now: i64) -> Result<KeySet, RotationError> {
+        for _ in 0..10 {
+            let snapshot = self.read().await?;
+            snapshot.check_manager()?;
+            let new = generate_key_set(now, &SystemRandom::new())?;
+            let step = &snapshot.keys.rotation.step;
+            let keys = match step {
+                _ if is_emergency => Keys::replace_all(new.clone()),
+                Step::Trust { .. } | Step::Sign { .. } => return Ok(snapshot.keys.newest().clone()),
+                _ => {
+                    let started = snapshot.keys.clone().start(new.clone());
+                    started.ok_or(RotationError::InProgress(step.name()))?
+                }
+            };
+            if self.write(&snapshot.with_keys(&keys)).await? {
+                return Ok(new);
+            }
+        }
+        Err(RotationError::Conflict)
+    }
+
+    /// Waits until every replica has loaded `new` as its signing keys, and returns the step that follows.
+    pub(crate) async fn wait_for(&self, new: &KeySet, timeout: Duration) -> Result<Step, RotationError> {
+        let started_at = Instant::now();
+        loop {
+            let attempt = async {
+                let snapshot = self.read().await?;
+                if snapshot.keys.newest() != new {
+                    return Err(RotationError::Superseded);
+                }
+                self.check_loaded(&snapshot).await?;
+                Ok(snapshot.keys.rotation.step)
+            };
+            let is_late = started_at.elapsed() >= timeout;
+            match attempt.await {
+                Ok(step) if !step.waits_for_replicas() => return Ok(step),
+                Err(error) if is_late || matches!(error, RotationError::Superseded) => return Err(error),
+                Ok(step) if is_late => return Err(RotationError::Timeout(step.name())),
+                Ok(_) | Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Fails if a rotation waits for a replica, or if a scheduled one could not start.
+    pub(crate) async fn check(&self, is_scheduled: bool) -> Result<(), RotationError> {
+        let snapshot = self.read().await?;
+        if is_scheduled {
+            snapshot.check_manager()?;
+        }
+        self.check_loaded(&snapshot).await
+    }
+
+    /// Does this replica's part of every rotation. Never returns.
+    pub(crate) async fn rotate_forever(self, config: SharedConfig, clock: Clock) {
+        let mut quiet_since = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let loaded = config.load_full();
+            match self.reconcile(&loaded.keys, clock()).await {
+                Ok(()) => quiet_since = Instant::now(),
+                Err(error) if quiet_since.elapsed() >= WARNING_INTERVAL => {
+                    quiet_since = Instant::now();
+                    tracing::warn!(%error, "key rotation is delayed");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Reports the keys that this replica has loaded, and takes the next step if it is due. Makes no request while nothing is due.
+    async fn reconcile(&self, loaded: &LoadedKeys, now: i64) -> Result<(), RotationError> {
+        let Some(action) = loaded.rotation.next_action(loaded.timing, now) else {
+            return Ok(());
+        };
+        let fingerprint = loaded.fingerprint.clone()?;
+        let mut snapshot = self.read().await?;
+        // The action applies only to the keys that it was derived from. A replica that is behind would otherwise repeat or skip a step.
+        if fingerprint != snapshot.fingerprint {
+            return Ok(());
+        }
+        let keys = match action {
+            Action::Start => {
+                snapshot.check_manager()?;
+                let new = generate_key_set(now, &SystemRandom::new())?;
+                let started = snapshot.keys.clone().start(new);
+                started.ok_or(RotationError::Superseded)?
+            }
+            Action::AwaitReplicas if !snapshot.is_loaded_by(&self.own_pod) => {
+                snapshot.report(&self.own_pod);
+                return self.write(&snapshot.secret).await.map(drop);
+            }
+            Action::AwaitReplicas => {
+                self.check_loaded(&snapshot).await?;
+                snapshot.keys.clone().advance(now)
+            }
+            Action::Advance => snapshot.keys.clone().advance(now),
+        };
+        if self.write(&snapshot.with_keys(&keys)).await? {
+            tracing::info!(step = keys.rotation.step.name(), "key rotation advanced");
+        }
+        Ok(())
+    }
+
+    /// Fails if the current step waits for a replica. The pods are listed after the Secret was read, so a pod that is not listed yet
+    /// will start with these keys or later ones.
+    async fn check_loaded(&self, snapshot: &Snapshot) -> Result<(), RotationError> {
+        let step = &snapshot.keys.rotation.step;
+        if !step.waits_for_replicas() {
+            return Ok(());
+        }
+        let pods = self
+            .pods
+            .list(&ListParams::default().labels(&self.selector))
+            .await?;
+        let mut pods: Vec<_> = pods
+            .iter()
+            .filter(|pod| may_be_running(pod))
+            .map(Pod::name_any)
+            .collect();
+        if !pods.contains(&self.own_pod) {
+            return Err(RotationError::NotListed(self.selector.clone()));
+        }
+        pods.retain(|pod| !snapshot.is_loaded_by(pod));
+        if pods.is_empty() {
+            return Ok(());
+        }
+        let step = step.name();
+        Err(RotationError::Waiting { step, pods })
+    }
+
+    async fn read(&self) -> Result<Snapshot, RotationError> {
+        Snapshot::new(self.secrets.get(&self.secret_name).await?).map_err(RotationError::MissingEntry)
+    }
+
+    /// Returns false if another client has updated the Secret since it was read.
+    async fn write(&self, secret: &Secret) -> Result<bool, RotationError> {
+        let parameters = PostParams {
+            field_manager: Some(snapshot::FIELD_MANAGER.into()),
+            ..PostParams::default()
+        };
+        match self.secrets.replace(&self.secret_name, &parameters, secret).await {
+            Ok(_) => Ok(true),
+            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Whether a pod has a node and has not finished. This includes pending pods, because a pod's status lags behind its containers.
+fn may_be_running(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
+        && !matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+#[cfg(test)]
+mod tests;
