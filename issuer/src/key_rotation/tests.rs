@@ -113,6 +113,17 @@ async fn every_step_waits_for_and_names_a_lagging_replica() {
 }
 
 #[tokio::test]
+async fn command_does_not_succeed_before_the_keys_switch() {
+    let fixture = Fixture::new("");
+    let new = fixture.pod("a").start(false, NOW).await.unwrap();
+    for pod in ["a", "b"] {
+        fixture.pod(pod).reconcile(&fixture.load(), NOW).await.unwrap();
+    }
+    let result = fixture.pod("a").wait_for(&new, Duration::ZERO).await;
+    assert!(matches!(result, Err(RotationError::Timeout("trust"))));
+}
+
+#[tokio::test]
 async fn waits_only_for_pods_that_may_be_running() {
     let fixture = Fixture::new("");
     fixture.add_pod("unschedulable", Value::Null, "Pending");
