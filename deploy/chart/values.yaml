@@ -52,6 +52,7 @@ idp:
 breakGlass: []
 # - kit: CONTENTS                         # the public file that `kubectl gatepass break-glass init` wrote
 #   issuer: https://gatepass.example.com  # set it to `url` if the kit has no issuer URL and was created for another server
+#   fleet: true                           # opts in to a kit from `break-glass init --fleet`
 # The ClusterRole to grant to break-glass certificates. The chart creates the binding only if `breakGlass` is not empty.
 breakGlassClusterRole: cluster-admin
 # A second load balancer, for break-glass behind a proxy that terminates TLS. See docs/exposing-the-gateway.md#break-glass.

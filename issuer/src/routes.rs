@@ -6,6 +6,7 @@
 mod audit_webhook;
 mod authorize_webhook;
 mod body;
+mod break_glass;
 mod certificates;
 mod cluster;
 mod health;
@@ -54,6 +55,10 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
                 post(renewals::renew_everywhere),
             )
             .route(renewals::LOCAL_PATH, post(renewals::renew_locally))
+            .route(
+                path::BREAK_GLASS_EVIDENCE,
+                post(break_glass::record_evidence).layer(Extension(break_glass::Recorded::default())),
+            )
             .merge(web::routes())
             .layer(Extension(Arc::clone(gateway))),
         None => routes,

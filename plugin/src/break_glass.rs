@@ -6,9 +6,10 @@
 //!
 //! [`kits`] stores the public kits, [`shares`] decrypts share files, [`terminal`] prompts the holders, and [`log_file`] records each
 //! ceremony. [`health`] reports problems before an emergency: [`route`] and [`probe`] check that a server accepts the kit's CA, and
-//! [`kubeconfig_entry`] checks that kubectl would use the session.
+//! [`kubeconfig_entry`] checks that kubectl would use the session. [`evidence`] tells a gateway who signed and why.
 
 pub mod error;
+pub mod evidence;
 pub mod files;
 pub mod health;
 pub mod kits;

@@ -179,12 +179,23 @@ pub fn client_with_identity(
             .ok()
             .zip(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok())
             .ok_or(HttpError::Identity)?;
-        let identity =
-            CertifiedKey::from_der(chain, key, tls.crypto_provider()).map_err(|_| HttpError::Identity)?;
+        let key = tls.crypto_provider().key_provider.load_private_key(key);
+        let identity = CertifiedKey::new(chain, key.map_err(|_| HttpError::Identity)?);
+        // rustls cannot parse a fleet's break-glass certificate, because of its critical extension. The server verifies it.
+        if !matches!(
+            identity.keys_match(),
+            Ok(()) | Err(rustls::Error::InvalidCertificate(_))
+        ) {
+            return Err(HttpError::Identity);
+        }
         tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
         // Disable TLS session resumption, because the session cache may be shared with clients that have another identity.
         tls.resumption = Resumption::disabled();
     }
+    routed_client(url, route, tls)
+}
+
+fn routed_client(url: &str, route: Option<&Route>, tls: ClientConfig) -> Result<(Client, String), HttpError> {
     let (builder, url) = match route {
         Some(route) => route
             .builder_factory(url)
@@ -194,16 +205,18 @@ pub fn client_with_identity(
     Ok((builder.tls_backend_preconfigured(tls).build()?, url))
 }
 
-/// Builds a client that passes each request for a client certificate to `resolver`.
+/// Builds a client that passes each request for a client certificate to `resolver`. Also returns the URL at which it reaches `url`.
 pub fn client_with_resolver(
+    url: &str,
+    route: Option<&Route>,
     trust: Trust<'_>,
     resolver: Arc<dyn ResolvesClientCert>,
-) -> Result<Client, HttpError> {
+) -> Result<(Client, String), HttpError> {
     let mut tls = tls_config(trust)?;
     tls.client_auth_cert_resolver = resolver;
     // A server does not request a certificate when it resumes a TLS session.
     tls.resumption = Resumption::disabled();
-    Ok(base_builder().tls_backend_preconfigured(tls).build()?)
+    routed_client(url, route, tls)
 }
 
 /// Builds the TLS configuration. The system's CAs are cached, because loading them takes longer than a request, and a command for a fleet

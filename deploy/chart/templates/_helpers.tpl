@@ -137,6 +137,12 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- if contains "BEGIN AGE ENCRYPTED FILE" $entry.kit }}
 {{- fail (printf "breakGlass[%d].kit is a share file, which contains part of the break-glass private key and must not be stored in the cluster: pass the public .kit file instead" $position) }}
 {{- end }}
+{{- if and (contains "kit of a fleet" $entry.kit) (not $entry.fleet) }}
+{{- fail (printf "breakGlass[%d].kit is for a fleet: to give its holders emergency access to this cluster too, add --set 'breakGlass[%d].fleet=true'" $position $position) }}
+{{- end }}
+{{- if and (contains "kit of a Kubernetes cluster" $entry.kit) $entry.fleet }}
+{{- fail (printf "breakGlass[%d].kit is for a single cluster: remove breakGlass[%d].fleet, or create a kit with `kubectl gatepass break-glass init --fleet NAME`" $position $position) }}
+{{- end }}
 {{- end }}
 {{- if and (.Values.web).enabled (or .Values.apiServer (not (or (include "gatepass.tls" .) (.Values.terminatingProxy).trustedProxies (.Values.config.listen).terminatingProxy))) }}
 {{- fail "web.enabled needs the gateway and a certificate that browsers trust: leave apiServer empty, and set tls.secret, tls.issuerRef or terminatingProxy" }}
@@ -272,7 +278,7 @@ sudo:
 {{- with .Values.breakGlass }}
 breakGlass:
 {{- range $position, $entry := . }}
-- {{ merge (dict "kit" (printf "break-glass-%d.kit" $position)) (pick $entry "issuer") | toJson }}
+- {{ merge (dict "kit" (printf "break-glass-%d.kit" $position)) (pick $entry "issuer" "fleet") | toJson }}
 {{- end }}
 {{- end }}
 {{- if (.Values.web).enabled }}

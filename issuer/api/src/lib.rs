@@ -42,6 +42,8 @@ pub mod path {
     pub const SUDO_WAIT: &str = "/v1/sudo/wait";
     /// `GET`, with a gateway token: lists the gateway's users ([`super::people::Activity`]). Browsers get an HTML page.
     pub const PEOPLE: &str = "/v1/people";
+    /// `POST`, with a break-glass certificate: the proof of who signed the certificate and why, for the gateway's audit log.
+    pub const BREAK_GLASS_EVIDENCE: &str = "/v1/break-glass/evidence";
     /// The prefix of the page where an approver reviews a role request. The request ID follows.
     pub const APPROVE: &str = "/v1/approve/";
     /// The redirect URI to which the identity provider sends browsers after a login.

@@ -24,8 +24,8 @@ pub(super) struct RequestContext {
     pub(super) body: Vec<u8>,
     /// The configuration that was active when the request was read. A later reload does not affect the request.
     pub(super) config: Arc<ActiveConfig>,
-    id: String,
-    remote: String,
+    pub(super) id: String,
+    pub(super) remote: String,
     pub(super) head: Parts,
 }
 

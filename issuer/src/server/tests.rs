@@ -463,6 +463,10 @@ async fn gateway_handshake_checks_only_key_possession() {
     );
     let mut certificate = rcgen::CertificateParams::new(["alice".to_owned()]).unwrap();
     certificate.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let mut unknown_extension =
+        rcgen::CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 32473, 2], vec![0x30, 0]);
+    unknown_extension.set_criticality(true);
+    certificate.custom_extensions.push(unknown_extension);
     let certificate = certificate.self_signed(&matching_key).unwrap();
     let echo_key_id = async |Extension(connection): Extension<Connection>| {
         connection.key_id().unwrap_or("nothing").to_owned()

@@ -6,6 +6,7 @@ mod sink;
 use std::num::NonZeroU64;
 
 use gatepass_api::Code;
+use gatepass_break_glass::name::Name;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::encoding::timestamp::rfc3339;
@@ -78,6 +79,9 @@ pub enum Event {
     /// with the same `requestId`, follows when it is closed.
     #[serde(rename = "gateway.opened")]
     StreamOpened,
+    /// The gateway verified why a break-glass certificate was signed, and by whom.
+    #[serde(rename = "break-glass.granted")]
+    BreakGlassGranted,
     /// A segment of a session recording is about to be stored.
     #[serde(rename = "recording.segment")]
     RecordingSegment,
@@ -109,7 +113,7 @@ pub struct Record<'a> {
     /// The certificate that was signed.
     #[serde(flatten)]
     pub certificate: Option<Certificate<'a>>,
-    /// The details of a `gateway.*` or `recording.*` event.
+    /// The details of a `gateway.*`, `recording.*` or `break-glass.*` event.
     #[serde(flatten)]
     pub gateway_request: Option<GatewayDetails<'a>>,
 }
@@ -144,6 +148,19 @@ pub enum GatewayDetails<'a> {
     Opened { stream: GatewayRequest<'a> },
     Segment { segment: RecordingSegment<'a> },
     Failure { failure: RecordingFailure<'a> },
+    Granted { grant: BreakGlassGrant<'a> },
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BreakGlassGrant<'a> {
+    pub username: &'a str,
+    pub credential_id: &'a str,
+    pub reason: &'a str,
+    pub holders: &'a [Name],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub issuers: &'a [String],
+    pub not_after: String,
 }
 
 /// Lets an auditor verify a stored segment.

@@ -8,6 +8,7 @@ use std::{
 use gatepass_break_glass::{
     approver::ApprovalError,
     encryption::{IdentityError, RecipientError},
+    issuers::IssuersError,
     keygen::KeygenError,
     kit::KitError,
     name::{Name, NameError},
@@ -58,6 +59,8 @@ pub enum BreakGlassError {
     Holder { name: Name, source: RecipientError },
     #[error(transparent)]
     Name(#[from] NameError),
+    #[error(transparent)]
+    Issuers(#[from] IssuersError),
     /// Invalid user input.
     #[error("{0}")]
     Usage(String),
@@ -73,6 +76,18 @@ pub enum BreakGlassError {
     /// Neither the API server nor the gateway would accept a certificate that the quorum signs.
     #[error("the holders can sign, but the certificate would not grant access: {reason}")]
     CaNotTrusted { reason: String, remedy: String },
+    /// Each cluster's problem has already been reported.
+    #[error(
+        "the holders can sign, but the certificate would not grant access to {failed} of {total} clusters; see above"
+    )]
+    FleetNotReady { failed: usize, total: usize },
+    /// Each cluster's problem has already been reported.
+    #[error(
+        "the emergency session is open, but does not grant access to {failed} of {total} clusters now; see above"
+    )]
+    FleetIncomplete { failed: usize, total: usize },
+    #[error("no emergency session is open for {issuer}")]
+    NoFleetSession { issuer: String, fleet: String },
     /// kubectl requested a credential, but no emergency session is open.
     #[error("no emergency session is open for {0}: it has expired, was closed, or was never opened")]
     NoSessionForCluster(String),
@@ -103,6 +118,10 @@ impl CommandError for BreakGlassError {
             Self::NoSessionForCluster(_) => {
                 "if you still cannot log in, run: kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'".into()
             }
+            Self::NoFleetSession { fleet, .. } => format!(
+                "if you still cannot log in, and this cluster belongs to the fleet {fleet}, run: kubectl gatepass break-glass open \
+                 --contexts NAME --reason 'IdP down, ticket 4711'"
+            ),
             Self::NoShare => "specify it with --share FILE; the path is saved for next time".into(),
             Self::Exists(_) => "choose another directory with --out".into(),
             Self::AgeDebugEnabled => "unset AGEDEBUG".into(),
@@ -126,6 +145,7 @@ impl CommandError for BreakGlassError {
             Self::Usage(_)
                 | Self::InvalidKit(_)
                 | Self::Name(_)
+                | Self::Issuers(_)
                 | Self::Holder { .. }
                 | Self::NoShare
                 | Self::Context(_)

@@ -140,7 +140,12 @@ impl KitHealth {
                     "according to this machine's log, these holders have not taken part in a drill {period}: {}",
                     Name::join(holders)
                 );
-                let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}");
+                let selection = if kit.payload().fleet {
+                    " --all-contexts"
+                } else {
+                    ""
+                };
+                let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}{selection}");
                 findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
             }
         }
@@ -195,6 +200,7 @@ pub(crate) mod tests {
     pub(crate) fn kit() -> Kit {
         let spec = KitSpec {
             cluster: "prod".into(),
+            fleet: false,
             issuer: None,
             server: "https://server".into(),
             server_ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),

@@ -45,6 +45,16 @@ impl KitStore {
 
     /// Returns the kit in the file at `path` if one is given, or else the stored kit. Prompts the user if several are stored.
     pub fn select(&self, path: Option<&Path>, terminal: &CeremonyTerminal) -> Result<Kit, BreakGlassError> {
+        self.select_preferring(path, |_| true, terminal)
+    }
+
+    /// Like [`Self::select`], but ignores the other stored kits if any is preferred.
+    pub fn select_preferring(
+        &self,
+        path: Option<&Path>,
+        is_preferred: impl Fn(&Kit) -> bool,
+        terminal: &CeremonyTerminal,
+    ) -> Result<Kit, BreakGlassError> {
         if let Some(path) = path {
             return read(path);
         }
@@ -55,12 +65,21 @@ impl KitStore {
                 Err(error) => last_error = error,
             }
         }
+        if kits.iter().any(&is_preferred) {
+            kits.retain(is_preferred);
+        }
         if kits.len() > 1 {
             terminal.say("Several kits are stored on this machine:");
             for (kit, number) in kits.iter().zip(1..) {
-                let Payload { cluster, created, .. } = kit.payload();
+                let Payload {
+                    cluster,
+                    fleet,
+                    created,
+                    ..
+                } = kit.payload();
+                let kind = if *fleet { " (fleet)" } else { "" };
                 let description = format!(
-                    "{cluster}, created {} UTC, CA ID {}",
+                    "{cluster}{kind}, created {} UTC, CA ID {}",
                     format_time(*created),
                     kit.ca_id()
                 );

@@ -71,14 +71,18 @@ pub(crate) fn problem(
                     .is_some_and(|issuer| same_url(issuer, gateway))
         })
     };
+    // If no gateway accepts a fleet kit, there is no server to have a context for.
+    if payload.fleet && routes.problem().is_some() {
+        return None;
+    }
     if config.uses_plugin_for(&payload.server, payload.issuer.as_deref())
         || routes
             .accepting()
-            .any(|route| route.is_gateway && has_context(&route.url))
+            .any(|route| route.is_gateway && has_context(&route.endpoint.url))
     {
         return None;
     }
-    let server = &routes.primary().url;
+    let server = &routes.primary().endpoint.url;
     let reason = format!(
         "no kubeconfig context runs kubectl-gatepass for {}, so kubectl may not use an emergency session for {}",
         Escaped(server),

@@ -5,8 +5,9 @@ use std::{
     time::Duration,
 };
 
+use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
-use reqwest::{Response, header};
+use reqwest::header;
 use rustls::{SignatureScheme, client::ResolvesClientCert, sign::CertifiedKey};
 use serde_json::Value;
 use time::OffsetDateTime;
@@ -20,7 +21,27 @@ use crate::{
 };
 
 /// The timeout of a request, including the DNS lookup.
-const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;
+pub const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;
+
+/// How to reach an API server or a gateway.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    pub url: String,
+    /// The only trusted CA (PEM); `None` for the system's CAs.
+    pub ca: Option<String>,
+    /// The proxy or tunnel that a kubeconfig specifies.
+    pub route: Option<http::Route>,
+}
+
+impl Endpoint {
+    pub fn new(url: &str, ca: Option<&str>) -> Self {
+        Self {
+            url: url.into(),
+            ca: ca.map(Into::into),
+            route: None,
+        }
+    }
+}
 
 /// Errors when probing a server.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +68,8 @@ impl ProbeError {
 pub struct ProbeResponse {
     /// Whether the response came from a gateway. It is false for an API server, and for an issuer in direct mode.
     pub is_gateway: bool,
+    /// The issuer's own URL, in a response to [`probe_issuer`].
+    pub issuer: Option<String>,
     /// The `Date` header. TLS authenticates the server, but nothing checks that its time is correct.
     pub unverified_time: Option<OffsetDateTime>,
     /// The subjects (DER) of the accepted client CAs. `None` if the server requested no client certificate.
@@ -84,26 +107,38 @@ impl ProbeResponse {
 /// Requests `<server>/version` without a credential, trusting only `ca` (PEM), or the system's CAs if `ca` is `None`. Any HTTP status is
 /// treated as a successful probe.
 pub async fn probe(server: &str, ca: Option<&str>) -> Result<ProbeResponse, ProbeError> {
-    probe_within(server, ca, PROBE_TIMEOUT).await
+    probe_within(&Endpoint::new(server, ca), "/version", PROBE_TIMEOUT).await
+}
+
+/// Like [`probe`], but also asks an issuer for its own URL.
+pub async fn probe_issuer(issuer: &Endpoint, timeout: Duration) -> Result<ProbeResponse, ProbeError> {
+    probe_within(issuer, path::CLUSTER, timeout).await
 }
 
 async fn probe_within(
-    server: &str,
-    ca: Option<&str>,
+    endpoint: &Endpoint,
+    path: &str,
     timeout: Duration,
 ) -> Result<ProbeResponse, ProbeError> {
-    let request_url = version_url(server).ok_or_else(|| ProbeError::Url(server.into()))?;
+    let server = &endpoint.url;
+    if !is_plain_https(server) {
+        return Err(ProbeError::Url(server.clone()));
+    }
     let escaped_url = || Escaped(server).to_string();
     let recorder = Arc::new(ClientCaRecorder::default());
-    let client = http::client_with_resolver(Trust::only(ca), recorder.clone());
-    let client =
+    let trust = Trust::only(endpoint.ca.as_deref());
+    let client = http::client_with_resolver(server, endpoint.route.as_ref(), trust, recorder.clone());
+    let (client, base) =
         client.map_err(|error| ProbeError::Ca(escaped_url(), Escaped(error.to_string()).to_string()))?;
     let probe = async {
-        let response = client.get(request_url).send().await?;
+        let response = client.get(format!("{base}{path}")).send().await?;
         let date = response.headers().get(header::DATE);
         let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+        let body = http::read(response).await.unwrap_or_default();
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         Ok::<_, HttpError>(ProbeResponse {
-            is_gateway: is_from_gateway(response).await,
+            is_gateway: is_from_gateway(&body),
+            issuer: body["url"].as_str().map(Into::into),
             unverified_time: date.map(Into::into),
             client_cas: recorder
                 .subjects
@@ -120,25 +155,29 @@ async fn probe_within(
     })
 }
 
-/// Every release of the gateway refuses an anonymous request with a `Status` whose message starts with `Gatepass: `.
-async fn is_from_gateway(response: Response) -> bool {
-    let body = http::read(response).await.unwrap_or_default();
-    let status: Value = serde_json::from_slice(&body).unwrap_or_default();
-    status["message"]
-        .as_str()
-        .is_some_and(|message| message.starts_with("Gatepass: "))
+/// Every release of the gateway refuses an anonymous request with a `Status` whose message starts with `Gatepass: `. In
+/// the description of its cluster, a gateway has the member `gateway`.
+fn is_from_gateway(body: &Value) -> bool {
+    body["gateway"].is_object()
+        || body["message"]
+            .as_str()
+            .is_some_and(|message| message.starts_with("Gatepass: "))
 }
 
 /// Makes one last request with the certificate when the session is closed, only to produce an audit event. An API server drops events that
 /// it cannot deliver to the issuer's audit sink within about 80 s. Without this request, the issuer would have no record of a session that
 /// was used only during a longer outage of the issuer.
 pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
+    // A fleet's session has no server, because only gateways accept its certificate.
+    if !is_plain_https(&session.server) {
+        return;
+    }
     let sent = block_on(async {
-        let url = version_url(&session.server)?;
         let trust = Trust::only(pinned_ca(&session.server_ca));
         let identity = Some((session.certificate.as_str(), key));
-        let (client, _) = http::client_with_identity(&session.server, None, trust, identity).ok()?;
-        let response = tokio::time::timeout(PROBE_TIMEOUT, client.get(url).send()).await;
+        let (client, base) = http::client_with_identity(&session.server, None, trust, identity).ok()?;
+        let response =
+            tokio::time::timeout(PROBE_TIMEOUT, client.get(format!("{base}/version")).send()).await;
         response.ok()?.ok().map(drop)
     });
     if !matches!(sent, Ok(Some(()))) {
@@ -148,13 +187,12 @@ pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     }
 }
 
-fn version_url(server: &str) -> Option<Url> {
-    let mut url = Url::parse(server).ok()?;
-    let is_plain_https = url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
-    let has_no_userinfo = url.username().is_empty() && url.password().is_none();
-    // Behind a proxy, the API server's URL may have a path prefix.
-    url.path_segments_mut().ok()?.pop_if_empty().push("version");
-    (is_plain_https && has_no_userinfo).then_some(url)
+/// A path is allowed, because the URL of an API server behind a proxy may have one.
+fn is_plain_https(server: &str) -> bool {
+    Url::parse(server).is_ok_and(|url| {
+        let extra_parts = [url.query(), url.fragment(), url.password()];
+        url.scheme() == "https" && url.username().is_empty() && extra_parts == [None; 3]
+    })
 }
 
 /// Records the CAs that the server lists, and presents no certificate.

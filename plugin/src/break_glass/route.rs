@@ -1,9 +1,11 @@
 //! Checks which servers would accept a kit's certificates. A route is one way into the cluster: either its API server or its gateway.
 
+use std::time::Duration;
+
 use gatepass_break_glass::kit::{Kit, pinned_ca};
 use time::OffsetDateTime;
 
-use super::probe::{self, CaTrust, ProbeError, ProbeResponse};
+use super::probe::{self, CaTrust, Endpoint, PROBE_TIMEOUT, ProbeError, ProbeResponse};
 use crate::{
     clients::kubeconfig::same_url,
     config::{
@@ -11,17 +13,17 @@ use crate::{
         trusted_issuers::TrustedIssuersFile,
     },
     os::{parallel::for_each_cluster, paths::Paths, runtime::block_on},
-    text::escape::Escaped,
+    text::{escape::Escaped, hints::SETUP_HINT},
 };
 
-/// The result of probing every route of a kit. The first route is the server that the kit names.
+/// The result of probing every route of a kit. The first route is the server that the kit names, if it names one.
 #[derive(Debug)]
 pub struct Routes(Vec<Route>);
 
 /// One server that was probed.
 #[derive(Debug)]
 pub struct Route {
-    pub url: String,
+    pub endpoint: Endpoint,
     /// Whether it is known to be a gateway.
     pub is_gateway: bool,
     /// The `Date` header, which is authenticated only by TLS.
@@ -52,9 +54,12 @@ impl Routes {
     /// quoted for the commands in remedies.
     pub async fn probe(kit: &Kit, kit_arg: &str, settings: &Settings, paths: &Paths) -> Self {
         let (payload, subject) = (kit.payload(), kit.ca_subject());
+        if payload.fleet {
+            return Self::probe_fleet(kit, kit_arg, &trusted_issuers(settings, paths)).await;
+        }
         let ca = pinned_ca(&payload.server_ca);
         let mut issuers = trusted_issuers(settings, paths);
-        let is_kit_server = |issuer: &IssuerEndpoint| same_url(&issuer.url, &payload.server);
+        let is_kit_server = |issuer: &Endpoint| same_url(&issuer.url, &payload.server);
         let server_is_gateway = issuers.iter().any(is_kit_server);
         let kit_issuer = payload
             .issuer
@@ -67,15 +72,16 @@ impl Routes {
         let gateway_probes = for_each_cluster(&issuers, async |issuer| {
             let probe_result = probe::probe(&issuer.url, issuer.ca.as_deref()).await;
             let is_direct_mode = probe_result.as_ref().is_ok_and(|response| !response.is_gateway);
-            let route = Route::gateway(&issuer.url, &probe_result, &subject, kit_arg);
+            let route = Route::gateway(issuer, &probe_result, &subject, kit_arg);
             // If the kit names no issuer, include a gateway only if it accepts the kit's CA. Other gateways may be for other clusters.
             (!is_direct_mode && (kit_issuer.is_some() || route.verdict == Verdict::Accepts)).then_some(route)
         });
         let (server_probe, gateways) = tokio::join!(probe::probe(&payload.server, ca), gateway_probes);
+        let server = Endpoint::new(&payload.server, ca);
         let server_route =
             match server_is_gateway || server_probe.as_ref().is_ok_and(|response| response.is_gateway) {
-                true => Route::gateway(&payload.server, &server_probe, &subject, kit_arg),
-                false => Route::api_server(&payload.server, &server_probe, &subject, kit_arg),
+                true => Route::gateway(&server, &server_probe, &subject, kit_arg),
+                false => Route::api_server(&server, &server_probe, &subject, kit_arg),
             };
         Self(
             [server_route]
@@ -83,6 +89,31 @@ impl Routes {
                 .chain(gateways.into_iter().flatten())
                 .collect(),
         )
+    }
+
+    /// A fleet kit does not list its clusters, so its routes are the trusted issuers that accept it.
+    async fn probe_fleet(kit: &Kit, kit_arg: &str, issuers: &[Endpoint]) -> Self {
+        let probe = async |issuer: &Endpoint| {
+            Route::probe_for_fleet(issuer, &issuer.url, kit, kit_arg, PROBE_TIMEOUT).await
+        };
+        let mut routes = for_each_cluster(issuers, probe).await;
+        routes.retain(|route| route.verdict == Verdict::Accepts);
+        if !routes.is_empty() {
+            return Self(routes);
+        }
+        Self::from(if issuers.is_empty() {
+            Verdict::Unknown(Problem::new(
+                "no cluster is set up on this machine, so no gateway was checked",
+                SETUP_HINT,
+            ))
+        } else {
+            Verdict::refuses(
+                "no gateway that this machine knows and can reach accepts the kit's certificates",
+                format!(
+                    "for each cluster's reason, run: kubectl gatepass break-glass drill --kit {kit_arg} --all-contexts"
+                ),
+            )
+        })
     }
 
     pub fn all(&self) -> &[Route] {
@@ -117,11 +148,11 @@ impl Routes {
     }
 }
 
-#[cfg(test)]
+/// A verdict that is not about any one server.
 impl From<Verdict> for Routes {
     fn from(verdict: Verdict) -> Self {
         Self(vec![Route {
-            url: String::new(),
+            endpoint: Endpoint::new("", None),
             is_gateway: false,
             time: None,
             verdict,
@@ -135,8 +166,40 @@ impl Route {
         if self.is_gateway { "gateway" } else { "API server" }
     }
 
+    /// Checks whether a gateway would accept a certificate from a fleet kit that lists the URL `issuer`.
+    pub async fn probe_for_fleet(
+        endpoint: &Endpoint,
+        issuer: &str,
+        kit: &Kit,
+        kit_arg: &str,
+        timeout: Duration,
+    ) -> Self {
+        let probe_result = probe::probe_issuer(endpoint, timeout).await;
+        let mut route = Self::gateway(endpoint, &probe_result, &kit.ca_subject(), kit_arg);
+        let Ok(response) = probe_result else { return route };
+        if response.issuer.as_deref() != Some(issuer) {
+            let own_url = response.issuer.as_deref().unwrap_or("none");
+            route.verdict = Verdict::refuses(
+                format!(
+                    "the certificate would list {}, but the server reports this issuer URL: {}",
+                    Escaped(issuer),
+                    Escaped(own_url)
+                ),
+                SETUP_HINT,
+            );
+        } else if !response.is_gateway {
+            route.verdict = Verdict::Refuses(Problem::no_gateway());
+        } else if response.trusts(&kit.ca_subject()) == CaTrust::No {
+            route.verdict = Verdict::refuses(
+                format!("the gateway {} has not opted in to the kit", Escaped(issuer)),
+                OPT_IN_REMEDY,
+            );
+        }
+        route
+    }
+
     fn api_server(
-        url: &str,
+        endpoint: &Endpoint,
         probe_result: &Result<ProbeResponse, ProbeError>,
         subject: &[u8],
         kit_arg: &str,
@@ -163,16 +226,16 @@ impl Route {
             ),
             Err(error) => unknown(&error.to_string(), CHECK_NETWORK),
         };
-        Self::new(url, false, probe_result, verdict)
+        Self::new(endpoint, false, probe_result, verdict)
     }
 
     fn gateway(
-        url: &str,
+        endpoint: &Endpoint,
         probe_result: &Result<ProbeResponse, ProbeError>,
         subject: &[u8],
         kit_arg: &str,
     ) -> Self {
-        let escaped_url = Escaped(url);
+        let escaped_url = Escaped(&endpoint.url);
         let verdict = match probe_result.as_ref().map(|response| response.trusts(subject)) {
             Ok(CaTrust::Yes) => Verdict::Accepts,
             Ok(CaTrust::No) => Verdict::refuses(
@@ -199,17 +262,17 @@ impl Route {
             ),
             Err(error) => Verdict::refuses(format!("the gateway {error}"), CHECK_NETWORK),
         };
-        Self::new(url, true, probe_result, verdict)
+        Self::new(endpoint, true, probe_result, verdict)
     }
 
     fn new(
-        url: &str,
+        endpoint: &Endpoint,
         is_gateway: bool,
         probe_result: &Result<ProbeResponse, ProbeError>,
         verdict: Verdict,
     ) -> Self {
         Self {
-            url: url.to_owned(),
+            endpoint: endpoint.clone(),
             is_gateway,
             time: probe_result
                 .as_ref()
@@ -220,6 +283,7 @@ impl Route {
     }
 }
 
+pub const OPT_IN_REMEDY: &str = "upgrade the issuer if necessary, and add the kit with `fleet: true` to `breakGlass` in the Helm chart values or in issuer.yaml";
 const CHECK_NETWORK: &str = "make sure that the server is running and that this machine can reach it";
 
 impl Verdict {
@@ -237,6 +301,13 @@ impl Verdict {
 }
 
 impl Problem {
+    pub fn no_gateway() -> Self {
+        Self::new(
+            "this context does not connect through a gateway, and only gateways accept a fleet kit",
+            "select a context that uses the gateway, or use a kit for this cluster alone",
+        )
+    }
+
     pub(crate) fn new(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
@@ -259,29 +330,21 @@ pub(crate) fn gateway_accepts(
     Some(probe_result.ok()?.ok()?.trusts(subject) == CaTrust::Yes)
 }
 
-struct IssuerEndpoint {
-    url: String,
-    /// PEM; `None` for the system's CAs.
-    ca: Option<String>,
-}
-
 /// The pinned issuers, and those that the configuration file trusts. Unreadable files are skipped, so that the kit's own server can
 /// still be probed and used.
-fn trusted_issuers(settings: &Settings, paths: &Paths) -> Vec<IssuerEndpoint> {
+fn trusted_issuers(settings: &Settings, paths: &Paths) -> Vec<Endpoint> {
     let pinned = TrustedIssuersFile::new(paths.state_dir())
         .all()
         .unwrap_or_default();
-    let pinned = pinned.into_iter().map(|issuer| IssuerEndpoint {
-        url: issuer.url,
-        ca: issuer.certificate_authority,
-    });
+    let pinned = pinned
+        .into_iter()
+        .map(|issuer| Endpoint::new(&issuer.url, issuer.certificate_authority.as_deref()));
     let mut issuers: Vec<_> = pinned.collect();
     for issuer in &settings.file.issuers {
         if issuers.iter().all(|known| !same_url(&known.url, &issuer.url))
             && let Ok(ca) = issuer.certificate_authority.clone().map(read_pem).transpose()
         {
-            let url = issuer.url.clone();
-            issuers.push(IssuerEndpoint { url, ca });
+            issuers.push(Endpoint::new(&issuer.url, ca.as_deref()));
         }
     }
     issuers

@@ -3,7 +3,8 @@
 use super::{
     error::BreakGlassError,
     kits::KitStore,
-    kubeconfig_entry, route,
+    kubeconfig_entry,
+    route::{self, OPT_IN_REMEDY},
     session::{EmergencySession, EmergencySessionStore, EmergencySessions},
 };
 use crate::{
@@ -46,12 +47,24 @@ impl CredentialRequest<'_> {
         let kits = is_outage
             .then(|| KitStore::new(self.paths).usable().ok())
             .flatten();
-        let kit = kits.into_iter().flatten().find(|kit| {
+        let kits = kits.unwrap_or_default();
+        let kit = kits.iter().filter(|kit| !kit.payload().fleet).find(|kit| {
             let payload = kit.payload();
             is_same_url(self.server, Some(&payload.server))
                 || is_same_url(issuer, Some(payload.issuer.as_ref().unwrap_or(&payload.server)))
         });
-        let Some(kit) = kit else { return error };
+        let Some(kit) = kit else {
+            if let Some((issuer, kit)) = issuer.zip(kits.iter().find(|kit| kit.payload().fleet))
+                && !self.has_session_for(issuer)
+            {
+                let no_session = BreakGlassError::NoFleetSession {
+                    issuer: issuer.into(),
+                    fleet: Escaped(&kit.payload().cluster).to_string(),
+                };
+                self.say(&with_hint(&no_session, no_session.hint()));
+            }
+            return error;
+        };
         let no_session = BreakGlassError::NoSessionForCluster(Escaped(&kit.payload().cluster).to_string());
         if has_no_issuer {
             return no_session.into();
@@ -97,7 +110,7 @@ impl CredentialRequest<'_> {
                 "the emergency session for {} is open but is not being used: the gateway does not accept certificates from its \
                  break-glass kit\n  next: {}",
                 Escaped(&session.cluster),
-                kubeconfig_entry::remedy(None)
+                if session.is_for_fleet() { OPT_IN_REMEDY.into() } else { kubeconfig_entry::remedy(None) }
             ));
         }
         credential
@@ -111,12 +124,18 @@ impl CredentialRequest<'_> {
             let subject = session.ca_subject().filter(|_| self.settings.route.is_none())?;
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
         };
-        match session.issuer {
-            // The kit names an issuer: it must be this one. Its gateway is assumed to accept the kit unless a probe shows otherwise.
-            Some(_) => session.is_for_issuer(issuer) && gateway_accepts() != Some(false),
+        if session.issuer.is_some() || session.is_for_fleet() {
+            // The session names its issuers, and this must be one. Its gateway is assumed to accept the kit unless a probe shows otherwise.
+            session.is_for_issuer(issuer) && gateway_accepts() != Some(false)
+        } else {
             // The kit names no issuer: its server must be this gateway, or a probe must show that this gateway accepts the kit.
-            None => session.is_for_issuer(issuer) || gateway_accepts() == Some(true),
+            session.is_for_issuer(issuer) || gateway_accepts() == Some(true)
         }
+    }
+
+    fn has_session_for(&self, issuer: &str) -> bool {
+        let sessions = EmergencySessionStore::new(self.paths).list(self.clock.now());
+        sessions.open.iter().any(|session| session.is_for_issuer(issuer))
     }
 
     fn clean_up(&self, sessions: &EmergencySessions) {

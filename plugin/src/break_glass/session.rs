@@ -8,15 +8,21 @@ mod store;
 
 use std::collections::BTreeSet;
 
-use gatepass_break_glass::kit::{Hash, Kit};
+use gatepass_break_glass::{
+    issuers::Issuers,
+    kit::{Hash, Kit},
+};
 use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 use x509_parser::pem::parse_x509_pem;
 
 use crate::{
-    auth::certificate::credential_id, clients::kubeconfig::same_url, keys::sha256_base64url,
-    output::time_of_day, text::escape::Escaped,
+    auth::certificate::credential_id,
+    clients::kubeconfig::same_url,
+    keys::sha256_base64url,
+    output::time_of_day,
+    text::{escape::Escaped, hints::contexts_flags},
 };
 
 pub use error::EmergencySessionError;
@@ -29,8 +35,14 @@ pub struct EmergencySession {
     version: u8,
     /// The hash of the kit whose quorum signed the certificate.
     pub kit_hash: Hash,
-    /// The cluster's display name.
+    /// The display name of the cluster or fleet.
     pub cluster: String,
+    /// The gateways that a certificate from a fleet kit lists. Such a session has no `issuer`, and its `server` and `server_ca` are empty.
+    #[serde(default, skip_serializing_if = "Issuers::is_empty")]
+    pub issuers: Issuers,
+    /// The contexts that were selected for `issuers`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub contexts: Vec<String>,
     /// The URL of the cluster's issuer, if the kit names one. The session replaces the credentials from that issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
@@ -99,6 +111,8 @@ impl EmergencySession {
             version: VERSION,
             kit_hash: kit.hash(),
             cluster: payload.cluster.clone(),
+            issuers: Issuers::default(),
+            contexts: Vec::new(),
             issuer: payload.issuer.clone(),
             server: payload.server.clone(),
             server_ca: payload.server_ca.clone(),
@@ -154,9 +168,25 @@ impl EmergencySession {
         self.kit_hash == kit.hash()
     }
 
+    pub fn is_for_fleet(&self) -> bool {
+        !self.issuers.is_empty()
+    }
+
+    /// The command that revokes the certificate wherever it is valid.
+    pub fn revoke_command(&self) -> String {
+        format!(
+            "kubectl gatepass revoke --credential-id {}{}",
+            self.credential_id,
+            contexts_flags(&self.contexts)
+        )
+    }
+
     /// Whether the session is for this issuer's cluster. If the kit names no issuer, its server is compared instead, because a
     /// gateway has the same URL as its issuer.
     pub fn is_for_issuer(&self, issuer: &str) -> bool {
+        if self.is_for_fleet() {
+            return self.issuers.contains(issuer);
+        }
         same_url(self.issuer.as_ref().unwrap_or(&self.server), issuer)
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use time::Duration;
 
-use super::OutputFormat;
+use super::{OutputFormat, SelectionArgs};
 use crate::text::duration;
 
 /// The `break-glass` subcommands.
@@ -19,6 +19,9 @@ pub enum BreakGlassCommand {
     /// Your own key share is used first, if its path is saved on this machine, followed by the shares of holders who are with you. Other
     /// holders approve on their own machines: send them the printed request through any chat, and read them the six verification words in a
     /// call. During the emergency session, kubectl uses the certificate automatically and prints a notice each time.
+    ///
+    /// With a fleet kit, one ceremony covers the selected contexts, or else the current context. If a selected cluster is unreachable or
+    /// refuses the certificate, the session still opens for the others, and the exit code is 1.
     Open(OpenArgs),
     /// Approve a break-glass request with your share
     ///
@@ -30,7 +33,8 @@ pub enum BreakGlassCommand {
     /// Rehearse `open` without granting access
     ///
     /// Proves that each participant can use their share. Fails if neither the gateway nor the API server would accept the certificate.
-    Drill(CeremonyArgs),
+    /// With a fleet kit, reports each selected cluster, and fails unless all of their gateways would accept it.
+    Drill(DrillArgs),
     /// Show kits, emergency sessions, and the holders who are due for a drill
     Status(StatusArgs),
     /// Print the break-glass log and verify who signed each request
@@ -66,7 +70,7 @@ Each holder sends you a public key, which is used to encrypt their share file:
     --holder alice=age1… --holder bob=bob.pub --holder carol=age1…
 
 If kubectl's current context uses the gateway, emergency access also goes through the gateway, and the API server
-needs no configuration change.
+needs no configuration change. With --fleet, one kit serves many gateways.
 
 An attacker could send you a key in a holder's name, so verify each key in a call. All shares are briefly in memory, so
 consider running this command on a dedicated offline machine.";
@@ -94,12 +98,44 @@ pub struct OpenArgs {
     /// Options shared with `drill`.
     #[command(flatten)]
     pub ceremony: CeremonyArgs,
-    /// Reason for the request; it is shown to the holders and recorded in every log
+    /// Reason for the request; it is shown to the holders, and recorded in their logs and in the gateway's audit log
     #[arg(long, value_name = "TEXT")]
     pub reason: String,
     /// Certificate lifetime, from 10m to 1h, counted from five minutes before the request
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse, default_value = "1h")]
     pub duration: Duration,
+    /// The clusters of a fleet.
+    #[command(flatten)]
+    pub clusters: ClusterArgs,
+}
+
+/// Arguments of `break-glass drill`.
+#[derive(Clone, Debug, Args)]
+pub struct DrillArgs {
+    /// Options shared with `open`.
+    #[command(flatten)]
+    pub ceremony: CeremonyArgs,
+    /// The clusters of a fleet.
+    #[command(flatten)]
+    pub clusters: ClusterArgs,
+}
+
+/// Selects the clusters for a fleet kit.
+#[derive(Clone, Debug, Args)]
+pub struct ClusterArgs {
+    /// With a fleet kit, the kubeconfig context to use [default: the current context]
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+    /// Several contexts.
+    #[command(flatten)]
+    pub selection: SelectionArgs,
+}
+
+impl ClusterArgs {
+    /// Whether any of the flags is set.
+    pub fn is_set(&self) -> bool {
+        self.context.is_some() || self.selection.is_set()
+    }
 }
 
 /// Arguments of `break-glass approve`.
@@ -122,6 +158,9 @@ pub struct InitArgs {
     /// Number of holders required for a quorum; at least 2
     #[arg(long, value_name = "M")]
     pub threshold: u16,
+    /// Create a kit with this display name for a fleet; each gateway opts in to it, and each certificate lists the gateways that it is for
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["cluster", "server", "server_ca", "issuer"])]
+    pub fleet: Option<String>,
     /// Display name of the cluster [default: the name of the current context's cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
@@ -135,7 +174,7 @@ pub struct InitArgs {
     /// [default: from the current context]
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
-    /// Create a new CA for a cluster that already has a kit on this machine, to change holders or replace lost shares
+    /// Create a new CA for a cluster or fleet that already has a kit on this machine, to change holders or replace lost shares
     #[arg(long)]
     pub rotate: bool,
     /// Directory to write the share files and the kit to

@@ -2,18 +2,20 @@
 //!
 //! [`init`] creates a kit and its share files. [`open`] and [`approve`] are the requester's and the approver's sides of a ceremony,
 //! the exchange in which a quorum of holders signs a request. [`close`] ends emergency sessions early. [`status`], [`report`] and
-//! [`verify`] inspect kits and logs.
+//! [`verify`] inspect kits and logs. [`targets`] and [`fleet`] probe and report the clusters that a ceremony is for.
 
 mod approve;
 mod close;
 mod cluster;
 mod core_dump;
+mod fleet;
 mod init;
 mod open;
 mod rbac;
 mod report;
 mod runbook;
 mod status;
+mod targets;
 mod verify;
 
 use std::{io::Write, path::PathBuf, sync::Arc};
@@ -35,6 +37,7 @@ use crate::{
 pub struct BreakGlassContext<'a> {
     /// Selects where secrets are stored.
     pub settings: Settings,
+    pub env: &'a Environment,
     pub paths: &'a Paths,
     pub clock: &'a dyn Clock,
     pub terminal: Arc<CeremonyTerminal>,
@@ -99,6 +102,7 @@ pub fn run(
     }
     let ctx = BreakGlassContext {
         settings,
+        env,
         paths,
         clock,
         terminal: Arc::new(terminal),

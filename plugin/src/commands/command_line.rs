@@ -4,7 +4,10 @@ use std::fmt;
 
 use crate::{
     cli::ConnectionArgs,
-    text::escape::{Escaped, argument},
+    text::{
+        escape::{Escaped, argument},
+        hints::contexts_flags,
+    },
 };
 
 /// A shell-quoted command line, initially without the flags that select contexts. A value that cannot be quoted becomes a placeholder such
@@ -56,13 +59,7 @@ impl CommandLine {
 
     /// The complete command for these contexts.
     pub fn for_contexts(&self, contexts: &[&str], connection: &ConnectionArgs) -> Self {
-        let line = self.clone().with_connection(connection);
-        if contexts.iter().any(|name| name.contains(',')) {
-            let names = contexts.iter();
-            names.fold(line, |line, name| line.option("contexts", Some(name)))
-        } else {
-            line.option("contexts", Some(contexts.join(",")))
-        }
+        Self(self.clone().with_connection(connection).0 + &contexts_flags(contexts))
     }
 
     /// Wraps this command in `kubectl gatepass sudo` for a single context.

@@ -5,7 +5,7 @@
 //! use. [`revocation`] and [`list`] implement the commands, and the [`receipt`] reports the outcome in each cluster.
 
 mod api;
-mod contexts;
+pub mod contexts;
 mod list;
 mod receipt;
 mod recognition;
@@ -101,8 +101,16 @@ impl Fleet<'_> {
             clock: self.clock,
             ui: &Terminal::NON_INTERACTIVE,
         };
-        let (contexts, skipped) =
-            contexts::select(selection, connection, self.env, &settings.file, services)?;
+        let trusted = TrustedIssuersFile::new(self.paths.state_dir()).all()?;
+        let issuers: Vec<_> = trusted.into_iter().map(|issuer| issuer.url).collect();
+        let (contexts, skipped) = contexts::select(
+            selection,
+            connection,
+            self.env,
+            &settings.file,
+            &issuers,
+            |invocation| invocation.emergency_credential(services),
+        )?;
         let opens_browser = settings.file.browser_without_terminal.unwrap_or(true) && settings.has_browser;
         let terminal = Terminal::for_kubectl(io::stdin().is_terminal(), opens_browser);
         block_on(with_signing_queue(async {

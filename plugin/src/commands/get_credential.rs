@@ -155,7 +155,11 @@ fn emergency_credential_or(
     recipient: Recipient,
     normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
 ) -> Result<ExecCredential, Error> {
-    let sessions = EmergencySessionStore::new(request.paths).list(request.clock.now());
+    let mut sessions = EmergencySessionStore::new(request.paths).list(request.clock.now());
+    if recipient.server == ServerKind::Api {
+        // An API server rejects a fleet's certificate, but may accept the normal credential or another session's.
+        sessions.open.retain(|session| !session.is_for_fleet());
+    }
     match recipient.server {
         _ if sessions.is_empty() => normal_credential(),
         ServerKind::Gateway => request.respond_at_gateway(&sessions, normal_credential),
@@ -259,6 +263,64 @@ mod tests {
         for other_cluster in [other, gateway] {
             assert!(matches!(request_credential(other_cluster), Err(Error::Trust(_))));
         }
+    }
+
+    #[test]
+    fn fleet_session_is_limited_to_its_gateways() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
+        fs::create_dir_all(paths.config_file().parent().unwrap()).unwrap();
+        fs::write(paths.config_file(), "store: file").unwrap();
+        let (now, store) = (SystemClock.now(), Store::files(paths.state_dir()));
+        let open = |age: i64, issuers: &[&str]| {
+            let (certificate, key) = certificate_and_key(now);
+            let mut session = session_at(
+                &certificate,
+                now - time::Duration::seconds(age),
+                time::Duration::ZERO,
+            );
+            (session.issuer, session.server, session.server_ca) = Default::default();
+            session.issuers = serde_json::from_value(json!(issuers)).unwrap();
+            EmergencySessionStore::new(&paths)
+                .open(&session, &key, Ok(&store))
+                .unwrap();
+            Some(certificate)
+        };
+        let certificate_for = |server: &str, issuer: &str, ca: Option<&str>| {
+            let ca = ca.map(|ca| BASE64.encode(ca.as_bytes()));
+            let cluster =
+                json!({"server": server, "config": {"issuer": issuer}, "certificate-authority-data": ca});
+            let info = json!({
+                "apiVersion": "client.authentication.k8s.io/v1", "spec": {"interactive": false, "cluster": cluster},
+            });
+            let env = Environment::new([("KUBERNETES_EXEC_INFO".into(), info.to_string().into())]);
+            let mut out = Vec::new();
+            get_credential(
+                &GetCredentialArgs::default(),
+                &env,
+                &paths,
+                &SystemClock,
+                &mut out,
+            )
+            .ok()?;
+            let credential: Value = serde_json::from_slice(&out).unwrap();
+            credential["status"]["clientCertificateData"]
+                .as_str()
+                .map(str::to_owned)
+        };
+        let [eu, us, dev] = ["https://eu.test", "https://us.test", "https://dev.test"];
+        let oldest = open(60, &[eu, us]);
+        let newest = open(0, &[us]);
+        for age in 1..20 {
+            open(age, &[us]);
+        }
+        assert_eq!(certificate_for(eu, eu, None), oldest);
+        assert_eq!(certificate_for(us, us, None), newest);
+        assert_eq!(certificate_for(dev, dev, None), None);
+        assert_eq!(
+            certificate_for("https://api.eu.test", eu, oldest.as_deref()),
+            None
+        );
     }
 
     #[test]

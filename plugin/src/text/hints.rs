@@ -1,5 +1,7 @@
 //! Suggested commands, and an explanation and next step for each of the issuer's error codes.
 
+use std::borrow::Borrow;
+
 use gatepass_api::Code;
 
 use crate::text::escape::argument;
@@ -12,6 +14,17 @@ pub const SETUP_HINT: &str = "run the full setup command from your platform team
 pub const INSPECTION_HINT: &str = "ask your IT department to exempt this host from TLS inspection. Or get the proxy's CA certificate from \
      them, set `proxyCertificateAuthority: FILE` in ~/.config/gatepass/config.yaml, and run the setup command again; your \
      platform team must then also set `gateway.bearerTokens: always` in the issuer's configuration";
+
+/// The flags that select these contexts, each after a space. A name that contains a comma needs a flag of its own.
+pub fn contexts_flags(contexts: &[impl Borrow<str>]) -> String {
+    let flag = |value: &str| format!(" --contexts={}", argument(value, "<CONTEXTS>"));
+    let names = contexts.iter().map(Borrow::borrow);
+    if contexts.is_empty() || names.clone().any(|name| name.contains(',')) {
+        names.map(flag).collect()
+    } else {
+        flag(&contexts.join(","))
+    }
+}
 
 /// The command that logs in at an issuer.
 pub fn login_command(issuer: &str, profile: &str) -> String {

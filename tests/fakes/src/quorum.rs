@@ -2,11 +2,12 @@
 
 use data_encoding::BASE64;
 use gatepass_break_glass::encryption::Recipients;
+use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::keygen::{KitSpec, generate};
 use gatepass_break_glass::kit::{Holder, Kit, SYSTEM_CAS};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::{BACKDATE_SECONDS, RequestKind};
-use gatepass_break_glass::requester::{Ceremony, Certificate};
+use gatepass_break_glass::requester::{Ceremony, Certificate, Grant};
 use gatepass_break_glass::share::Share;
 use rand_core::OsRng;
 
@@ -19,6 +20,15 @@ pub struct Quorum {
 impl Quorum {
     /// Creates a kit for the API server URL `server` and the issuer URL `issuer`.
     pub fn new(server: &str, issuer: Option<&str>) -> Self {
+        Self::generate(Some(server), issuer)
+    }
+
+    /// Creates a kit for a fleet.
+    pub fn for_fleet() -> Self {
+        Self::generate(None, None)
+    }
+
+    fn generate(server: Option<&str>, issuer: Option<&str>) -> Self {
         let holder = |holder| Holder {
             name: parse_name(holder),
             lock: Recipients::parse(&["passphrase"]).expect("a valid recipient"),
@@ -26,8 +36,9 @@ impl Quorum {
         let spec = KitSpec {
             cluster: "prod".into(),
             issuer: issuer.map(Into::into),
-            server: server.into(),
-            server_ca: SYSTEM_CAS.into(),
+            fleet: server.is_none(),
+            server: server.unwrap_or_default().into(),
+            server_ca: server.map_or("", |_| SYSTEM_CAS).into(),
             created: 1_790_000_000,
             threshold: 2,
             holders: ["alice", "bob"].map(holder).into(),
@@ -39,6 +50,12 @@ impl Quorum {
     /// Signs a certificate for `break-glass:alice` that is valid for the hour before `not_after` (Unix seconds). `key` is an
     /// uncompressed P-256 point.
     pub fn sign(&self, key: &[u8], not_after: i64) -> Certificate {
+        let grant = self.grant(key, not_after, &[]);
+        grant.certificate.expect("a certificate was requested")
+    }
+
+    /// Like `sign`, and also returns the proof of who signed. `issuers` must be empty unless the kit is for a fleet.
+    pub fn grant(&self, key: &[u8], not_after: i64, issuers: &[String]) -> Grant {
         let request = RequestKind::Certificate {
             reason: "a test".to_owned().try_into().expect("a valid reason"),
             seconds: 3600,
@@ -50,11 +67,11 @@ impl Quorum {
             parse_name("alice"),
             request_time,
             request,
+            Issuers::try_from(issuers.to_vec()).expect("valid issuer URLs"),
             &self.shares,
             &mut OsRng,
         );
-        let outcome = ceremony.and_then(Ceremony::finish).expect("both holders sign");
-        outcome.certificate.expect("a certificate was requested")
+        ceremony.and_then(Ceremony::finish).expect("both holders sign")
     }
 }
 

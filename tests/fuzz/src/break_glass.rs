@@ -46,7 +46,7 @@ pub(crate) const MESSAGES: Target = Target {
     run: |input| {
         // The gateway parses certificates from unauthenticated clients.
         assert!(
-            KIT.verify_leaf(input).is_err(),
+            KIT.verify_leaf(input, "https://gatepass.test").is_err(),
             "a forged certificate must be rejected"
         );
         let text = String::from_utf8_lossy(input).into_owned();

@@ -16,6 +16,7 @@ use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use fakes::quorum::Quorum;
+use gatepass_break_glass::log::Event;
 use rcgen::KeyPair;
 use reqwest::Response;
 use serde_json::{Value, json};
@@ -38,6 +39,8 @@ struct Client {
     http: Http,
     url: String,
     credential_id: String,
+    /// The ceremony's `granted` event.
+    evidence: String,
 }
 
 impl Client {
@@ -48,12 +51,19 @@ impl Client {
     /// Creates a client whose certificate is valid for the hour before `not_after`.
     fn expiring_at(not_after: i64, quorum: &Quorum, issuer: &Issuer) -> Self {
         let key = KeyPair::generate().expect("a key");
-        let certificate = quorum.sign(key.public_key_raw(), not_after);
+        let grant = quorum.grant(key.public_key_raw(), not_after, &[]);
+        let evidence = json!(Event::from(&grant)).to_string();
+        let certificate = grant.certificate.expect("a certificate");
         Self {
             http: Http::with_client_cert(&issuer.serving_ca, &certificate.pem, &key.serialize_pem()),
             url: issuer.url.clone(),
             credential_id: certificate.credential_id,
+            evidence,
         }
+    }
+
+    fn send_evidence(&self, evidence: &str) -> u16 {
+        post_evidence(&self.http, &self.url, evidence)
     }
 
     fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
@@ -76,6 +86,17 @@ impl Client {
             &[],
         )
     }
+}
+
+fn post_evidence(http: &Http, url: &str, evidence: &str) -> u16 {
+    let url = format!("{url}/v1/break-glass/evidence");
+    let response = http.send(
+        "POST",
+        &url,
+        &[("content-type", "application/json")],
+        evidence.into(),
+    );
+    response.expect("the gateway responds").status
 }
 
 /// Waits until the gateway closes the watch's connection. Panics if the response completes normally, because that means that the
@@ -137,6 +158,39 @@ fn audits_every_request_as_the_certificate_user() {
         (&active_session["by"], &active_session["session"]),
         (&json!("break-glass"), &json!(client.credential_id))
     );
+}
+
+#[test]
+fn records_only_genuine_evidence_and_only_once() {
+    let world = World::behind_gateway(&DIRS, "evidence");
+    let issuer = &world.issuer;
+    let quorum = trust_new_kit(issuer);
+    let [client, other] = [(); 2].map(|()| Client::new(&quorum, issuer));
+    let expired = Client::expiring_at(unix_time(), &quorum, issuer);
+    let (user, _) = world.machine_via_gateway("alice").credential_at_gateway(issuer);
+    assert_eq!(
+        client.send_evidence(&client.evidence.replace("a test", "routine")),
+        400
+    );
+    assert_eq!(client.send_evidence(&other.evidence), 400);
+    assert_eq!(expired.send_evidence(&expired.evidence), 403);
+    for http in [user, Http::trusting(&issuer.serving_ca)] {
+        assert_eq!(post_evidence(&http, &issuer.url, &client.evidence), 403);
+    }
+    assert_eq!(
+        client.get(SECRETS_PATH, &[]).status,
+        200,
+        "rejected evidence does not block access"
+    );
+    for _ in 0..2 {
+        assert_eq!(client.send_evidence(&client.evidence), 204);
+    }
+    let records = issuer.audit();
+    let grants: Vec<_> = records.iter().filter_map(|record| record.get("grant")).collect();
+    let [grant] = grants[..] else { panic!("{grants:?}") };
+    assert_eq!(grant["credentialId"], client.credential_id);
+    assert_eq!(grant["reason"], "a test");
+    assert_eq!(grant["holders"], json!(["alice", "bob"]));
 }
 
 #[test]
@@ -245,6 +299,14 @@ fn audit_sink_failure_does_not_block_requests() {
             issuer.metrics().contains(&line).then_some(())
         });
     }
+    for _ in 0..2 {
+        assert_eq!(
+            client.send_evidence(&client.evidence),
+            503,
+            "a lost record is never confirmed"
+        );
+    }
+    assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
 }
 
 #[test]
@@ -316,8 +378,19 @@ fn chart_configures_kit_with_its_binding() {
         kit
     );
 
+    fs::write(dir.join("fleet.kit"), Quorum::for_fleet().kit.file_contents())
+        .expect("the directory is writable");
+    let [fleet_kit_flag, opt_in] = [
+        "--set-file=breakGlass[0].kit=fleet.kit",
+        "--set=breakGlass[0].fleet=true",
+    ];
+    let objects = render(&[fleet_kit_flag, opt_in]).expect("valid values");
+    assert!(objects.contains("- fleet: true\n"), "{objects}");
+
     for (values, expected) in [
-        (&["--set=breakGlass[0].kit=prod.kit"][..], "--set-file"),
+        (&[fleet_kit_flag][..], "is for a fleet"),
+        (&[kit_flag, opt_in], "is for a single cluster"),
+        (&["--set=breakGlass[0].kit=prod.kit"], "--set-file"),
         (&["--set-file=breakGlass[0].kit=alice.share"], "share file"),
         (
             &[kit_flag, "--set=apiServer=https://api.example.com"],

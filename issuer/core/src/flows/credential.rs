@@ -30,7 +30,7 @@ use crate::token::marker::MacDomain;
 
 pub use access::AccessDenied;
 pub use bearer::UnsignedBearerToken;
-pub use break_glass::{BreakGlassError, EmergencySession};
+pub use break_glass::{BreakGlassError, EmergencySession, Evidence, EvidenceError};
 pub use certificate::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 pub use signing_keys::SigningKeys;
 

@@ -26,7 +26,7 @@ use x509_cert::{
     time::{Time, Validity},
 };
 
-use crate::{name::Name, words::sha256};
+use crate::{issuers::Issuers, name::Name, words::sha256};
 
 /// The only group in a break-glass certificate.
 pub const GROUP: &str = "gatepass:break-glass";
@@ -39,6 +39,10 @@ pub const MAX_LIFETIME_SECONDS: u32 = 3600;
 
 /// The minimum lifetime, in seconds. Certificates are backdated, so part of the lifetime has already passed at signing.
 pub const MIN_LIFETIME_SECONDS: u32 = 600;
+
+/// The extension that lists a fleet certificate's [`Issuers`], as a SEQUENCE OF UTF8String. It is critical, so that an API server, which
+/// cannot check the list, rejects the certificate. RFC 5612 reserves the enterprise number for examples; Gatepass has none of its own.
+const ISSUERS_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.32473.2");
 
 /// RFC 5280, section 4.1: `TBSCertificate`.
 #[derive(Sequence)]
@@ -83,6 +87,7 @@ pub(crate) struct Leaf<'a> {
     pub(crate) key: &'a [u8; 65],
     /// The hash from which the serial number is derived. It is unique per request.
     pub(crate) serial: &'a [u8; 32],
+    pub(crate) issuers: &'a Issuers,
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
 }
@@ -95,6 +100,7 @@ pub struct VerifiedLeaf {
     pub user: Name,
     /// The user's public key, an uncompressed P-256 point.
     pub key: [u8; 65],
+    pub(crate) issuers: Issuers,
     /// The start of the validity period, in Unix seconds.
     pub not_before: i64,
     /// The end of the validity period, in Unix seconds.
@@ -113,6 +119,12 @@ pub enum LeafError {
          60 minutes"
     )]
     UnexpectedContent,
+    /// The certificate is from a fleet kit, and does not list this gateway.
+    #[error(
+        "the holders signed this break-glass certificate for other clusters; to get one for this cluster, run `kubectl gatepass \
+         break-glass open --contexts NAME`"
+    )]
+    OtherIssuers,
 }
 
 impl Ca<'_> {
@@ -162,6 +174,17 @@ impl Ca<'_> {
     /// The to-be-signed part of a client certificate.
     pub(crate) fn tbs_leaf(&self, leaf: &Leaf<'_>) -> der::Result<Vec<u8>> {
         let user = format!("{USER_PREFIX}{}", leaf.user);
+        let mut extensions = vec![
+            extension(true, &KeyUsage(KeyUsages::DigitalSignature.into()))?,
+            extension(false, &client_auth_usage())?,
+        ];
+        if !leaf.issuers.is_empty() {
+            extensions.push(Extension {
+                extn_id: ISSUERS_OID,
+                critical: true,
+                extn_value: OctetString::new(leaf.issuers.to_vec().to_der()?)?,
+            });
+        }
         let tbs = TbsCertificate {
             version: V3,
             serial: serial(leaf.serial)?,
@@ -179,10 +202,7 @@ impl Ca<'_> {
                 },
                 subject_public_key: BitString::from_bytes(leaf.key)?,
             },
-            extensions: vec![
-                extension(true, &KeyUsage(KeyUsages::DigitalSignature.into()))?,
-                extension(false, &client_auth_usage())?,
-            ],
+            extensions,
         };
         tbs.to_der()
     }
@@ -199,6 +219,7 @@ impl Ca<'_> {
             user: &leaf.user,
             key: &leaf.key,
             serial: &serial,
+            issuers: &leaf.issuers,
             not_before: leaf.not_before,
             not_after: leaf.not_after,
         });
@@ -229,6 +250,14 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
     let user = tbs.subject.first()?.get(0)?;
     let user = Utf8StringRef::try_from(&user.value).ok()?;
     let unix_seconds = |time: Time| time.to_unix_duration().as_secs().try_into().ok();
+    let issuers = match tbs
+        .extensions
+        .iter()
+        .find(|extension| extension.extn_id == ISSUERS_OID)
+    {
+        Some(extension) => Vec::<String>::from_der(extension.extn_value.as_bytes()).ok()?,
+        None => Vec::new(),
+    };
     let leaf = VerifiedLeaf {
         user: user
             .as_str()
@@ -237,6 +266,7 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
             .try_into()
             .ok()?,
         key: tbs.key.subject_public_key.raw_bytes().try_into().ok()?,
+        issuers: issuers.try_into().ok()?,
         not_before: unix_seconds(tbs.validity.not_before)?,
         not_after: unix_seconds(tbs.validity.not_after)?,
     };

@@ -20,6 +20,8 @@ use crate::{
 pub struct KitSpec {
     /// See [`Payload::cluster`].
     pub cluster: String,
+    /// See [`Payload::fleet`].
+    pub fleet: bool,
     /// See [`Payload::issuer`].
     pub issuer: Option<String>,
     /// See [`Payload::server`].
@@ -47,6 +49,7 @@ impl KitSpec {
     pub fn check(&self) -> Result<(), KitError> {
         check_cluster(
             &self.cluster,
+            self.fleet,
             self.issuer.as_deref(),
             &self.server,
             &self.server_ca,
@@ -65,6 +68,7 @@ pub fn generate(
     let payload = Payload {
         version: VERSION,
         cluster: spec.cluster,
+        fleet: spec.fleet,
         issuer: spec.issuer,
         server: spec.server,
         server_ca: spec.server_ca,

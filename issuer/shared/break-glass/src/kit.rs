@@ -1,4 +1,4 @@
-//! The kit: the public file that identifies a break-glass CA, its cluster and its holders. It is signed with the CA's key.
+//! The kit: the public file that identifies a break-glass CA, its cluster or fleet, and its holders. It is signed with the CA's key.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -11,6 +11,7 @@ use crate::{
     armor::{self, ArmorError, Armored},
     certificate::{self, Ca, LeafError, VerifiedLeaf},
     encryption::{self, Recipients},
+    issuers::{Issuers, MAX_URL_LENGTH},
     name::{Escaped, Name, is_one_line},
     words::{Words, sha256},
 };
@@ -28,13 +29,18 @@ pub struct Kit {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Payload {
     pub(crate) version: u8,
-    /// The cluster's display name.
+    /// The display name of the cluster or fleet.
     pub cluster: String,
+    /// Whether the kit is for every gateway that opts in to it. Such a kit has no `issuer`, and its `server` and `server_ca` are empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fleet: bool,
     /// URL of the cluster's issuer, as it appears in kubeconfigs. `None` if the cluster has no issuer, or if `server` is the issuer.
     pub issuer: Option<String>,
     /// URL of the API server or of the gateway.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub server: String,
     /// The CA of that server's certificate (PEM), or [`SYSTEM_CAS`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub server_ca: String,
     /// Creation time in Unix seconds.
     pub created: i64,
@@ -109,9 +115,6 @@ const DAY: i64 = 24 * 60 * 60;
 /// Maximum number of holders in a kit.
 const MAX_HOLDERS: usize = 15;
 
-/// Maximum URL length. URLs must be short enough to display in full, because truncation could hide a difference between two URLs.
-const MAX_URL_LENGTH: usize = 200;
-
 impl Kit {
     /// Reads a kit, from its own file or from a share file, and verifies it.
     pub fn parse(text: &str) -> Result<Self, KitError> {
@@ -160,8 +163,14 @@ impl Kit {
 
     /// Returns the contents of the kit file.
     pub fn file_contents(&self) -> String {
+        // The Helm chart recognizes a fleet kit by these words.
+        let owner = if self.payload.fleet {
+            "a fleet of Kubernetes clusters"
+        } else {
+            "a Kubernetes cluster"
+        };
         format!(
-            "The break-glass kit of a Kubernetes cluster. It is not secret. To verify it and show its contents, run:\n\
+            "The break-glass kit of {owner}. It is not secret. To verify it and show its contents, run:\n\
              kubectl gatepass break-glass verify THIS-FILE\n\n{}",
             self.armored()
         )
@@ -218,9 +227,22 @@ impl Kit {
         self.ca().id()
     }
 
-    /// Verifies that a client certificate (DER) was signed by this kit's quorum, and has exactly the form that a quorum signs.
-    pub fn verify_leaf(&self, der: &[u8]) -> Result<VerifiedLeaf, LeafError> {
-        self.ca().verify_leaf(der)
+    /// Verifies that a client certificate (DER) was signed by this kit's quorum, has exactly the form that a quorum signs, and is valid at
+    /// the gateway with the URL `issuer`. The caller must have checked that the gateway accepts this kit.
+    pub fn verify_leaf(&self, der: &[u8], issuer: &str) -> Result<VerifiedLeaf, LeafError> {
+        let leaf = self.ca().verify_leaf(der)?;
+        if !self.allows(&leaf.issuers) {
+            return Err(LeafError::UnexpectedContent);
+        }
+        if self.payload.fleet && !leaf.issuers.contains(issuer) {
+            return Err(LeafError::OtherIssuers);
+        }
+        Ok(leaf)
+    }
+
+    /// The requests and certificates of a fleet kit must list issuers, and those of any other kit must not.
+    pub(crate) fn allows(&self, issuers: &Issuers) -> bool {
+        self.payload.fleet != issuers.is_empty()
     }
 
     pub(crate) fn ca(&self) -> Ca<'_> {
@@ -281,6 +303,7 @@ impl Payload {
         }
         check_cluster(
             &self.cluster,
+            self.fleet,
             self.issuer.as_deref(),
             &self.server,
             &self.server_ca,
@@ -299,6 +322,7 @@ impl Payload {
 /// Validates a kit's cluster name, URLs and server CA.
 pub(crate) fn check_cluster(
     cluster: &str,
+    is_fleet: bool,
     issuer: Option<&str>,
     server: &str,
     server_ca: &str,
@@ -309,6 +333,14 @@ pub(crate) fn check_cluster(
             "the cluster name must be 1 to 100 bytes on one line, with no invisible characters or extra spaces"
                 .into(),
         ));
+    }
+    if is_fleet {
+        if issuer.is_some() || !server.is_empty() || !server_ca.is_empty() {
+            return Err(KitError::Invalid(
+                "a fleet kit must not name an issuer or a server".into(),
+            ));
+        }
+        return Ok(());
     }
     for url in [Some(server), issuer].into_iter().flatten() {
         if !url.starts_with("https://")

@@ -5,11 +5,14 @@
 //!
 //! A user who needs access creates a [`request`]. Holders at the same machine sign in the [`requester`]'s process, and remote holders
 //! sign on their own machines ([`approver`]). The two sides exchange ASCII-armored messages ([`armor`]). The [`log`] proves who signed.
+//!
+//! A kit belongs to one cluster or to a fleet. A fleet kit names no cluster, so each of its requests and certificates lists [`issuers`].
 
 pub mod approver;
 pub mod armor;
 pub mod certificate;
 pub mod encryption;
+pub mod issuers;
 pub mod keygen;
 pub mod kit;
 pub mod log;

@@ -76,6 +76,25 @@ impl From<&Grant> for Event {
     }
 }
 
+impl Event {
+    /// Verifies a [`Event::Granted`]: each signature share must be valid, and together they must yield the certificate that the event
+    /// names. The certificate's serial number is derived from the request, so this also authenticates the reason.
+    pub fn verify_grant(&self, kit: &Kit) -> Option<Grant> {
+        let Self::Granted {
+            request,
+            signers,
+            shares,
+            credential,
+        } = self
+        else {
+            return None;
+        };
+        let grant = aggregate_grant(kit, request.clone(), signers.clone(), shares.clone()).ok()?;
+        let certificate = grant.certificate.as_ref();
+        (certificate.map(|certificate| &certificate.credential_id) == credential.as_ref()).then_some(grant)
+    }
+}
+
 /// The result of verifying an entry.
 enum Verdict {
     /// The entry has no signatures to verify.
@@ -103,22 +122,9 @@ impl Entry {
             return Verdict::NoKit;
         };
         match &self.event {
-            Event::Granted {
-                request,
-                signers,
-                shares,
-                credential,
-            } => match aggregate_grant(kit, request.clone(), signers.clone(), shares.clone()) {
-                Ok(grant)
-                    if grant
-                        .certificate
-                        .as_ref()
-                        .map(|certificate| &certificate.credential_id)
-                        == credential.as_ref() =>
-                {
-                    Verdict::SignedBy(grant.holders)
-                }
-                _ => Verdict::Invalid,
+            Event::Granted { .. } => match self.event.verify_grant(kit) {
+                Some(grant) => Verdict::SignedBy(grant.holders),
+                None => Verdict::Invalid,
             },
             Event::Signed {
                 request,
@@ -258,12 +264,18 @@ fn describe_event(event: &Event) -> String {
 
 fn describe_request(request: &Request) -> String {
     let requester = &request.terms().by;
+    let issuers = request.terms().issuers.to_vec();
+    let gateways = if issuers.is_empty() {
+        String::new()
+    } else {
+        format!(" at {}", issuers.join(", "))
+    };
     match &request.terms().ask {
         RequestKind::Certificate { reason, .. } => format!(
-            "access as {USER_PREFIX}{requester} until {} UTC, reason: {reason}",
+            "access as {USER_PREFIX}{requester}{gateways} until {} UTC, reason: {reason}",
             format_time(request.validity().unwrap_or_default().1)
         ),
-        RequestKind::Drill {} => format!("a drill by {requester}"),
+        RequestKind::Drill {} => format!("a drill by {requester}{gateways}"),
     }
 }
 

@@ -11,6 +11,7 @@ use time::{OffsetDateTime, UtcOffset, format_description::BorrowedFormatItem, ma
 use crate::{
     armor::Armored,
     certificate::{GROUP, Leaf, MAX_LIFETIME_SECONDS, MIN_LIFETIME_SECONDS, USER_PREFIX},
+    issuers::Issuers,
     kit::{Hash, Kit},
     name::{Escaped, Name, Reason},
     words::{Words, sha256},
@@ -41,6 +42,9 @@ pub struct Terms {
     /// Creation time in Unix seconds, by the API server's clock if that is known.
     pub time: i64,
     pub ask: RequestKind,
+    /// The gateways that a request with a fleet kit is for.
+    #[serde(default, skip_serializing_if = "Issuers::is_empty")]
+    pub issuers: Issuers,
     /// The holders who sign on the requester's machine, with their commitments. If the quorum needs only one more holder, that holder can
     /// use the commitments to sign in a single round.
     pub signers: Signers,
@@ -137,7 +141,13 @@ impl Request {
     /// Builds the bytes to sign. They are derived locally from the terms that the approver sees, so the requester cannot substitute other
     /// bytes. Fails if the request is not valid for the kit.
     pub fn message(&self, kit: &Kit) -> Result<Vec<u8>, RequestError> {
-        let Terms { by, ask, signers, .. } = &self.terms;
+        let Terms {
+            by,
+            ask,
+            issuers,
+            signers,
+            ..
+        } = &self.terms;
         if self.terms.kit != kit.hash() {
             return Err(RequestError::KitMismatch {
                 requested: Words::from_hash(&self.terms.kit.0),
@@ -151,6 +161,11 @@ impl Request {
         {
             return Err(RequestError::Terms(
                 "the request lists signers that do not match this kit",
+            ));
+        }
+        if !kit.allows(issuers) {
+            return Err(RequestError::Terms(
+                "a request must list gateways if its kit is for a fleet, and must not otherwise",
             ));
         }
         let RequestKind::Certificate { seconds, key, .. } = ask else {
@@ -170,6 +185,7 @@ impl Request {
             user: by,
             key: key.as_slice().try_into().map_err(|_| invalid_key)?,
             serial: &self.hash().0,
+            issuers,
             not_before,
             not_after,
         };
@@ -182,14 +198,24 @@ impl Request {
     pub fn describe(&self, kit: &Kit) -> Vec<(&'static str, String)> {
         let requester = &self.terms.by;
         let payload = kit.payload();
-        let cluster = ("cluster", Escaped::new(&payload.cluster).to_string());
+        let cluster = (
+            if payload.fleet { "fleet" } else { "cluster" },
+            Escaped::new(&payload.cluster).to_string(),
+        );
+        let issuers = self.terms.issuers.to_vec();
+        let gateways = payload.fleet.then(|| {
+            (
+                "gateways",
+                format!("{} in total:\n{}", issuers.len(), issuers.join("\n")),
+            )
+        });
         match &self.terms.ask {
             RequestKind::Certificate { reason, seconds, .. } => vec![
                 ("who", format!("{requester} (not verified: confirm by voice)")),
                 // Not truncated, because approvers must see everything they approve. `Reason` already excludes control characters.
                 ("why", quoted(reason)),
                 cluster,
-                ("server", Escaped::new(&payload.server).to_string()),
+                gateways.unwrap_or_else(|| ("server", Escaped::new(&payload.server).to_string())),
                 ("gives", format!("user {USER_PREFIX}{requester}, group {GROUP}")),
                 (
                     "for",
@@ -200,11 +226,14 @@ impl Request {
                     ),
                 ),
             ],
-            RequestKind::Drill {} => vec![
-                ("DRILL", "gives no access".to_owned()),
-                ("who", requester.to_string()),
-                cluster,
-            ],
+            RequestKind::Drill {} => {
+                let rows = [
+                    ("DRILL", "gives no access".to_owned()),
+                    ("who", requester.to_string()),
+                    cluster,
+                ];
+                rows.into_iter().chain(gateways).collect()
+            }
         }
     }
 }

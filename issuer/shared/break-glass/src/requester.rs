@@ -13,6 +13,7 @@ use rand_core::{CryptoRng, RngCore};
 use crate::{
     approver::{HolderResponse, RoundTwo, SignatureShares},
     certificate,
+    issuers::Issuers,
     kit::{Kit, signature_bytes},
     name::Name,
     request::{Request, RequestError, RequestKind, Signers, Terms},
@@ -114,6 +115,7 @@ impl<'k> Ceremony<'k> {
         requester: Name,
         time: i64,
         kind: RequestKind,
+        issuers: Issuers,
         shares: &[Share],
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Self, CeremonyError> {
@@ -128,6 +130,7 @@ impl<'k> Ceremony<'k> {
             by: requester,
             time,
             ask: kind,
+            issuers,
             signers: signers.clone(),
         });
         request.message(kit)?;

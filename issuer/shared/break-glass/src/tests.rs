@@ -2,6 +2,7 @@
 
 mod attacks;
 mod first_release;
+mod fleet;
 mod leaf;
 
 use std::sync::{Arc, Mutex};
@@ -13,6 +14,7 @@ use zeroize::Zeroizing;
 use crate::{
     approver::{Approval, HolderResponse, approve_request},
     encryption::{Prompter, RecipientError, Recipients, read_identities},
+    issuers::Issuers,
     keygen::{KitSpec, generate},
     kit::{Holder, Kit},
     log::{Entry, Event, Report, last_drills},
@@ -23,6 +25,7 @@ use crate::{
 };
 
 const NOW: i64 = 1_797_000_000;
+const ISSUER: &str = "https://issuer.example";
 
 /// Responds to prompts with the given secrets, in order.
 #[derive(Default)]
@@ -65,7 +68,8 @@ fn spec(threshold: u16, holders: &[(&str, &[&str])]) -> KitSpec {
     };
     KitSpec {
         cluster: "prod".into(),
-        issuer: Some("https://issuer.example".into()),
+        fleet: false,
+        issuer: Some(ISSUER.into()),
         server: "https://server.example:6443".into(),
         server_ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
         created: NOW,
@@ -109,6 +113,7 @@ fn begin_ceremony<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
         name("alice"),
         NOW,
         certificate_request("IdP down", 3600),
+        Issuers::default(),
         local_shares,
         &mut OsRng,
     )
@@ -121,6 +126,7 @@ fn begin_drill<'k>(kit: &'k Kit, local_shares: &[Share]) -> Ceremony<'k> {
         name("alice"),
         NOW,
         RequestKind::Drill {},
+        Issuers::default(),
         local_shares,
         &mut OsRng,
     )
@@ -417,10 +423,18 @@ fn detects_forged_log_entries() {
 fn last_drills_include_only_this_kits_drills() {
     let (kit, shares) = generate_kit(2);
     let log_line = |kit: &Kit, kind, shares: &[Share]| {
-        let grant = Ceremony::begin(kit, name("alice"), NOW, kind, shares, &mut OsRng)
-            .unwrap()
-            .finish()
-            .unwrap();
+        let grant = Ceremony::begin(
+            kit,
+            name("alice"),
+            NOW,
+            kind,
+            Issuers::default(),
+            shares,
+            &mut OsRng,
+        )
+        .unwrap()
+        .finish()
+        .unwrap();
         let time = time::OffsetDateTime::from_unix_timestamp(NOW).unwrap();
         Entry {
             time,

@@ -14,11 +14,15 @@ use crate::config::{InvalidSetting, at_key};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BreakGlassKit {
-    /// Path to the public kit file from `kubectl gatepass break-glass init`. The kit must have been created for `cluster.url`.
+    /// Path to the public kit file from `kubectl gatepass break-glass init`. The kit must have been created for `cluster.url`, or for a fleet.
     pub kit: File,
     /// Set this to `cluster.url` to confirm that the kit is for this cluster. Needed only if the kit contains no issuer URL and was created
     /// for a server other than this gateway.
     pub issuer: Option<String>,
+    /// Set this to `true` to accept a kit from `break-glass init --fleet`. Its holders can then sign for this cluster, as for every other
+    /// cluster that accepts the kit.
+    #[serde(default)]
+    pub fleet: bool,
 }
 
 /// The reason why a kit is rejected.
@@ -36,6 +40,16 @@ enum KitError {
          confirm it by adding `issuer: {url}` to this entry"
     )]
     NoIssuer { server: String, url: String },
+    #[error(
+        "this break-glass kit is for the fleet {0}: to give its holders emergency access to this cluster too, add `fleet: true` to this \
+         entry"
+    )]
+    NoOptIn(String),
+    #[error(
+        "this break-glass kit is for the single cluster {0}: remove `fleet: true` from this entry, or create a kit with `kubectl \
+         gatepass break-glass init --fleet NAME`"
+    )]
+    NotForFleet(String),
 }
 
 /// Verifies the kits. `url` is the issuer's own URL.
@@ -61,16 +75,21 @@ pub(in crate::config) fn verify_kits(
 
 impl BreakGlassKit {
     /// Parses the kit and checks that it is for the issuer at `url`. Without this check, a configuration that several clusters share would
-    /// give one kit's holders emergency access to all of those clusters.
+    /// give one kit's holders emergency access to all of those clusters. A fleet kit is meant to do that, so the entry must opt in.
     fn verify(&self, url: &str) -> Result<Kit, KitError> {
         let kit = Kit::parse(&self.kit.text)
             .map_err(|error| KitError::Invalid(self.kit.path.clone(), error.to_string()))?;
         let payload = kit.payload();
+        match (payload.fleet, self.fleet) {
+            (true, false) => return Err(KitError::NoOptIn(payload.cluster.clone())),
+            (false, true) => return Err(KitError::NotForFleet(payload.cluster.clone())),
+            (true, true) | (false, false) => {}
+        }
         let is_own_url =
             |candidate: &str| Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate));
         match payload.issuer.as_ref().or(self.issuer.as_ref()) {
             Some(issuer) if is_own_url(issuer) => Ok(kit),
-            None if is_own_url(&payload.server) => Ok(kit),
+            None if payload.fleet || is_own_url(&payload.server) => Ok(kit),
             Some(issuer) => Err(KitError::OtherIssuer {
                 issuer: issuer.clone(),
                 url: url.to_owned(),
@@ -97,7 +116,39 @@ mod tests {
         let mut kit = File::from(PathBuf::from("prod.kit"));
         *kit.text = Quorum::new(server, issuer).kit.file_contents();
         let issuer = confirmed_issuer.map(Into::into);
-        BreakGlassKit { kit, issuer }
+        BreakGlassKit {
+            kit,
+            issuer,
+            fleet: false,
+        }
+    }
+
+    #[test]
+    fn fleet_kit_needs_opt_in() {
+        let mut entry = entry(THIS_ISSUER, None, None);
+        *entry.kit.text = Quorum::for_fleet().kit.file_contents();
+        for issuer in [None, Some(THIS_ISSUER.into())] {
+            entry.issuer = issuer;
+            entry.fleet = false;
+            assert!(matches!(entry.verify(THIS_ISSUER), Err(KitError::NoOptIn(_))));
+            entry.fleet = true;
+            assert!(entry.verify(THIS_ISSUER).is_ok());
+        }
+        assert!(matches!(
+            entry.verify(OTHER_ISSUER),
+            Err(KitError::OtherIssuer { .. })
+        ));
+    }
+
+    #[test]
+    fn opt_in_needs_a_fleet_kit() {
+        for server in [THIS_ISSUER, OTHER_ISSUER] {
+            let entry = BreakGlassKit {
+                fleet: true,
+                ..entry(server, None, None)
+            };
+            assert!(matches!(entry.verify(THIS_ISSUER), Err(KitError::NotForFleet(_))));
+        }
     }
 
     #[test]

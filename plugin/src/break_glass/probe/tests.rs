@@ -132,6 +132,7 @@ fn reports_advertised_client_cas() {
     assert!(matches!(trusts(None), CaTrust::Unknown(_)));
     let empty_ca_list = ProbeResponse {
         is_gateway: false,
+        issuer: None,
         unverified_time: None,
         client_cas: Some(Vec::new()),
     };
@@ -153,7 +154,8 @@ fn times_out_on_silent_server() {
     let ca = Ca::new("serving");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
-    let probe_future = probe_within(&url, Some(&ca.pem), Duration::from_millis(200));
+    let endpoint = Endpoint::new(&url, Some(&ca.pem));
+    let probe_future = probe_within(&endpoint, "/version", Duration::from_millis(200));
     let error = block_on(probe_future).unwrap().unwrap_err();
     assert!(matches!(error, ProbeError::Timeout { .. }), "{error}");
 }
@@ -179,10 +181,8 @@ fn rejects_invalid_url_or_ca() {
 }
 
 #[test]
-fn appends_version_to_server_path() {
-    let url = |server| version_url(server).unwrap().to_string();
-    assert_eq!(url("https://api:6443"), "https://api:6443/version");
-    assert_eq!(url("https://api/k8s/c-1/"), "https://api/k8s/c-1/version");
+fn allows_a_server_with_a_path() {
+    assert!(is_plain_https("https://api/k8s/c-1/"));
 }
 
 /// Runs another test in a child process, because the proxy comes from the environment.

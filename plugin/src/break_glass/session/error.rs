@@ -18,7 +18,7 @@ pub enum EmergencySessionError {
     KeyMissing,
     #[error("the emergency session was closed, but its key could not be deleted: {source}")]
     KeyNotDeleted {
-        credential_id: String,
+        revoke_command: String,
         source: StoreError,
     },
     #[error(transparent)]
@@ -32,9 +32,9 @@ impl CommandError for EmergencySessionError {
         Some(match self {
             Self::KeyNotSaved(error) | Self::KeyNotRead(error) => error.hint(),
             Self::KeyMissing => "open a new emergency session: kubectl gatepass break-glass open".into(),
-            Self::KeyNotDeleted { credential_id, .. } => format!(
+            Self::KeyNotDeleted { revoke_command, .. } => format!(
                 "no action is needed, because the key is useless once the certificate expires; if the key may have been copied, revoke the \
-                 certificate: kubectl gatepass revoke --credential-id {credential_id}"
+                 certificate: {revoke_command}"
             ),
             Self::Directory(_) | Self::File { .. } => {
                 "make sure that the file system is mounted, has free space and is writable".into()

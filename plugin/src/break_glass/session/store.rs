@@ -1,6 +1,7 @@
 //! Storage for emergency sessions and their keys.
 
 use std::{
+    cmp::Reverse,
     fs, io,
     path::{Path, PathBuf},
     time::Duration,
@@ -27,6 +28,7 @@ pub struct EmergencySessionStore {
 /// The stored sessions, grouped by state.
 #[derive(Debug, Default)]
 pub struct EmergencySessions {
+    /// Newest first, because the sessions of a fleet can overlap, and a new one may replace a revoked one.
     pub open: Vec<EmergencySession>,
     /// Expired sessions, which the caller should remove.
     pub expired: Vec<EmergencySession>,
@@ -123,6 +125,7 @@ impl EmergencySessionStore {
                 }
             }
         }
+        sessions.open.sort_by_key(|session| Reverse(session.opened));
         sessions
     }
 
@@ -180,7 +183,7 @@ impl EmergencySessionStore {
         key_deletion
             .map(drop)
             .map_err(|source| EmergencySessionError::KeyNotDeleted {
-                credential_id: session.credential_id.clone(),
+                revoke_command: session.revoke_command(),
                 source,
             })
     }

@@ -55,9 +55,9 @@ fn describe_outcome(session: &EmergencySession, outcome: &Result<(), EmergencySe
     match outcome {
         Ok(()) => format!(
             "The emergency session for {cluster} is closed, and its key is deleted. The certificate remains valid until {} UTC. If the \
-             key may have been copied, revoke the certificate:\n  kubectl gatepass revoke --credential-id {}",
+             key may have been copied, revoke the certificate:\n  {}",
             format_time(session.not_after),
-            session.credential_id
+            session.revoke_command()
         ),
         Err(error) => format!(
             "Failed to completely remove the emergency session for {cluster}: {}",

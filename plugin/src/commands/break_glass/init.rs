@@ -123,17 +123,27 @@ fn next_steps(
     let share_paths: Vec<_> = share_paths.collect();
     let drill_step =
         "run drills until every holder has taken part in one: kubectl gatepass break-glass drill";
-    let gateway_step = format!(
-        "configure the gateway with the kit: add it to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     --set-file \
-         'breakGlass[0].kit'={}",
+    let set_kit = format!(
+        "--set-file 'breakGlass[0].kit'={}",
         argument(&files[0].0.to_string_lossy(), "KIT")
     );
+    let gateway_step = format!(
+        "configure the gateway with the kit: add it to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     {set_kit}"
+    );
+    let opt_in_step = format!(
+        "opt in at each gateway: add the kit with `fleet: true` to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     \
+         {set_kit} --set 'breakGlass[0].fleet=true'"
+    );
+    let fleet_drill_step = format!("{drill_step} --all-contexts");
     let api_server_step = "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and \
                       append the output of this command to the API server's --client-ca-file:\n     \
                       kubectl gatepass break-glass verify --ca";
-    let (step_2, step_3) = match is_for_gateway {
-        true => (gateway_step.as_str(), drill_step),
-        false => (drill_step, api_server_step),
+    let (step_2, step_3) = if kit.payload().fleet {
+        (opt_in_step.as_str(), fleet_drill_step.as_str())
+    } else if is_for_gateway {
+        (gateway_step.as_str(), drill_step)
+    } else {
+        (drill_step, api_server_step)
     };
     format!(
         "\nCreated the kit for {}. These verification words identify it:\n\n    {}\n\nNext steps:\n  1. give each holder only their \
@@ -150,7 +160,7 @@ fn next_steps(
 
 /// Builds the specification of the new kit.
 fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
-    let current_entry = (args.server.is_none())
+    let current_entry = (args.server.is_none() && args.fleet.is_none())
         .then(|| ClusterEntry::current(ctx.settings.proxy_ca.as_deref()))
         .transpose()?;
     let mut holders: Vec<(Name, Vec<String>)> = Vec::new();
@@ -170,6 +180,7 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
     let entry = current_entry.map_or_else(|| cluster_from_args(args), Ok)?;
     Ok(KitSpec {
         cluster: args.cluster.clone().unwrap_or(entry.name),
+        fleet: args.fleet.is_some(),
         issuer: args.issuer.clone().or(entry.issuer),
         server: entry.server,
         server_ca: entry.server_ca,
@@ -179,8 +190,16 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
     })
 }
 
-/// With `--server`, the cluster comes from the command line instead of kubectl's context.
+/// With `--server` or `--fleet`, the cluster comes from the command line instead of kubectl's context.
 fn cluster_from_args(args: &InitArgs) -> Result<ClusterEntry, BreakGlassError> {
+    if let Some(name) = &args.fleet {
+        return Ok(ClusterEntry {
+            name: name.clone(),
+            server: String::new(),
+            server_ca: String::new(),
+            issuer: None,
+        });
+    }
     let missing = |flag: &str| BreakGlassError::Usage(format!("{flag} is required"));
     let server_ca = args.server_ca.as_deref().map(read_text).transpose()?;
     Ok(ClusterEntry {

@@ -7,6 +7,7 @@ use gatepass_break_glass::{
     approver::HolderResponse,
     armor::Armored,
     certificate::{MAX_LIFETIME_SECONDS, MIN_LIFETIME_SECONDS, USER_PREFIX},
+    issuers::Issuers,
     kit::Kit,
     log::Event,
     name::{Name, Reason},
@@ -17,49 +18,55 @@ use gatepass_break_glass::{
 use rand_core::OsRng;
 use time::Duration;
 
-use super::{BreakGlassContext, rbac};
+use super::{
+    BreakGlassContext,
+    targets::{Targets, select_kit},
+};
 use crate::{
     break_glass::{
         error::BreakGlassError,
+        evidence::Evidence,
         kits::KitStore,
-        kubeconfig_entry,
-        route::{Problem, Route, Routes, Verdict},
+        probe::PROBE_TIMEOUT,
+        route::Route,
         session::{EmergencySession, EmergencySessionError, EmergencySessionStore},
         shares,
     },
-    cli::break_glass::{CeremonyArgs, OpenArgs},
+    cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs},
     error::{Error, with_hint},
     keys::CredentialKey,
-    os::runtime::block_on,
     store::Store,
     text::escape::{self, Escaped},
 };
 
+/// How long `open` waits for the gateways of a fleet before the ceremony. The certificate also lists those that do not respond.
+const FLEET_PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// Requests a certificate from a quorum and opens an emergency session with it.
 pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl Write) -> Result<(), Error> {
     let terminal = &ctx.terminal;
-    let kit = KitStore::new(ctx.paths).select(args.ceremony.kit.as_deref(), terminal)?;
+    let kit = select_kit(&args.ceremony, &args.clusters, ctx)?;
     let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
     let reason = parse_reason(&args.reason)?;
     let seconds = u32::try_from(args.duration.whole_seconds()).unwrap_or_default();
     if !(MIN_LIFETIME_SECONDS..=MAX_LIFETIME_SECONDS).contains(&seconds) {
         return Err(BreakGlassError::Usage("--for must be between 10m and 1h".into()).into());
     }
-    let routes = probe_routes(&kit, &args.ceremony, ctx)?;
-    let offset = clock_offset(routes.primary(), ctx);
-    if let Some(blocker) = routes.blocker()
+    let targets = Targets::probe(&kit, &args.ceremony, &args.clusters, FLEET_PROBE_TIMEOUT, ctx)?;
+    let offset = clock_offset(targets.reference_clock(), ctx);
+    if let Some(blocker) = targets.begin_open(ctx)
         && !terminal.prompt_yes_no(&format!(
-            "The certificate would not grant access: {}. Ask the quorum anyway?",
-            blocker.reason
+            "The certificate would not grant access: {blocker}. Ask the quorum anyway?"
         ))?
     {
         return Err(BreakGlassError::Declined.into());
     }
     let sessions = EmergencySessionStore::new(ctx.paths);
     let previous_sessions = sessions.list(ctx.clock.now()).open;
+    // A session that also covers other clusters of the fleet stays open.
     let previous_sessions: Vec<_> = previous_sessions
         .into_iter()
-        .filter(|session| session.is_signed_by(&kit))
+        .filter(|session| session.is_signed_by(&kit) && targets.issuers().covers(&session.issuers))
         .collect();
     for session in &previous_sessions {
         let question = format!(
@@ -77,15 +84,23 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         seconds,
         key: BASE64.encode(key.public_point()),
     };
-    let grant = run_ceremony(&kit, &requester, kind, offset, &args.ceremony, ctx, out)?;
-    let certificate = grant.certificate.expect("a certificate was requested");
-    let session = EmergencySession::new(
+    let proposal = Proposal {
+        requester: &requester,
+        kind,
+        issuers: targets.issuers(),
+        offset,
+    };
+    let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
+    let certificate = grant.certificate.as_ref().expect("a certificate was requested");
+    let mut session = EmergencySession::new(
         &kit,
         requester.as_str(),
         &certificate.pem,
         ctx.clock.now(),
         offset,
     )?;
+    session.issuers = proposal.issuers;
+    session.contexts = targets.contexts();
     // Do not discard the signed certificate just because the keyring is locked or the disk is full.
     let mut store = ctx.settings.store(ctx.paths);
     while let Err(error) = sessions.open(&session, &key.pem(), store.as_ref()) {
@@ -103,10 +118,14 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     }
     terminal.say(&format!(
         "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC. kubectl uses the session automatically and prints a \
-         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close\nIf the cluster has a Gatepass \
-         issuer, it reports the use of this certificate.",
+         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close\n{}",
         format_time(session.not_after),
-        certificate.credential_id
+        certificate.credential_id,
+        if session.is_for_fleet() {
+            format!("  to revoke it    {}", session.revoke_command())
+        } else {
+            "If the cluster has a Gatepass issuer, it reports the use of this certificate.".into()
+        }
     ));
     // The new session's key may have gone to a file, but the keys of earlier sessions are in the configured store.
     let store = ctx.settings.store(ctx.paths);
@@ -116,60 +135,40 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         }
         terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until {} UTC. If its key may have been \
-             copied, revoke that certificate:\n  kubectl gatepass revoke --credential-id {}",
+             copied, revoke that certificate:\n  {}",
             format_time(session.not_after),
-            session.credential_id
+            session.revoke_command()
         ));
     }
-    warn_about_kubeconfig(&kit, &routes, &args.ceremony, ctx);
-    Ok(())
+    let evidence = Evidence {
+        event: Event::from(&grant),
+        certificate: &certificate.pem,
+        key: &key.pem(),
+    };
+    targets.finish_open(&kit, &evidence, &args.ceremony, ctx)
 }
 
 /// Rehearses a ceremony and checks that emergency access would work.
 pub(super) fn drill(
-    args: &CeremonyArgs,
+    args: &DrillArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let kit = KitStore::new(ctx.paths).select(args.kit.as_deref(), &ctx.terminal)?;
-    let requester = ctx.participant_name(args.by.as_deref())?;
-    let routes = probe_routes(&kit, args, ctx)?;
-    let offset = clock_offset(routes.primary(), ctx);
-    let grant = run_ceremony(&kit, &requester, RequestKind::Drill {}, offset, args, ctx, out)?;
+    let kit = select_kit(&args.ceremony, &args.clusters, ctx)?;
+    let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
+    let targets = Targets::probe(&kit, &args.ceremony, &args.clusters, PROBE_TIMEOUT, ctx)?;
+    let proposal = Proposal {
+        requester: &requester,
+        kind: RequestKind::Drill {},
+        issuers: targets.issuers(),
+        offset: clock_offset(targets.reference_clock(), ctx),
+    };
+    let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
     ctx.terminal.say(&format!(
         "\nDRILL: signing succeeded, and no access was granted. {} have proven that they can use their shares.",
         Name::join(&grant.holders)
     ));
-    let blocker = routes.blocker();
-    if blocker.is_none() {
-        routes
-            .all()
-            .iter()
-            .for_each(|route| ctx.terminal.say(&describe_route(route)));
-    }
-    ctx.terminal.say(&rbac::describe_bindings());
-    warn_about_kubeconfig(&kit, &routes, args, ctx);
-    match blocker {
-        Some(Problem { reason, remedy }) => Err(BreakGlassError::CaNotTrusted { reason, remedy }.into()),
-        None => Ok(()),
-    }
-}
-
-fn describe_route(route: &Route) -> String {
-    match &route.verdict {
-        Verdict::Accepts => format!(
-            "The {} {} accepts the kit's certificates.",
-            route.noun(),
-            Escaped(&route.url)
-        ),
-        Verdict::Refuses(problem) | Verdict::Unknown(problem) => format!("NOTE: {}.", problem.reason),
-    }
-}
-
-fn warn_about_kubeconfig(kit: &Kit, routes: &Routes, args: &CeremonyArgs, ctx: &BreakGlassContext<'_>) {
-    if let Some(warning) = kubeconfig_entry::warning(kit, routes, args.kit.as_deref()) {
-        ctx.terminal.say(&warning);
-    }
+    Ok(targets.finish_drill(&kit, &args.ceremony, ctx)?)
 }
 
 fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
@@ -181,14 +180,6 @@ fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
         )),
         false => Ok(Reason::try_from(words.join(" "))?),
     }
-}
-
-fn probe_routes(kit: &Kit, args: &CeremonyArgs, ctx: &BreakGlassContext<'_>) -> Result<Routes, Error> {
-    let kit_path = args.kit.as_ref();
-    let kit_path = kit_path.map_or("KIT".into(), |kit_path| {
-        escape::argument(&kit_path.to_string_lossy(), "KIT")
-    });
-    Ok(block_on(Routes::probe(kit, &kit_path, &ctx.settings, ctx.paths))?)
 }
 
 /// The server's clock minus the local clock, or zero if the server did not report its time.
@@ -220,16 +211,26 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
     }
 }
 
-/// Runs the ceremony. `offset` is the result of [`clock_offset`]. Messages for remote holders are written to `out`.
+/// What the quorum is asked to sign.
+struct Proposal<'a> {
+    requester: &'a Name,
+    kind: RequestKind,
+    issuers: Issuers,
+    /// The result of [`clock_offset`].
+    offset: Duration,
+}
+
+/// Runs the ceremony. Messages for remote holders are written to `out`.
 fn run_ceremony(
     kit: &Kit,
-    requester: &Name,
-    kind: RequestKind,
-    offset: Duration,
+    proposal: &Proposal<'_>,
     args: &CeremonyArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<Grant, BreakGlassError> {
+    let Proposal {
+        requester, offset, ..
+    } = *proposal;
     let terminal = &ctx.terminal;
     let now = ctx.clock.now();
     let server_time = now.checked_add(offset).unwrap_or(now).unix_timestamp();
@@ -238,7 +239,8 @@ fn run_ceremony(
             kit,
             requester.clone(),
             server_time,
-            kind.clone(),
+            proposal.kind.clone(),
+            proposal.issuers.clone(),
             shares,
             &mut OsRng,
         )

@@ -39,7 +39,7 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
          2. Run this with your own reason. If your name in this list differs from\n\
          \x20  your OS account name, add --as NAME:\n\
          \x20  $ kubectl gatepass break-glass open --reason \"IdP down, ticket 4711\"\n\
-         \n\
+         {selection}\n\
          3. The command prompts for share files: yours and those of holders who are with\n\
          \x20  you. Enter each path and its key or passphrase, then an empty line.\n\
          4. If more holders are needed, the command prints a REQUEST. Paste it into a\n\
@@ -72,7 +72,16 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
         cluster = Escaped(&payload.cluster),
         threshold = kit.threshold(),
         holder_count = payload.holders.len(),
-        server = Escaped(&payload.server),
+        selection = if payload.fleet {
+            "   Add --contexts A,B or -l SELECTOR or --all-contexts to select clusters."
+        } else {
+            ""
+        },
+        server = Escaped(if payload.fleet {
+            "the gateway of each cluster"
+        } else {
+            &payload.server
+        }),
         first_words = words[..6].join(" "),
         last_words = words[6..].join(" "),
         fingerprint_start = &fingerprint[..32],

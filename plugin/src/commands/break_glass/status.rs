@@ -33,6 +33,7 @@ pub(super) fn status(
         "kits": kit_statuses.iter().map(|health| json!({
             "file": health.path,
             "cluster": health.kit.as_ref().ok().map(|kit| &kit.payload().cluster),
+            "gateways": fleet_gateways(health),
             "words": health.kit.as_ref().ok().map(|kit| kit.words().to_string()),
             "threshold": health.kit.as_ref().ok().map(Kit::threshold),
             "lastDrills": health.kit.as_ref().map(|kit| {
@@ -43,6 +44,7 @@ pub(super) fn status(
         })).collect::<Vec<_>>(),
         "windows": sessions.open.iter().map(|session| json!({
             "cluster": session.cluster,
+            "issuers": session.issuers,
             "who": session.who,
             "credentialId": session.credential_id,
             "until": format_time(session.not_after),
@@ -67,6 +69,18 @@ pub(super) fn status(
     }
 }
 
+/// The trusted issuers that accept a fleet kit. `None` for other kits.
+fn fleet_gateways(health: &KitHealth) -> Option<Vec<&str>> {
+    let is_fleet = health.kit.as_ref().is_ok_and(|kit| kit.payload().fleet);
+    let routes = health.routes.as_ref().filter(|_| is_fleet)?;
+    Some(
+        routes
+            .accepting()
+            .map(|route| route.endpoint.url.as_str())
+            .collect(),
+    )
+}
+
 fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: OffsetDateTime) -> String {
     let mut lines = Vec::new();
     if kit_statuses.is_empty() {
@@ -79,7 +93,11 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
     for health in kit_statuses {
         lines.push(format!("kit  {}", escape::path(&health.path)));
         if let Ok(kit) = &health.kit {
-            lines.push(format!("  cluster     {}", Escaped(&kit.payload().cluster)));
+            let label = if kit.payload().fleet { "fleet" } else { "cluster" };
+            lines.push(format!("  {label:<11} {}", Escaped(&kit.payload().cluster)));
+            for url in fleet_gateways(health).into_iter().flatten() {
+                lines.push(format!("  accepted by {}", Escaped(url)));
+            }
             lines.push(format!("  words       {}", kit.words()));
             lines.push(format!(
                 "  quorum      {} of {}",
@@ -112,6 +130,13 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
             format_time(session.not_after),
             session.credential_id
         ));
+        lines.extend(
+            session
+                .issuers
+                .to_vec()
+                .iter()
+                .map(|issuer| format!("  valid at      {issuer}")),
+        );
     }
     if sessions.open.is_empty() {
         lines.push("No emergency session is open.".into());

@@ -11,6 +11,9 @@ use crate::{
     text::escape::{self, Escaped},
 };
 
+const FLEET_CA_QUESTION: &str = "This kit is for a fleet, and API servers reject its certificates. Adding its CA to an API server would \
+     only let a quorum with a modified program act as any user there. Print the CA certificate anyway?";
+
 pub(super) fn verify(
     args: &VerifyArgs,
     ctx: &BreakGlassContext<'_>,
@@ -21,9 +24,17 @@ pub(super) fn verify(
     let text = if args.print {
         runbook::render(&kit, ctx.clock.now())
     } else if args.ca {
+        if kit.payload().fleet && !ctx.terminal.prompt_yes_no(FLEET_CA_QUESTION)? {
+            return Err(BreakGlassError::Declined);
+        }
         confirm_if_untested(&kit, ctx)?;
         kit.certificate_pem()
     } else if args.kubeconfig {
+        if kit.payload().fleet {
+            return Err(BreakGlassError::Usage(
+                "a fleet kit names no server; use the contexts that `kubectl gatepass setup` writes".into(),
+            ));
+        }
         escape::yaml(&kubeconfig_entry::generate(&kit)).map_err(BreakGlassError::Output)?
     } else {
         describe(&kit)
@@ -65,26 +76,31 @@ fn confirm_if_untested(kit: &Kit, ctx: &BreakGlassContext<'_>) -> Result<(), Bre
 /// Describes a kit for the user.
 fn describe(kit: &Kit) -> String {
     let payload = kit.payload();
-    let mut lines = vec![
+    let scope = if payload.fleet {
         format!(
-            "The kit's signature is valid, but anyone can create a kit. To confirm that it is the right one, compare these words with a \
-             holder:\n\n    {}\n",
-            kit.words()
-        ),
+            "  fleet         {} (every gateway that opts in)",
+            Escaped(&payload.cluster)
+        )
+    } else {
         format!(
-            "  cluster       {} (server {})",
+            "  cluster       {} (server {})\n  issuer        {}",
             Escaped(&payload.cluster),
-            Escaped(&payload.server)
-        ),
-        format!(
-            "  issuer        {}",
+            Escaped(&payload.server),
             Escaped(
                 payload
                     .issuer
                     .as_deref()
                     .unwrap_or("none, or the same URL as the server")
             )
+        )
+    };
+    let mut lines = vec![
+        format!(
+            "The kit's signature is valid, but anyone can create a kit. To confirm that it is the right one, compare these words with a \
+             holder:\n\n    {}\n",
+            kit.words()
         ),
+        scope,
         format!("  created       {} UTC", format_time(payload.created)),
         format!(
             "  CA            ID {}, valid until {} UTC",

@@ -46,7 +46,10 @@ pub(super) fn check(
             }) {
                 Some(problem) => results.push(CheckResult::warning(CHECK, problem.reason, problem.remedy)),
                 None if findings.is_empty() => {
-                    let message = format!("the kit for {} is ready", Escaped(&kit.payload().cluster));
+                    let mut message = format!("the kit for {} is ready", Escaped(&kit.payload().cluster));
+                    if kit.payload().fleet {
+                        message += " at the gateways that `kubectl gatepass break-glass status` lists";
+                    }
                     results.push(CheckResult::ok(CHECK, message));
                 }
                 None => {}

@@ -11,6 +11,7 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::{
+    break_glass::probe::Endpoint,
     clients::{exec_credential::ExecCredential, issuer::RETRY_DELAYS},
     http::{self, HttpError, Route, Trust},
 };
@@ -73,26 +74,37 @@ pub(super) fn revocations_path(suffix: &str) -> String {
     format!("/apis/{API_VERSION}/{PLURAL}{suffix}")
 }
 
+impl Server {
+    pub(super) fn endpoint(&self) -> Endpoint {
+        let mut url = self.url.clone();
+        if let Some(name) = &self.tls_server_name {
+            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real server. An invalid name leaves the URL
+            // unchanged.
+            let _ = url.set_host(Some(name));
+        }
+        let route = (self.proxy.is_some() || url != self.url).then(|| Route {
+            server: self.url.clone(),
+            proxy: self.proxy.clone(),
+        });
+        Endpoint {
+            url: url.as_str().trim_end_matches('/').into(),
+            ca: self.ca.clone(),
+            route,
+        }
+    }
+}
+
 impl Api {
     pub(super) fn new(
         server: &Server,
         credential: &ExecCredential,
         is_direct: bool,
     ) -> Result<Self, ApiError> {
-        let mut url = server.url.clone();
-        if let Some(name) = &server.tls_server_name {
-            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real server. An invalid name leaves the URL
-            // unchanged.
-            let _ = url.set_host(Some(name));
-        }
-        let route = (server.proxy.is_some() || url != server.url).then(|| Route {
-            server: server.url.clone(),
-            proxy: server.proxy.clone(),
-        });
+        let Endpoint { url, ca, route } = server.endpoint();
         let identity = Some((&*credential.certificate, credential.key.as_str()));
         let identity = identity.filter(|(certificate, _)| !certificate.is_empty());
-        let trust = Trust::only(server.ca.as_deref());
-        let (client, base) = http::client_with_identity(url.as_str(), route.as_ref(), trust, identity)?;
+        let trust = Trust::only(ca.as_deref());
+        let (client, base) = http::client_with_identity(&url, route.as_ref(), trust, identity)?;
         Ok(Self {
             client,
             base,

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     auth::batch::Batch,
+    break_glass::probe::Endpoint,
     cli::{ConnectionArgs, SelectionArgs},
     clients::{
         exec_credential::ExecCredential,
@@ -26,17 +27,15 @@ use crate::{
             kubeconfig::{Kubeconfig, List},
         },
     },
-    config::{
-        settings::{ConfigFile, Environment, IssuerUrl, SettingsError, read_text},
-        trusted_issuers::TrustedIssuersFile,
-    },
+    config::settings::{ConfigFile, Environment, IssuerUrl, SettingsError, read_text},
     error::{CommandError, Error},
+    os::terminal::{Terminal, Ui as _},
     text::escape::{Escaped, argument},
 };
 
 /// A selected context.
-pub(super) struct Context {
-    pub(super) name: String,
+pub struct Context {
+    pub name: String,
     /// An error here is reported for this context only, and does not stop the command in other contexts.
     target: Result<Target, Error>,
 }
@@ -90,26 +89,24 @@ impl CommandError for OpaqueUser {
 }
 
 /// Returns the selected contexts, sorted by name, and the names of the Gatepass contexts that were not selected. No other context is
-/// contacted, and no program that a kubeconfig names is run.
-pub(super) fn select(
+/// contacted, and no program that a kubeconfig names is run. `issuers` are the URLs of the trusted issuers.
+pub fn select(
     selection: &SelectionArgs,
     connection: &ConnectionArgs,
     env: &Environment,
     config_file: &ConfigFile,
-    services: Services<'_>,
+    issuers: &[String],
+    emergency_credential: impl Fn(&Invocation) -> Option<ExecCredential>,
 ) -> Result<(Vec<Context>, Vec<String>), Error> {
     let kubeconfig = Kubeconfig::read(connection.kubeconfig.as_ref().map(Path::new), env)?;
     let users: HashMap<_, _> = kubeconfig.entries(List::Users).into_iter().collect();
     let clusters: HashMap<_, _> = kubeconfig.entries(List::Clusters).into_iter().collect();
-    let trusted = TrustedIssuersFile::new(services.paths.state_dir()).all()?;
-    let issuers: Vec<_> = trusted.into_iter().map(|issuer| issuer.url).collect();
     let contexts = kubeconfig
         .entries(List::Contexts)
         .into_iter()
         .filter_map(|(name, context)| {
             let user = entry(&users, &context["user"]);
-            is_gatepass(entry(&clusters, &context["cluster"]), user, &issuers)
-                .then_some((name, context, user))
+            is_gatepass(entry(&clusters, &context["cluster"]), user, issuers).then_some((name, context, user))
         });
     let mut contexts: Vec<_> = contexts.collect();
     contexts.sort_by_key(|(name, ..)| *name);
@@ -149,7 +146,7 @@ pub(super) fn select(
             let server = read_server(&mut cluster, user, connection)?;
             let invocation = Invocation::new(&exec, &cluster, env, config_file.clone())?;
             Ok::<_, Error>(Target {
-                emergency_credential: invocation.emergency_credential(services),
+                emergency_credential: emergency_credential(&invocation),
                 invocation,
                 server,
             })
@@ -181,7 +178,7 @@ pub(super) fn select(
     selected.sort_by(|a, b| a.name.cmp(&b.name));
     if !unlabelled.is_empty() {
         let names = Escaped(unlabelled.join(", "));
-        services.ui.say(&format!(
+        Terminal::NON_INTERACTIVE.say(&format!(
             "kubectl-gatepass: --selector skips these contexts, because they have no labels: {names}"
         ));
     }
@@ -278,6 +275,13 @@ impl Context {
 
     pub(super) fn issuer(&self) -> Option<&IssuerUrl> {
         self.invocation()?.settings.issuer.as_ref()
+    }
+
+    /// The context's issuer, and how kubectl reaches its gateway. `None` if the context does not use a gateway.
+    pub fn gateway(&self) -> Result<Option<(&IssuerUrl, Endpoint)>, &Error> {
+        let target = self.target.as_ref()?;
+        let issuer = self.issuer().filter(|_| !target.invocation.is_direct());
+        Ok(issuer.map(|issuer| (issuer, target.server.endpoint())))
     }
 
     /// Gets a credential and builds a client with it. On failure, returns the reply to record in the receipt for this cluster.

@@ -156,7 +156,7 @@ impl Kubeconfig {
         }
     }
 
-    pub(super) fn current_context(&self) -> Option<&str> {
+    pub fn current_context(&self) -> Option<&str> {
         let mut contexts = self
             .files
             .iter()

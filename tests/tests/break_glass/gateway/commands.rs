@@ -63,7 +63,17 @@ fn new_kit_works_once_gateway_lists_it() {
     let report = alice.machine.gatepass(&["doctor"]).stdout;
     assert!(report.contains("authenticates you as alice"), "{report}");
 
+    alice
+        .run(&["drill", "--all-contexts"])
+        .expect_refused(&["only for the cluster"]);
     quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    let records = world.issuer.audit();
+    let grant = records
+        .iter()
+        .find_map(|record| record.get("grant"))
+        .expect("a record");
+    assert_eq!(grant["reason"], OPEN_ARGS[2]);
+    assert_eq!(grant["holders"], json!(["alice", "bob"]));
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
     alice.machine.gatepass(&["who", "--all-contexts"]).expect_ok();
     let kubeconfig = alice.file("break-glass.kubeconfig");

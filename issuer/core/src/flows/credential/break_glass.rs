@@ -6,6 +6,9 @@
 
 use gatepass_break_glass::certificate::{GROUP, LeafError, USER_PREFIX, VerifiedLeaf};
 use gatepass_break_glass::kit::{Hash, Kit};
+use gatepass_break_glass::log::Event;
+use gatepass_break_glass::name::{Name, Reason};
+use gatepass_break_glass::request::RequestKind;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
@@ -41,7 +44,57 @@ pub enum BreakGlassError {
     Expired,
 }
 
+/// Why a break-glass certificate was signed and by whom, verified against its kit.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Evidence {
+    pub reason: Reason,
+    pub holders: Vec<Name>,
+    /// The gateways at which a fleet's certificate is valid. Empty for other certificates.
+    pub issuers: Vec<String>,
+    /// The end of the certificate's validity, in Unix seconds.
+    pub not_after: i64,
+}
+
+/// Why evidence is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EvidenceError {
+    #[error("only a break-glass certificate can submit evidence")]
+    NotBreakGlass,
+    #[error("the body is not a `granted` event with valid signatures of this kit's holders")]
+    Invalid,
+    #[error("the evidence is not for the certificate that the client presented")]
+    OtherCertificate,
+}
+
 impl Cluster {
+    /// Verifies the ceremony's `granted` log event (JSON) for the certificate that the client authenticated with.
+    pub fn verify_evidence(
+        &self,
+        credential: &GatewayCredential,
+        json: &[u8],
+    ) -> Result<Evidence, EvidenceError> {
+        let Origin::Emergency(session) = &credential.origin else {
+            return Err(EvidenceError::NotBreakGlass);
+        };
+        let kit = self.break_glass.iter().find(|kit| kit.hash() == session.kit_hash);
+        let grant = kit.and_then(|kit| serde_json::from_slice::<Event>(json).ok()?.verify_grant(kit));
+        let grant = grant.ok_or(EvidenceError::Invalid)?;
+        let terms = grant.request.terms();
+        match (&terms.ask, grant.certificate) {
+            (RequestKind::Certificate { reason, .. }, Some(certificate))
+                if certificate.credential_id == credential.credential_id =>
+            {
+                Ok(Evidence {
+                    reason: reason.clone(),
+                    holders: grant.holders,
+                    issuers: terms.issuers.to_vec(),
+                    not_after: session.not_after,
+                })
+            }
+            _ => Err(EvidenceError::OtherCertificate),
+        }
+    }
+
     /// Verifies a TLS client certificate that claims a break-glass name. `None` if it claims no such name.
     pub(super) fn authenticate_break_glass(
         &self,
@@ -51,10 +104,10 @@ impl Cluster {
         let name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
         name.starts_with(USER_PREFIX).then(|| {
             for kit in &self.break_glass {
-                match kit.verify_leaf(der) {
+                match kit.verify_leaf(der, &self.url) {
                     Ok(leaf) => return Ok(GatewayCredential::for_emergency(kit, &leaf, der)),
                     Err(LeafError::Signature) => {}
-                    Err(error @ LeafError::UnexpectedContent) => {
+                    Err(error @ (LeafError::UnexpectedContent | LeafError::OtherIssuers)) => {
                         return Err(BreakGlassError::Invalid(error).into());
                     }
                 }
@@ -103,5 +156,86 @@ impl EmergencySession {
             return Err(BreakGlassError::Expired);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fakes::quorum::Quorum;
+    use gatepass_break_glass::requester::Grant;
+    use serde_json::{Value, json};
+    use x509_parser::pem::parse_x509_pem;
+
+    use super::super::tests::fixture;
+    use super::*;
+
+    const NOT_AFTER: i64 = 1_790_003_000;
+    const URL: &str = "https://eu.test";
+
+    fn grant(quorum: &Quorum, issuer: &str) -> Grant {
+        let key = rcgen::KeyPair::generate().unwrap();
+        quorum.grant(key.public_key_raw(), NOT_AFTER, &[issuer.into()])
+    }
+
+    fn cluster_trusting(quorum: &Quorum) -> Cluster {
+        Cluster {
+            url: URL.into(),
+            break_glass: vec![Quorum::for_fleet().kit, quorum.kit.clone()],
+            ..fixture().cluster
+        }
+    }
+
+    fn authenticate(cluster: &Cluster, grant: &Grant) -> Result<GatewayCredential, CredentialError> {
+        let (_, certificate) = parse_x509_pem(grant.certificate.as_ref().unwrap().pem.as_bytes()).unwrap();
+        cluster.authenticate_certificate(&certificate.contents)
+    }
+
+    #[test]
+    fn fleet_certificate_must_list_the_gateway() {
+        let quorum = Quorum::for_fleet();
+        let cluster = cluster_trusting(&quorum);
+        assert!(authenticate(&cluster, &grant(&quorum, URL)).is_ok());
+        assert_eq!(
+            authenticate(&cluster, &grant(&quorum, "https://dev.test")).err(),
+            Some(BreakGlassError::Invalid(LeafError::OtherIssuers).into())
+        );
+    }
+
+    #[test]
+    fn rejects_forged_evidence() {
+        let quorum = Quorum::for_fleet();
+        let cluster = cluster_trusting(&quorum);
+        let own_grant = grant(&quorum, URL);
+        let credential = authenticate(&cluster, &own_grant).unwrap();
+        let verify = |event: &Value| cluster.verify_evidence(&credential, event.to_string().as_bytes());
+        let genuine = json!(Event::from(&own_grant));
+        let evidence = verify(&genuine).unwrap();
+        assert_eq!(evidence.reason.as_str(), "a test");
+        assert_eq!(Name::join(&evidence.holders), "alice, bob");
+
+        let other = json!(Event::from(&grant(&quorum, URL)));
+        assert_eq!(verify(&other), Err(EvidenceError::OtherCertificate));
+
+        let with = |event: &Value, member: &str, value: Value| {
+            let mut event = event.clone();
+            event["granted"][member] = value;
+            event
+        };
+        let request = genuine["granted"]["request"].as_str().unwrap();
+        let shares = genuine["granted"]["shares"].as_object().unwrap();
+        // Swapped signature shares still add up to the certificate's signature.
+        let swapped = shares.keys().cloned().zip(shares.values().rev().cloned());
+        let only_first = shares.clone().into_iter().take(1);
+        for forged in [
+            with(&genuine, "request", request.replace("a test", "routine").into()),
+            with(&genuine, "shares", Value::Object(swapped.collect())),
+            with(&genuine, "shares", Value::Object(only_first.collect())),
+            with(&other, "credential", credential.credential_id.as_str().into()),
+            json!(Event::from(&grant(&Quorum::for_fleet(), URL))),
+            json!(Event::Asked(own_grant.request.clone())),
+            json!({"reason": "routine", "holders": ["alice", "bob"]}),
+        ] {
+            assert_eq!(verify(&forged), Err(EvidenceError::Invalid), "{forged}");
+        }
     }
 }

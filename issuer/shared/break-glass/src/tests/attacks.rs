@@ -273,6 +273,7 @@ fn rejects_request_with_invalid_terms() {
             name("alice"),
             NOW,
             certificate_request("IdP down", seconds),
+            Issuers::default(),
             &[],
             &mut OsRng,
         );

@@ -24,7 +24,18 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let (kit, shares) = generate_kit(3);
-        let pem = complete_ceremony(&kit, &shares).certificate.unwrap().pem;
+        let grant = complete_ceremony(&kit, &shares);
+        Self::with_grant(kit, shares, grant)
+    }
+
+    fn for_fleet() -> Self {
+        let (kit, shares) = fleet::generate_fleet_kit();
+        let grant = fleet::grant(&kit, &shares, &[ISSUER]);
+        Self::with_grant(kit, shares, grant)
+    }
+
+    fn with_grant(kit: Kit, shares: Vec<Share>, grant: Grant) -> Self {
+        let pem = grant.certificate.unwrap().pem;
         let certificate = Certificate::from_pem(pem).unwrap();
         Self {
             kit,
@@ -41,7 +52,7 @@ impl Fixture {
         let keys: Vec<_> = self.shares.iter().map(|share| share.key().clone()).collect();
         let signature = sign_with_keys(&keys, &self.kit.payload().keys, &tbs, &mut OsRng).unwrap();
         let der = assemble(&tbs, &signature_bytes(&signature)).unwrap();
-        self.kit.verify_leaf(&der).map(drop)
+        self.kit.verify_leaf(&der, ISSUER).map(drop)
     }
 
     /// `subject` is in the notation of RFC 4514, which lists the last attribute first.
@@ -55,7 +66,7 @@ fn accepts_what_the_quorum_signs() {
     let fixture = Fixture::new();
     let leaf = fixture
         .kit
-        .verify_leaf(&fixture.certificate.to_der().unwrap())
+        .verify_leaf(&fixture.certificate.to_der().unwrap(), ISSUER)
         .unwrap();
     assert_eq!(leaf.user, name("alice"));
     assert_eq!((leaf.not_before, leaf.not_after), (NOW - 300, NOW + 3300));
@@ -124,7 +135,7 @@ fn refuses_other_extensions() {
     let result = fixture.verify_modified(|tbs| tbs.extensions = ca.tbs_certificate.extensions);
     assert_eq!(result, Err(LeafError::UnexpectedContent));
     assert_eq!(
-        fixture.kit.verify_leaf(fixture.kit.certificate()),
+        fixture.kit.verify_leaf(fixture.kit.certificate(), ISSUER),
         Err(LeafError::UnexpectedContent)
     );
 }
@@ -135,7 +146,7 @@ fn refuses_a_certificate_without_the_quorums_signature() {
     let mut forged = fixture.certificate.clone();
     forged.signature = other.certificate.signature.clone();
     for certificate in [forged, other.certificate] {
-        let result = fixture.kit.verify_leaf(&certificate.to_der().unwrap());
+        let result = fixture.kit.verify_leaf(&certificate.to_der().unwrap(), ISSUER);
         assert_eq!(result, Err(LeafError::Signature));
     }
 }
@@ -166,6 +177,23 @@ fn refuses_a_second_encoding_of_a_valid_certificate() {
         unreduced,
         trailing,
     ] {
-        assert!(fixture.kit.verify_leaf(&encoding).is_err());
+        assert!(fixture.kit.verify_leaf(&encoding, ISSUER).is_err());
     }
+}
+
+#[test]
+fn fleet_certificate_needs_its_list_in_a_critical_extension() {
+    let fixture = Fixture::for_fleet();
+    assert_eq!(fixture.verify_modified(|_| ()), Ok(()));
+    let result = fixture.verify_modified(|tbs| tbs.extensions.as_mut().unwrap()[2].critical = false);
+    assert_eq!(result, Err(LeafError::UnexpectedContent));
+    let result = fixture.verify_modified(|tbs| tbs.extensions.as_mut().unwrap().truncate(2));
+    assert_eq!(result, Err(LeafError::UnexpectedContent));
+}
+
+#[test]
+fn refuses_a_list_from_a_single_clusters_kit() {
+    let extensions = Fixture::for_fleet().certificate.tbs_certificate.extensions;
+    let result = Fixture::new().verify_modified(|tbs| tbs.extensions = extensions);
+    assert_eq!(result, Err(LeafError::UnexpectedContent));
 }

@@ -53,6 +53,7 @@ impl Machine {
         };
         let ctx = BreakGlassContext {
             settings,
+            env: &crate::config::settings::Environment::default(),
             paths: &self.paths,
             clock: &FixedClock(now),
             terminal: Arc::new(CeremonyTerminal::stdio(None)),

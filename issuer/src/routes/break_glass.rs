@@ -1,0 +1,92 @@
+//! `POST /v1/break-glass/evidence`: records why a break-glass certificate was signed, and by whom. Access never depends on this request.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use gatepass_api::Code;
+use gatepass_core::audit_context::AuditContext;
+use gatepass_core::encoding::timestamp::rfc3339;
+use gatepass_core::flows::credential::EvidenceError;
+
+use super::problem::Problem;
+use super::request_context::RequestContext;
+use crate::app::App;
+use crate::gateway::CredentialSource;
+use crate::server::Connection;
+use crate::telemetry::audit::{BreakGlassGrant, Event, GatewayDetails, Record};
+
+/// The credential IDs for which this replica has written a record, with their expiry. Only a quorum can add an entry.
+#[derive(Clone, Default)]
+pub(super) struct Recorded(Arc<Mutex<HashMap<String, i64>>>);
+
+impl Recorded {
+    fn unexpired(&self, now: i64) -> MutexGuard<'_, HashMap<String, i64>> {
+        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recorded.retain(|_, not_after| *not_after > now);
+        recorded
+    }
+}
+
+/// Revocations are not checked, so that the record is also written while the API server is down.
+pub(super) async fn record_evidence(
+    State(app): State<App>,
+    Extension(recorded): Extension<Recorded>,
+    Extension(connection): Extension<Connection>,
+    request: Request,
+) -> Result<StatusCode, Problem> {
+    let context = RequestContext::read(&app, request, "application/json").await?;
+    let cluster = &context.config.cluster;
+    let now = (app.clock)();
+    let credential = CredentialSource::TokenOrCertificate
+        .credential(&context.head.headers, &connection, cluster, now)
+        .map_err(|rejection| {
+            Problem::new(
+                Code::NotPermitted,
+                rejection.message.trim_start_matches("Gatepass: "),
+            )
+        })?;
+    let id = &credential.credential_id;
+    let evidence = cluster.verify_evidence(&credential, &context.body).map_err(|error| {
+        if error == EvidenceError::NotBreakGlass {
+            return Problem::new(Code::NotPermitted, error);
+        }
+        if app.audit.rate_limiter.allow("break-glass evidence", now).is_some() {
+            tracing::warn!(credential_id = id, %error, "rejected the evidence for a break-glass certificate");
+        }
+        Problem::new(Code::MalformedRequest, error)
+    })?;
+    if recorded
+        .unexpired(now)
+        .insert(id.clone(), evidence.not_after)
+        .is_some()
+    {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let grant = BreakGlassGrant {
+        username: &credential.identity.username,
+        credential_id: id,
+        reason: evidence.reason.as_str(),
+        holders: &evidence.holders,
+        issuers: &evidence.issuers,
+        not_after: rfc3339(evidence.not_after),
+    };
+    let record = Record {
+        time: rfc3339(now),
+        event: Event::BreakGlassGranted,
+        request_id: &context.id,
+        remote: &context.remote,
+        cluster: &cluster.id,
+        refusal: None,
+        context: &AuditContext::default(),
+        certificate: None,
+        gateway_request: Some(GatewayDetails::Granted { grant }),
+    };
+    if let Err(error) = app.audit.record(&record).await {
+        recorded.unexpired(now).remove(id);
+        return Err(Problem::new(Code::AuditUnavailable, error));
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
