@@ -118,13 +118,13 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     }
     terminal.say(&format!(
         "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC. kubectl uses the session automatically and prints a \
-         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close\n{}",
+         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close{}",
         format_time(session.not_after),
         certificate.credential_id,
         if session.is_for_fleet() {
-            format!("  to revoke it    {}", session.revoke_command())
+            format!("\n  to revoke it    {}", session.revoke_command())
         } else {
-            "If the cluster has a Gatepass issuer, it reports the use of this certificate.".into()
+            String::new()
         }
     ));
     // The new session's key may have gone to a file, but the keys of earlier sessions are in the configured store.

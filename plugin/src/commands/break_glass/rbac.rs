@@ -41,6 +41,11 @@ pub(super) fn describe_bindings() -> String {
             "The group {GROUP} is bound in the cluster of kubectl's current context (ClusterRoleBindings: {}).",
             Escaped(&names.join(", "))
         ),
+        Err(reason) if reason.contains("(Forbidden)") => {
+            format!(
+                "You may not list ClusterRoleBindings, so the permissions of the group {GROUP} were not checked."
+            )
+        }
         Err(reason) => {
             format!("Failed to check whether a ClusterRoleBinding binds the group {GROUP}: {reason}")
         }
