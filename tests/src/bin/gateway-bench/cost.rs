@@ -6,17 +6,16 @@ use std::time::Duration;
 use e2e::demo::print_line;
 use e2e::issuer::Replica;
 use e2e::world::World;
-use serde_json::json;
 
 use crate::endpoint::{Endpoint, Protocol};
 use crate::rounds::{alternate, quartiles};
-use crate::{elapsed_seconds, programs_from_env, proxies};
+use crate::{elapsed_seconds, proxies, start_replicas};
 
 /// How long each table is measured.
 const STREAMING_TABLE_DURATION: Duration = Duration::from_secs(25);
 const CPU_TABLE_DURATION: Duration = Duration::from_secs(12);
-/// The values of `get-credential --credential`.
-const CREDENTIAL_FORMS: [&str; 3] = ["both", "certificate", "token"];
+/// The values of `get-credential --credential` other than `both`, which kubectl uses.
+const OTHER_CREDENTIAL_FORMS: [&str; 2] = ["certificate", "token"];
 const CLIENTS: usize = 32;
 const REQUESTS_PER_CLIENT: usize = 25;
 
@@ -50,27 +49,17 @@ impl<'a> Route<'a> {
     }
 }
 
-/// Times a large list and a watch through HAProxy, the gateway, and the other builds of the issuer that the variable `ISSUERS` lists.
+/// Times a large list and a watch through HAProxy, directly, and through each build of the issuer.
 pub(crate) fn streaming(world: &World) -> io::Result<()> {
     world.cluster.add_pods(0..10_000, 10_000);
     world.cluster.add_pod("small", 10_000);
     let gateway = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let direct = Endpoint::direct(world, &gateway);
     let (process, haproxy) = proxies::start_haproxy(world, &direct);
-    let mut replicas = vec![("gateway".to_owned(), world.issuer.replica("measured"))];
-    for (number, program) in programs_from_env("ISSUERS").enumerate() {
-        let name = program.display().to_string();
-        // Remove `gateway.bearerTokens`, which older releases reject.
-        let replica = world
-            .issuer
-            .replica_from_binary(program, &format!("other-{number}"), |config| {
-                config["gateway"] = json!({});
-            });
-        replicas.push((name, replica));
-    }
+    let replicas = start_replicas(world);
     let mut routes = vec![
-        Route::new("direct", direct, Duration::default),
         Route::new("haproxy", haproxy, || process.cpu_time()),
+        Route::new("direct", direct, Duration::default),
     ];
     for (name, replica) in &replicas {
         routes.push(Route::via_replica(name, replica, gateway.clone()));
@@ -109,7 +98,7 @@ fn print_streaming_table(
         ]
     });
     print_line(format!(
-        "\n{title}, {} rounds (goal: ratio to direct access ≤ 1.05)\n  seconds  ratio  quartiles  CPU s/GB: proxy  API server",
+        "\n{title}, {} rounds\n  seconds  ratio  quartiles  CPU s/GB: proxy  API server",
         rounds.len()
     ))?;
     for (index, Route { name, .. }) in routes.iter().enumerate() {
@@ -123,21 +112,22 @@ fn print_streaming_table(
     Ok(())
 }
 
-/// Measures the CPU time of HAProxy, and of the gateway with each credential form. Handshakes are not included.
+/// Measures the CPU time of HAProxy, of each build of the issuer, and of the gateway with each credential form. Handshakes are not included.
 pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
     world.cluster.add_pods(0..2_000, 10_000);
     world.cluster.add_pod("small", 10_000);
     let alice = world.machine_via_gateway("alice");
-    let direct = Endpoint::direct(world, &Endpoint::through_gateway(world, &alice));
-    let (process, haproxy) = proxies::start_haproxy(world, &direct);
-    let replica = world.issuer.replica("measured");
+    let gateway = Endpoint::through_gateway(world, &alice);
+    let (process, haproxy) = proxies::start_haproxy(world, &Endpoint::direct(world, &gateway));
+    let replicas = start_replicas(world);
     let mut routes = vec![Route::new("haproxy", haproxy, || process.cpu_time())];
-    for form in CREDENTIAL_FORMS {
-        let (name, endpoint) = (
-            format!("gateway, --credential {form}"),
-            Endpoint::with_credential(world, &alice, form),
-        );
-        routes.push(Route::via_replica(name, &replica, endpoint));
+    for (name, replica) in &replicas {
+        routes.push(Route::via_replica(name, replica, gateway.clone()));
+    }
+    for form in OTHER_CREDENTIAL_FORMS {
+        let name = format!("gateway, --credential {form}");
+        let endpoint = Endpoint::with_credential(world, &alice, form);
+        routes.push(Route::via_replica(name, &replicas[0].1, endpoint));
     }
     for (protocol, name) in Protocol::BOTH {
         let title = format!("µs per small GET over {name}, {CLIENTS} clients");

@@ -3,6 +3,7 @@
 mod comparison;
 mod cost;
 mod endpoint;
+mod neighbors;
 mod proxies;
 mod rounds;
 mod scaling;
@@ -13,6 +14,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use e2e::demo::run;
+use e2e::issuer::Replica;
 use e2e::net::http::runtime;
 use e2e::system::paths::env_var;
 use e2e::system::test_dirs::TestDirs;
@@ -23,10 +25,11 @@ use serde_json::json;
 type Part = fn(&World) -> io::Result<()>;
 
 /// Each part gets its own API server and issuer.
-const PARTS: [(&str, Part); 9] = [
+const PARTS: [(&str, Part); 10] = [
     ("beside", comparison::direct_access_and_proxies),
     ("streaming", cost::streaming),
     ("cpu", cost::cpu_time),
+    ("neighbors", neighbors::latency),
     ("idle", comparison::idle_watches),
     ("pods", scaling::pods),
     ("watches", scaling::watches),
@@ -60,6 +63,22 @@ fn main() -> ExitCode {
         }
         Ok(())
     })
+}
+
+/// Starts the issuer, followed by the other builds of it that the variable `ISSUERS` lists.
+fn start_replicas(world: &World) -> Vec<(String, Replica)> {
+    let mut replicas = vec![("gateway".to_owned(), world.issuer.replica("measured"))];
+    for (number, program) in programs_from_env("ISSUERS").enumerate() {
+        let name = program.display().to_string();
+        // Remove `gateway.bearerTokens`, which older releases reject.
+        let replica = world
+            .issuer
+            .replica_from_binary(program, &format!("other-{number}"), |config| {
+                config["gateway"] = json!({});
+            });
+        replicas.push((name, replica));
+    }
+    replicas
 }
 
 /// Returns the programs in a colon-separated environment variable.
