@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use axum::http::HeaderMap;
 use axum::http::header::{
-    CONNECTION, COOKIE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE, WARNING,
+    CONNECTION, COOKIE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, TE, TRAILER,
+    TRANSFER_ENCODING, UPGRADE, WARNING,
 };
 use data_encoding::BASE64;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
@@ -31,13 +32,13 @@ const EXTRA_DELEGATION: &str = "gatepass.dev/lent";
 const EXTRA_SUDO: &str = "gatepass.dev/sudo";
 
 /// Hop-by-hop headers (RFC 9110 section 7.6.1).
-const HOP_BY_HOP: [&str; 6] = [
-    "connection",
-    "keep-alive",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
+static HOP_BY_HOP: [HeaderName; 6] = [
+    CONNECTION,
+    HeaderName::from_static("keep-alive"),
+    TE,
+    TRAILER,
+    TRANSFER_ENCODING,
+    UPGRADE,
 ];
 /// Other headers that are not forwarded. A client must not choose its identity, source address or audit ID.
 const DROPPED: [&str; 8] = [
@@ -112,7 +113,7 @@ fn filter_request(headers: &mut HeaderMap) {
         .collect();
     let is_dropped = |name: &HeaderName| {
         connection_options.contains(name)
-            || HOP_BY_HOP.contains(&name.as_str())
+            || HOP_BY_HOP.contains(name)
             || DROPPED.contains(&name.as_str())
             || DROPPED_PREFIXES
                 .iter()
@@ -143,7 +144,7 @@ fn filter_request(headers: &mut HeaderMap) {
 
 /// Removes hop-by-hop headers from the API server's response.
 pub(super) fn filter_response(headers: &mut HeaderMap) {
-    for name in HOP_BY_HOP {
+    for name in &HOP_BY_HOP {
         headers.remove(name);
     }
 }

@@ -231,7 +231,10 @@ fn shell_metadata(caller: &Caller<'_>, shell: &Shell) -> Metadata {
             request: elevation.request.clone(),
             approved_by: elevation.approved_by.clone(),
         }),
-        break_glass: matches!(credential.origin, Origin::Emergency(_)),
+        break_glass: match credential.origin {
+            Origin::Login(_) => false,
+            Origin::Emergency(_) => true,
+        },
         session: credential.session_id().to_owned(),
         credential_id: credential.credential_id.clone(),
         namespace: shell.pod.namespace.clone(),

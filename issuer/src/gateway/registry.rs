@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin, Proof, SigningKeys};
+use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
 use tokio::sync::{Notify, oneshot};
 
 use super::headers;
@@ -27,13 +27,20 @@ pub(super) struct Registry {
 
 #[derive(Default)]
 struct User {
-    /// Sorted by credential. A request is closed only under this lock, because once it is removed, its connection may serve another user.
-    requests: Mutex<Vec<Arc<Registration>>>,
+    /// A request is closed only under this lock, because once it is removed, its connection may serve another user.
+    groups: Mutex<Vec<RequestGroup>>,
     /// See [`Registration::identity_headers`].
     identity_headers: Mutex<Option<(Arc<GatewayCredential>, HeaderMap)>>,
     direct_connections: Counter,
     /// The connections of TLS-terminating proxies have a separate limit, so that idle ones never lock a user out.
     shared_connections: Counter,
+}
+
+/// A user's open requests with one credential, which is authorized once for all of them. Authorizing a user with many groups is slow,
+/// and an IDE opens many watches with the same credential.
+struct RequestGroup {
+    credential: Arc<GatewayCredential>,
+    requests: Vec<Arc<Registration>>,
 }
 
 /// Counts the clones of its `Arc`, each of which is a slot that a connection holds.
@@ -90,18 +97,23 @@ impl Registry {
     ) -> Result<(Arc<Registration>, PendingDenial), Rejection> {
         let (sender, receiver) = oneshot::channel();
         let user = self.user(&credential);
-        let mut requests = lock(&user.requests);
-        if requests.len() >= MAX_OPEN_PER_USER {
+        let mut groups = lock(&user.groups);
+        if groups.iter().map(|group| group.requests.len()).sum::<usize>() >= MAX_OPEN_PER_USER {
             return Err(Rejection::user_limit());
         }
-        let outdated =
-            by_credential(&requests).filter(|chunk| chunk[0].credential.has_lost_permissions(&credential));
-        for request in outdated.flatten() {
-            request.close(AccessDenied::LostPermissions);
+        for group in groups.iter() {
+            if group.credential.has_lost_permissions(&credential) {
+                group.close(&AccessDenied::LostPermissions);
+            }
         }
-        let index = requests.partition_point(|other| sort_key(&other.credential) <= sort_key(&credential));
+        let index = groups.iter().position(|group| group.has_credential(&credential));
+        let index = index.unwrap_or_else(|| {
+            let requests = Vec::new();
+            groups.push(RequestGroup { credential, requests });
+            groups.len() - 1
+        });
         let registration = Arc::new(Registration {
-            credential,
+            credential: Arc::clone(&groups[index].credential),
             user: Arc::clone(&user),
             connection,
             stream_path,
@@ -111,7 +123,7 @@ impl Registry {
             close_reason: OnceLock::new(),
             closer: OnceLock::new(),
         });
-        requests.insert(index, Arc::clone(&registration));
+        groups[index].requests.push(Arc::clone(&registration));
         Ok((registration, receiver))
     }
 
@@ -119,17 +131,14 @@ impl Registry {
     pub(super) fn renew(&self, renewal: &GatewayCredential) -> usize {
         let user = self.user(renewal);
         let mut count = 0;
-        for requests in by_credential(&lock(&user.requests)) {
-            let credential = &requests[0].credential;
-            if let Some(until) = credential.renewed_until(renewal) {
-                count += requests.len();
-                for request in requests {
+        for group in lock(&user.groups).iter() {
+            if let Some(until) = group.credential.renewed_until(renewal) {
+                count += group.requests.len();
+                for request in &group.requests {
                     request.renewed_until.fetch_max(until, Ordering::Relaxed);
                 }
-            } else if credential.has_lost_permissions(renewal) {
-                for request in requests {
-                    request.close(AccessDenied::LostPermissions);
-                }
+            } else if group.credential.has_lost_permissions(renewal) {
+                group.close(&AccessDenied::LostPermissions);
             }
         }
         count
@@ -138,7 +147,7 @@ impl Registry {
     /// Closes the requests whose session has not renewed in time.
     pub(super) fn close_unrenewed(&self, grace: u32, now: i64) {
         for user in self.active_users() {
-            for request in lock(&user.requests).iter() {
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
                 let renewed_until = request.renewed_until.load(Ordering::Relaxed);
                 if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
                     request.close(denied);
@@ -150,7 +159,7 @@ impl Registry {
     pub(super) fn open_paths(&self) -> OpenPaths {
         let mut paths = OpenPaths::new();
         for user in self.active_users() {
-            for request in lock(&user.requests).iter() {
+            for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
                 let session = request.credential.session_id().to_owned();
                 paths
                     .entry(session)
@@ -168,9 +177,9 @@ impl Registry {
         authorize: impl Fn(&GatewayCredential) -> Result<(), AccessDenied>,
     ) {
         for user in self.active_users() {
-            for requests in by_credential(&lock(&user.requests)) {
-                let outcome = authorize(&requests[0].credential);
-                for request in requests {
+            for group in lock(&user.groups).iter() {
+                let outcome = authorize(&group.credential);
+                for request in &group.requests {
                     match &outcome {
                         Err(denied) => request.close(denied.clone()),
                         Ok(()) if now - request.opened_at >= self.max_age => {
@@ -204,6 +213,20 @@ impl Registry {
                 || user.direct_connections.count() + user.shared_connections.count() > 0
         });
         users.values().cloned().collect()
+    }
+}
+
+impl RequestGroup {
+    /// Compares the ID first only to save time. It does not identify a credential: a certificate and its tokens share one ID, and an attacker
+    /// with a stolen key can copy any ID into a token.
+    fn has_credential(&self, credential: &Arc<GatewayCredential>) -> bool {
+        self.credential.credential_id == credential.credential_id && self.credential == *credential
+    }
+
+    fn close(&self, denied: &AccessDenied) {
+        for request in &self.requests {
+            request.close(denied.clone());
+        }
     }
 }
 
@@ -242,7 +265,10 @@ impl Registration {
     }
 
     pub(super) fn remove(self: &Arc<Self>) {
-        lock(&self.user.requests).retain(|other| !Arc::ptr_eq(other, self));
+        lock(&self.user.groups).retain_mut(|group| {
+            group.requests.retain(|other| !Arc::ptr_eq(other, self));
+            !group.requests.is_empty()
+        });
     }
 
     /// Why the gateway has closed the request, if it has. The reason is set before the request is cancelled.
@@ -265,19 +291,6 @@ impl Registration {
             self.connection.cancel();
         }
     }
-}
-
-/// Groups a user's requests by credential, so that each credential is authorized only once. Authorizing a credential with many groups is
-/// slow, and an IDE opens many watches with the same credential.
-fn by_credential(requests: &[Arc<Registration>]) -> impl Iterator<Item = &[Arc<Registration>]> {
-    requests.chunk_by(|previous, next| sort_key(&previous.credential) == sort_key(&next.credential))
-}
-
-/// Identifies a credential. A certificate and its tokens share one ID, but `gateway.bearerTokens` can disallow the bearer token alone. An
-/// attacker with a stolen key can copy any ID into a token, and that token must still end when the key is removed.
-fn sort_key(credential: &GatewayCredential) -> (&str, Proof, Option<&SigningKeys>) {
-    let signing_keys = credential.login().map(|login| &login.signing_keys);
-    (&credential.credential_id, credential.proof, signing_keys)
 }
 
 #[cfg(test)]
