@@ -111,7 +111,9 @@ impl Pipeline<'_> {
         } else if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             Ok(self.tunnel(response, client_io, open_request))
         } else if self.info.returns_one_document() {
-            Ok(stream_response(response.map(batched), (open_request, permit)))
+            let (head, body) = response.into_parts();
+            let response = Response::from_parts(head, batched(body).await);
+            Ok(stream_response(response, (open_request, permit)))
         } else {
             Ok(stream_response(response, (open_request, permit)))
         }

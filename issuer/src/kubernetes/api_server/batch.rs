@@ -3,6 +3,7 @@
 //! The API server writes a list item by item. Forwarding each item as it arrives would cost a system call, a TLS record and a wakeup of the
 //! client, which cannot use a partial list anyway. Watches, logs and other streams are never batched.
 
+use std::future::poll_fn;
 use std::mem;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -19,17 +20,27 @@ const MAX_DELAY: Duration = Duration::from_millis(250);
 
 type Item = Option<Result<Frame<Bytes>, axum::Error>>;
 
-pub(crate) fn batched(body: Body) -> Body {
+/// Returns once the first batch is ready, so that the response headers are sent together with it.
+pub(crate) async fn batched(body: Body) -> Body {
     // A body of known length needs no batching, because the API server sets `Content-Length` only if it writes the body all at once.
     if body.size_hint().exact().is_some() {
         return body;
     }
-    Body::new(Batched {
+    let mut batched = Batched {
         body,
         batch: Vec::new(),
         deadline: None,
         after_batch: None,
+    };
+    poll_fn(|context| match batched.poll_fill(context) {
+        Poll::Ready(()) => Poll::Ready(()),
+        Poll::Pending => batched.poll_deadline(context),
     })
+    .await;
+    if matches!(batched.after_batch, Some(None)) {
+        return batched.batch.into();
+    }
+    Body::new(batched)
 }
 
 struct Batched {
@@ -40,26 +51,38 @@ struct Batched {
     after_batch: Option<Item>,
 }
 
+impl Batched {
+    /// Reads until the batch is full or the body has no more data.
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        while self.after_batch.is_none() && self.batch.len() < BATCH_SIZE {
+            match ready!(Pin::new(&mut self.body).poll_frame(context)) {
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) => self.batch.extend_from_slice(&data),
+                    Err(trailers) => self.after_batch = Some(Some(Ok(trailers))),
+                },
+                end => self.after_batch = Some(end),
+            }
+        }
+        Poll::Ready(())
+    }
+
+    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(MAX_DELAY)));
+        deadline.as_mut().poll(context)
+    }
+}
+
 impl HttpBody for Batched {
     type Data = Bytes;
     type Error = axum::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Item> {
         let this = self.get_mut();
-        while this.after_batch.is_none() && this.batch.len() < BATCH_SIZE {
-            match Pin::new(&mut this.body).poll_frame(context) {
-                Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
-                    Ok(data) => this.batch.extend_from_slice(&data),
-                    Err(trailers) => this.after_batch = Some(Some(Ok(trailers))),
-                },
-                Poll::Ready(end) => this.after_batch = Some(end),
-                Poll::Pending if this.batch.is_empty() => return Poll::Pending,
-                Poll::Pending => {
-                    let deadline = this.deadline.get_or_insert_with(|| Box::pin(sleep(MAX_DELAY)));
-                    ready!(deadline.as_mut().poll(context));
-                    break;
-                }
+        if this.poll_fill(context).is_pending() {
+            if this.batch.is_empty() {
+                return Poll::Pending;
             }
+            ready!(this.poll_deadline(context));
         }
         if this.batch.is_empty() {
             return Poll::Ready(this.after_batch.take().flatten());
@@ -102,7 +125,8 @@ mod tests {
     async fn joins_pieces_and_ends_without_delay() {
         let list: Vec<u8> = (0..=250).cycle().take(2 * BATCH_SIZE + 1).collect();
         let pieces = list.chunks(1024).map(|piece| Ok(piece.to_vec()));
-        let (mut body, started) = (batched(chunked_body(pieces.collect())), Instant::now());
+        let started = Instant::now();
+        let mut body = batched(chunked_body(pieces.collect())).await;
         for expected in list.chunks(BATCH_SIZE) {
             assert!(!body.is_end_stream());
             assert!(next_data(&mut body).await == expected);
@@ -114,9 +138,26 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sends_incomplete_batch_after_max_delay() {
         let piece = stream::iter([io::Result::Ok("piece")]).chain(stream::pending());
-        let (mut body, started) = (batched(Body::from_stream(piece)), Instant::now());
+        let started = Instant::now();
+        let mut body = batched(Body::from_stream(piece)).await;
         let sent = tokio::time::timeout(2 * MAX_DELAY, next_data(&mut body)).await;
         assert_eq!(sent.unwrap(), "piece");
+        assert_eq!(started.elapsed(), MAX_DELAY);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_body_gets_a_length() {
+        let mut body = batched(chunked_body(vec![Ok("one ".into()), Ok("pod".into())])).await;
+        assert_eq!(body.size_hint().exact(), Some(7));
+        assert_eq!(next_data(&mut body).await, "one pod");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn releases_headers_of_silent_body_after_max_delay() {
+        let started = Instant::now();
+        let silent = Body::from_stream(stream::pending::<io::Result<Bytes>>());
+        let body = tokio::time::timeout(2 * MAX_DELAY, batched(silent)).await;
+        assert!(!body.unwrap().is_end_stream());
         assert_eq!(started.elapsed(), MAX_DELAY);
     }
 
@@ -125,7 +166,8 @@ mod tests {
         let mut body = batched(chunked_body(vec![
             Ok("start".into()),
             Err(io::Error::other("closed")),
-        ]));
+        ]))
+        .await;
         assert_eq!(next_data(&mut body).await, "start");
         assert!(!body.is_end_stream());
         assert!(body.frame().await.unwrap().is_err());
@@ -136,7 +178,8 @@ mod tests {
         let trailers = async { Some(Ok(HeaderMap::new())) };
         let mut body = batched(Body::new(
             chunked_body(vec![Ok("list".into())]).with_trailers(trailers),
-        ));
+        ))
+        .await;
         assert_eq!(next_data(&mut body).await, "list");
         assert!(body.frame().await.unwrap().unwrap().is_trailers());
     }
