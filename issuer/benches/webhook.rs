@@ -26,6 +26,7 @@ use gatepass_issuer::server::{self, Limits};
 use gatepass_issuer::telemetry::audit::AuditLog;
 use gatepass_issuer::telemetry::findings::FindingReporter;
 use gatepass_issuer::telemetry::metrics::Metrics;
+use gatepass_issuer::workers::Workers;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -267,11 +268,13 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
         shutdown_timeout: Duration::from_secs(1),
     };
     std::thread::spawn(move || {
+        let _runtime_guard = runtime.enter();
         runtime.block_on(server::serve(
             listener,
             Some(tls),
             router,
             limits,
+            Workers::none(),
             std::future::pending(),
         ));
     });

@@ -19,6 +19,7 @@
 //! | [`ca`] | signers, key generation and pod certificates |
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
 //! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
+//! | [`workers`] | the threads that serve client connections |
 //! | [`telemetry`] | audit log, metrics, findings and recent activity |
 //! | `https`, `sync`, [`clock`] | the outbound HTTPS client; locking; the only place that reads the time |
 
@@ -39,3 +40,4 @@ pub mod routes;
 pub mod server;
 mod sync;
 pub mod telemetry;
+pub mod workers;

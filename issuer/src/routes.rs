@@ -23,12 +23,17 @@ mod web;
 use std::sync::Arc;
 
 use axum::extract::Request;
+use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+use futures_util::FutureExt as _;
+use futures_util::future::Either;
 use gatepass_api::{Code, path};
-use tower::ServiceExt as _;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tower::{ServiceExt as _, service_fn};
 
 use crate::app::App;
 use crate::gateway::Gateway;
@@ -36,7 +41,8 @@ use problem::Problem;
 
 pub use health::{Health, health_router};
 
-/// Builds the router for clients and identity providers. If there is a gateway, it forwards Kubernetes API requests to the API server.
+/// Builds the router for clients and identity providers. If there is a gateway, it forwards Kubernetes API requests to the API server. The
+/// other routes then run on the current runtime, because they verify signatures and evaluate CEL, which would stall a [worker](crate::workers).
 pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let routes = Router::new()
         .route("/", get(page::landing_page))
@@ -69,13 +75,27 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let Some(gateway) = gateway else {
         return issuer_routes;
     };
-    Router::new().fallback(async move |request: Request| {
-        if Gateway::is_for_api_server(&request) {
-            gateway.handle(request).await
+    let main_runtime = Handle::current();
+    Router::new().fallback_service(service_fn(move |request: Request| {
+        let response = if Gateway::is_for_api_server(&request) {
+            Either::Left(Arc::clone(&gateway).handle(request))
         } else {
-            issuer_routes.oneshot(request).await.into_response()
+            Either::Right(respond_on(&main_runtime, issuer_routes.clone(), request))
+        };
+        response.map(Ok)
+    }))
+}
+
+/// Handles a request on another runtime. Dropping the future cancels the request.
+fn respond_on(runtime: &Handle, routes: Router, request: Request) -> impl Future<Output = Response> + use<> {
+    let mut task = JoinSet::new();
+    task.spawn_on(routes.oneshot(request), runtime);
+    async move {
+        match task.join_next().await {
+            Some(Ok(Ok(response))) => response,
+            Some(Err(_)) | None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
         }
-    })
+    }
 }
 
 /// Builds the router for API server webhooks, which have their own listener.

@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
+use crate::workers::Workers;
 use handler::ConnectionHandler;
 use proxies::BodySlots;
 
@@ -110,13 +111,14 @@ impl ListenerConfig {
 /// A listener's current configuration. New TLS settings affect only new connections.
 pub type SharedListenerConfig = Arc<ArcSwap<ListenerConfig>>;
 
-/// Serves `router` on `listener` until `shutdown` completes, then drains queued connections, handshakes and requests in flight. Without
+/// Serves `router` on `listener`, with the connections on `workers`, until `shutdown` completes, then drains queued connections, handshakes and requests in flight. Without
 /// `tls` it serves plain HTTP, for health checks.
 pub async fn serve(
     listener: TcpListener,
     tls: Option<SharedListenerConfig>,
     router: Router,
     limits: Limits,
+    workers: Workers,
     shutdown: impl Future<Output = ()>,
 ) {
     let (stop_sender, stopping) = watch::channel(false);
@@ -129,6 +131,7 @@ pub async fn serve(
             stopping,
         },
         slots: Arc::new(Semaphore::new(limits.max_connections)),
+        workers,
         connections: JoinSet::new(),
         eviction_queue: VecDeque::new(),
     };
@@ -159,6 +162,7 @@ pub async fn serve(
 struct Acceptor {
     handler: ConnectionHandler,
     slots: Arc<Semaphore>,
+    workers: Workers,
     connections: JoinSet<()>,
     /// Eviction candidates with their start times, oldest first. Some may have closed or authenticated since.
     eviction_queue: VecDeque<(Instant, CancelHandle)>,
@@ -208,11 +212,15 @@ impl Acceptor {
         }
         self.eviction_queue
             .push_back((Instant::now(), cancel_handle.clone()));
-        let task = self
-            .handler
-            .clone()
-            .serve(stream, proxies::canonical(remote), slot, cancel_handle);
-        self.connections.spawn(task);
+        let handler = self.handler.clone();
+        let remote = proxies::canonical(remote);
+        self.workers.spawn(&mut self.connections, async move {
+            // Register the socket with the worker's runtime, so that its events wake no other thread.
+            match stream.into_std().and_then(TcpStream::from_std) {
+                Ok(stream) => handler.serve(stream, remote, slot, cancel_handle).await,
+                Err(error) => tracing::warn!(%remote, %error, "failed to accept a connection"),
+            }
+        });
         while self.connections.try_join_next().is_some() {}
     }
 }

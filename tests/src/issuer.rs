@@ -672,6 +672,12 @@ impl Issuer {
         self.setup.serve()
     }
 
+    /// Restarts at the same URL with these environment variables.
+    pub fn restart_with_env(mut self, variables: &[(&'static str, &str)]) -> Self {
+        self.server.process.stop();
+        self.setup.serve_with_env(variables)
+    }
+
     /// Returns the memory use in KB.
     pub fn memory(&self) -> u32 {
         self.server.process.memory()

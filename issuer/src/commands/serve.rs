@@ -41,6 +41,7 @@ use crate::server::{self, Limits, Readiness, wait_for_stop};
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::findings::FindingReporter;
 use crate::telemetry::metrics::Metrics;
+use crate::workers::Workers;
 
 /// The timeout for each of the TLS handshake, the request headers and the request body.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -204,6 +205,10 @@ pub(super) async fn serve(
         Ok::<_, ConnectError>(gateway)
     });
     let gateway = gateway.transpose()?;
+    let workers = match gateway {
+        Some(_) => Workers::start().map_err(io_error("failed to start the gateway's threads"))?,
+        None => Workers::none(),
+    };
     let connection_limits = Limits {
         max_connections: limits.max_connections,
         evicts_unauthenticated: false,
@@ -224,6 +229,7 @@ pub(super) async fn serve(
         None,
         health,
         health_limits,
+        Workers::none(),
         wait_for_stop(stop_receiver.clone()),
     ));
     if let (Some(listener), Some(tls)) = (listeners.webhooks, webhook_tls) {
@@ -233,6 +239,7 @@ pub(super) async fn serve(
             Some(tls),
             router,
             connection_limits,
+            Workers::none(),
             wait_for_stop(stop_receiver),
         ));
     }
@@ -262,6 +269,7 @@ pub(super) async fn serve(
             evicts_unauthenticated: true,
             ..connection_limits
         },
+        workers,
         shutdown,
     )
     .await;

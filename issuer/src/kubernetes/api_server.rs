@@ -37,6 +37,7 @@ use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
 
 use crate::https;
+use crate::workers::PerWorker;
 pub(crate) use batch::batched;
 pub(crate) use multiplex::AllowMultiplexing;
 use multiplex::Http2Pool;
@@ -61,6 +62,11 @@ type TcpConnector = BoxCloneSyncService<Uri, TokioIo<ReadAhead<TcpStream>>, BoxE
 #[derive(Clone)]
 pub(crate) struct ApiServer(BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>);
 
+struct Pools<C> {
+    http1: PerWorker<Client<C, Body>>,
+    http2: Http2Pool,
+}
+
 impl ApiServer {
     pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
         let (tls, tls_name) = (tls_config(config)?, server_name(config)?);
@@ -75,22 +81,25 @@ impl ApiServer {
         connector.set_read_timeout(config.read_timeout);
         // Restart the read timeout for each request. Otherwise, the time that a pooled connection was idle would count toward it.
         connector.set_reset_reader_on_write(true);
-        let client = Client::builder(TokioExecutor::new())
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .http1_max_buf_size(MAX_BUFFER_LEN)
-            .http1_max_headers(MAX_HEADERS)
-            .build::<_, Body>(connector);
-        let http2_pool = Arc::new(Http2Pool::new(config, tls, tls_name));
+            .http1_max_headers(MAX_HEADERS);
+        let pools = Arc::new(Pools {
+            http1: PerWorker::new(|| builder.build::<_, Body>(connector.clone())),
+            http2: Http2Pool::new(config, tls, tls_name),
+        });
         let client = service_fn(move |request: Request<Body>| {
-            let (client, http2_pool) = (client.clone(), Arc::clone(&http2_pool));
+            let pools = Arc::clone(&pools);
             async move {
                 if let Some(head) = multiplex::replayable_head(&request)
-                    && let Some(response) = http2_pool.send(head).await
+                    && let Some(response) = pools.http2.send(head).await
                 {
                     return Ok::<_, BoxError>(response);
                 }
-                Ok(client.request(request).await?.map(Body::new))
+                Ok(pools.http1.get().request(request).await?.map(Body::new))
             }
         });
         // The service account token is rotated while the issuer runs, and this layer reloads it.

@@ -11,6 +11,8 @@ use axum::Router;
 use axum::http::header::{CONNECTION, COOKIE};
 use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use hyper::body::Incoming;
 use hyper::rt::{Sleep, Timer};
 use hyper::service::service_fn;
@@ -166,13 +168,15 @@ impl ActiveConnection {
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
         let mut http_connection = pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
+        // The set polls this future only after its own wakeups, and not for each frame on the connection.
+        let mut drain = FuturesUnordered::from_iter([self.until_drain_starts()]);
         // Check for cancellation first, so that a cancelled connection never starts its next request, which behind a proxy may be another
         // user's.
         let result = tokio::select! {
             biased;
             () = cancel_handle.cancelled() => return,
             result = http_connection.as_mut() => result,
-            () = self.until_drain_starts() => {
+            _ = drain.next() => {
                 http_connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     result = http_connection => result,

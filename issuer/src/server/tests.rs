@@ -49,7 +49,7 @@ async fn start_server(router: Router, limits: Limits, tls: Option<Arc<ServerConf
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel();
     let tls = tls.map(|tls| Arc::new(ArcSwap::new(ListenerConfig::without_proxies(tls))));
-    let task = tokio::spawn(serve(listener, tls, router, limits, async {
+    let task = tokio::spawn(serve(listener, tls, router, limits, Workers::none(), async {
         let _sent_or_dropped = stopped.await;
     }));
     TestServer { address, stop, task }
@@ -508,6 +508,7 @@ async fn tls_reload_affects_only_new_connections() {
         Some(Arc::clone(&tls)),
         hello_router(),
         limits(),
+        Workers::none(),
         never,
     ));
     let mut old_connection = connect(address, old_roots.clone(), &version::TLS13)

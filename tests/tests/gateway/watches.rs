@@ -88,7 +88,12 @@ fn read_until(watch: &mut Response, name: &str) -> usize {
 #[test]
 fn five_hundred_watches_share_five_connections() {
     let _runtime_guard = runtime().enter();
-    let alice = Watcher::with_api_server_flags("many", &[]);
+    let mut alice = Watcher::with_api_server_flags("many", &[]);
+    // Each worker has its own connections, and their number would otherwise depend on the machine.
+    alice.world.issuer = alice
+        .world
+        .issuer
+        .restart_with_env(&[("TOKIO_WORKER_THREADS", "1")]);
     let (cluster, issuer) = (&alice.world.cluster, &alice.world.issuer);
     let before = cluster.connections();
     let open_500_watches = || (0..10).flat_map(|_| alice.open_watches(50)).collect::<Vec<_>>();

@@ -31,6 +31,7 @@ use super::{
     tcp_connector,
 };
 use crate::https::error_chain;
+use crate::workers::PerWorker;
 
 /// The maximum number of requests per connection, unless the API server allows fewer. This limits how many fail if a connection breaks.
 const MAX_REQUESTS: usize = 100;
@@ -57,7 +58,7 @@ pub(super) struct Http2Pool {
     /// Set to false once the peer declines HTTP/2, as some proxies do.
     supports_http2: AtomicBool,
     /// Locked while a connection is being opened, so that a burst of requests opens no more connections than it needs.
-    connections: Mutex<Vec<Connection>>,
+    connections: PerWorker<Mutex<Vec<Connection>>>,
 }
 
 /// A shared HTTP/2 connection. Each request holds a clone until its response ends.
@@ -99,7 +100,7 @@ impl Http2Pool {
             connect_timeout: connect_timeout(config),
             supports_http2: (url.scheme_str() == Some("https")).into(),
             url,
-            connections: Mutex::default(),
+            connections: PerWorker::new(Mutex::default),
         }
     }
 
@@ -120,7 +121,7 @@ impl Http2Pool {
     }
 
     async fn connection_with_room(&self) -> Result<Connection, BoxError> {
-        let mut connections = self.connections.lock().await;
+        let mut connections = self.connections.get().lock().await;
         connections.retain(Connection::is_usable);
         if let Some(connection) = connections.iter().find(|connection| connection.has_room()) {
             return Ok(connection.clone());
@@ -139,8 +140,9 @@ impl Http2Pool {
         let tcp = self.tcp.clone().oneshot(self.url.clone()).await?.into_inner();
         let tls = self.tls.connect(self.server_name.clone(), tcp).await?;
         if tls.get_ref().1.alpn_protocol() != Some(H2) {
-            self.supports_http2.store(false, Ordering::Relaxed);
-            tracing::warn!("{NO_HTTP2}, so each watch needs its own connection");
+            if self.supports_http2.swap(false, Ordering::Relaxed) {
+                tracing::warn!("{NO_HTTP2}, so each watch needs its own connection");
+            }
             return Err(NO_HTTP2.into());
         }
         let (sender, mut connection) = client_builder().handshake(tls).await?;

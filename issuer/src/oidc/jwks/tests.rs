@@ -83,6 +83,7 @@ impl FakeProvider {
             ))),
             router,
             limits,
+            crate::workers::Workers::none(),
             std::future::pending(),
         ));
         let provider = Self {

@@ -162,6 +162,7 @@ async fn oversized_request_receives_413() {
         None,
         router(app, None),
         limits,
+        crate::workers::Workers::none(),
         std::future::pending(),
     ));
     let (max_body, oversized_body) = (" ".repeat(256 * 1024), " ".repeat(2 * 1024 * 1024));

@@ -41,7 +41,7 @@ impl Listener {
         };
         listener.set_trusted_proxies(proxy_protocol, terminating);
         let config = Some(Arc::clone(&listener.config));
-        tokio::spawn(serve(socket, config, router, limits, pending()));
+        tokio::spawn(serve(socket, config, router, limits, Workers::none(), pending()));
         listener
     }
 

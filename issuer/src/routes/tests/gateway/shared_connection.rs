@@ -16,6 +16,7 @@ use super::*;
 use crate::server::{
     self, ClientAuthMode, Limits, ListenerConfig, TerminatingProxies, TlsVersion, TrustedProxies,
 };
+use crate::workers::{self, Workers};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -63,6 +64,7 @@ impl Proxy {
             Some(config.into()),
             router,
             limits,
+            Workers::start().unwrap(),
             pending(),
         ));
         tokio::spawn(Arc::clone(&fixture.gateway).reauthorize_streams());
@@ -188,4 +190,23 @@ async fn idle_connections_limit_reuse_but_not_requests() {
     assert!(stays_open(&pool[0], &alice_token).await);
     assert!(stays_open(&pool[0], &bob_token).await);
     assert!(stays_open(&Connection::shared(), &alice_token).await);
+}
+
+#[tokio::test]
+async fn logins_do_not_run_on_a_worker() {
+    let mut fixture = GatewayFixture::new().await;
+    // The exchange reads the clock, which reports the thread that it runs on.
+    let (report, threads) = std::sync::mpsc::channel();
+    fixture.issuer.app.clock = Arc::new(move || {
+        report.send(workers::current()).unwrap();
+        NOW
+    });
+    let router = router(fixture.issuer.app.clone(), Some(Arc::clone(&fixture.gateway)));
+    let mut connections = tokio::task::JoinSet::new();
+    Workers::start().unwrap().spawn(&mut connections, async {
+        let request = Request::post(gatepass_api::path::CERTIFICATES).body(Body::empty());
+        router.oneshot(request.unwrap()).await.unwrap();
+    });
+    connections.join_all().await;
+    assert_eq!(threads.try_iter().max(), Some(0));
 }
