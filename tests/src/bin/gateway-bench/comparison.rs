@@ -69,7 +69,7 @@ fn print_row(
 
 /// Measures the memory and connections that idle watches cost a freshly started replica.
 pub(crate) fn idle_watches(world: &World) -> io::Result<()> {
-    print_line("\n1,000 idle watches (goals: at most 40 KB each and 20 connections to the API server)")?;
+    print_line("\n1,000 idle watches (goal: at most 40 KB each)")?;
     let mut endpoint = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     for (protocol, name) in Protocol::BOTH {
         let replica = world.issuer.replica("fresh");

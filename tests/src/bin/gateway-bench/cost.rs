@@ -12,8 +12,8 @@ use crate::rounds::{alternate, quartiles};
 use crate::{elapsed_seconds, proxies, start_replicas};
 
 /// How long each table is measured.
-const STREAMING_TABLE_DURATION: Duration = Duration::from_secs(25);
-const CPU_TABLE_DURATION: Duration = Duration::from_secs(12);
+const STREAMING_TABLE_DURATION: Duration = Duration::from_secs(60);
+const CPU_TABLE_DURATION: Duration = Duration::from_secs(40);
 /// The values of `get-credential --credential` other than `both`, which kubectl uses.
 const OTHER_CREDENTIAL_FORMS: [&str; 2] = ["certificate", "token"];
 const CLIENTS: usize = 32;

@@ -13,7 +13,7 @@ use crate::endpoint::Protocol::Http2;
 use crate::rounds::{alternate, quartiles};
 use crate::start_replicas;
 
-const TABLE_DURATION: Duration = Duration::from_secs(20);
+const TABLE_DURATION: Duration = Duration::from_secs(45);
 
 pub(crate) fn latency(world: &World) -> io::Result<()> {
     world.cluster.add_pods(0..2_000, 10_000);
