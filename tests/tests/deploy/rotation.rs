@@ -165,22 +165,21 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     });
     assert_eq!(release.keys()["marker.key"], old_keys["marker.key"]);
     release.node.signal_pod(&pods[1], "KILL");
+    let metrics = || {
+        release.kubectl(&format!(
+            "get --raw /api/v1/namespaces/rotation/pods/{survivor}:8081/proxy/metrics"
+        ))
+    };
+    // Wait for the replica rather than the Secret, because `check` also reports what the replica has loaded.
     clients.work_until("the restarted replica lets the rotation continue", || {
-        step() == "overlap"
+        metrics().contains("gatepass_key_rotation_step{step=\"overlap\"} 1\n")
     });
     let (_, output) = in_survivor(&check);
     assert!(
         output.contains("Keys: 0 day(s) old, rotation is at the step `overlap` until 20"),
         "{output}"
     );
-    let metrics = release.kubectl(&format!(
-        "get --raw /api/v1/namespaces/rotation/pods/{survivor}:8081/proxy/metrics"
-    ));
-    assert!(
-        metrics.contains("gatepass_key_rotation_step{step=\"overlap\"} 1\n"),
-        "{metrics}"
-    );
-    assert!(!metrics.contains("gatepass_key_age_seconds 0\n"), "{metrics}");
+    assert!(!metrics().contains("gatepass_key_age_seconds 0\n"));
     for name in ["ca.crt", "ca.key", "marker.key"] {
         assert_ne!(release.keys()[name], old_keys[name]);
     }
