@@ -111,8 +111,8 @@ impl ListenerConfig {
 /// A listener's current configuration. New TLS settings affect only new connections.
 pub type SharedListenerConfig = Arc<ArcSwap<ListenerConfig>>;
 
-/// Serves `router` on `listener`, with the connections on `workers`, until `shutdown` completes, then drains queued connections, handshakes and requests in flight. Without
-/// `tls` it serves plain HTTP, for health checks.
+/// Serves `router` on `listener` until `shutdown` completes, then drains queued connections, handshakes and requests in flight. Connections
+/// run on `workers`. Without `tls` it serves plain HTTP, for health checks.
 pub async fn serve(
     listener: TcpListener,
     tls: Option<SharedListenerConfig>,

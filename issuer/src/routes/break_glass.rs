@@ -1,7 +1,7 @@
 //! `POST /v1/break-glass/evidence`: records why a break-glass certificate was signed, and by whom. Access never depends on this request.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::Extension;
 use axum::extract::{Request, State};
@@ -16,6 +16,7 @@ use super::request_context::RequestContext;
 use crate::app::App;
 use crate::gateway::CredentialSource;
 use crate::server::Connection;
+use crate::sync::lock;
 use crate::telemetry::audit::{BreakGlassGrant, Event, GatewayDetails, Record};
 
 /// The credential IDs for which this replica has written a record, with their expiry. Only a quorum can add an entry.
@@ -24,7 +25,7 @@ pub(super) struct Recorded(Arc<Mutex<HashMap<String, i64>>>);
 
 impl Recorded {
     fn unexpired(&self, now: i64) -> MutexGuard<'_, HashMap<String, i64>> {
-        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = lock(&self.0);
         recorded.retain(|_, not_after| *not_after > now);
         recorded
     }

@@ -168,7 +168,7 @@ impl ActiveConnection {
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
         let mut http_connection = pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
-        // The set polls this future only after its own wakeups, and not for each frame on the connection.
+        // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on the connection.
         let mut drain = FuturesUnordered::from_iter([self.until_drain_starts()]);
         // Check for cancellation first, so that a cancelled connection never starts its next request, which behind a proxy may be another
         // user's.

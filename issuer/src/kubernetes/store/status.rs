@@ -108,7 +108,7 @@ impl Replica<'_> {
             (UNKNOWN_NAME, message)
         };
         draft.set(ACCEPTED, true, reason, message);
-        // This is not worth a write of its own.
+        // Add this condition only to a status that is written anyway.
         if self.is_direct && draft.is_changed {
             let message = "Watches and shells that are open at the API server are not closed (direct mode).";
             draft.set(STREAMS_CLOSED, false, "DirectMode", message.into());
